@@ -1,65 +1,48 @@
 //! The log inside a program of one's own: no network, one thread, io_uring underneath.
 //!
 //! `cargo run --example embed [DIRECTORY]` opens the directory (made when absent, removed at the
-//! end when none is named), follows partition 0 of the topic `measurements`, and appends to it
-//! meanwhile. Run twice on one directory, the second run goes on where the first one ended.
+//! end when none is named), appends to partition 0 of the topic `measurements`, and follows it.
+//! Run twice on one directory, the second run goes on where the first one ended.
 
 use std::error::Error;
-use std::path::PathBuf;
 
 use uringlog::{
-    BatchBuilder, Codec, Durability, EdgeKind, Engine, EngineKind, EngineOptions, NewRecord,
-    Partition, PartitionSpec, RecordBatch, RecordsIter, TopicName, edge, now,
+    BatchBuilder, Codec, Durability, Engine, NewRecord, Offset, Partition, PartitionSpec,
+    RecordBatch, RecordsIter, TopicName, now,
 };
 
 const BATCHES: usize = 100;
 const RECORDS_A_BATCH: usize = 10;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let temporary = tempfile::tempdir()?;
-    let named = std::env::args_os().nth(1).map(PathBuf::from);
-    let directory = named.unwrap_or_else(|| temporary.path().join("data"));
-    let (edge, kind) = match uringlog::ring::probe::probe().ring {
-        Ok(_) => (EdgeKind::Uring, EngineKind::Ring),
-        Err(refused) => {
-            eprintln!("{refused}; going on with plain files");
-            (EdgeKind::Tokio, EngineKind::PlainFile)
-        }
-    };
-    edge::run(edge, write_and_follow(EngineOptions::new(directory, kind)))?
+    // The directory is held meanwhile: a second program on it is told who holds it.
+    if let Some(directory) = std::env::args_os().nth(1) {
+        return Engine::run(directory, write_and_follow);
+    }
+    let directory = std::env::temp_dir().join(format!("measurements-{}", std::process::id()));
+    Engine::run(&directory, write_and_follow)?;
+    Ok(std::fs::remove_dir_all(directory)?)
 }
 
-async fn write_and_follow(options: EngineOptions) -> Result<(), Box<dyn Error>> {
-    // Held until it is closed: a second program on this directory is told who holds it.
-    let engine = Engine::open_directory(options)?;
+async fn write_and_follow(engine: &Engine) -> Result<(), Box<dyn Error>> {
     let spec = PartitionSpec::new(TopicName::new("measurements")?, Durability::Device);
     let partition = engine.open_or_create(spec).await?;
     let begin = partition.cursors().log_end;
 
-    // Appending and following take turns on this thread; nothing is shared with another.
-    let (written, followed) = tokio::join!(append(&partition), follow(&partition));
-    written?;
-    assert_eq!(followed?, BATCHES * RECORDS_A_BATCH);
+    // Nothing is waited for here: what is appended in one go is written, and synced, as one.
+    let mut acknowledgements = Vec::new();
+    for number in 0..BATCHES {
+        let appended = partition.append(batch(number))?;
+        acknowledgements.push(partition.reached(appended.due));
+    }
+    assert_eq!(follow(&partition, begin).await?, BATCHES * RECORDS_A_BATCH);
+    for acknowledgement in acknowledgements {
+        acknowledgement.await?;
+    }
 
     let cursors = partition.cursors();
     println!("appended {begin} to {}, all of it on the device", cursors.log_end);
     assert_eq!(cursors.durable_end, cursors.log_end);
-    let failed = engine.close().await;
-    assert!(failed.is_empty(), "{failed:?}");
-    Ok(())
-}
-
-/// Appends without waiting: what is appended in one turn is written, and synced, as one. The
-/// acknowledgements are awaited afterwards.
-async fn append(partition: &Partition) -> Result<(), Box<dyn Error>> {
-    let mut acknowledged = Vec::new();
-    for number in 0..BATCHES {
-        let appended = partition.append(batch(number))?;
-        acknowledged.push(partition.reached(appended.due));
-    }
-    for one in acknowledged {
-        one.await?;
-    }
     Ok(())
 }
 
@@ -72,9 +55,9 @@ fn batch(number: usize) -> RecordBatch {
     batch.build()
 }
 
-/// Reads what the other task appends, as it becomes durable; says how many records came.
-async fn follow(partition: &Partition) -> Result<usize, Box<dyn Error>> {
-    let mut follow = partition.follow(partition.cursors().high_watermark);
+/// Reads what was appended, as it becomes durable; says how many records came.
+async fn follow(partition: &Partition, begin: Offset) -> Result<usize, Box<dyn Error>> {
+    let mut follow = partition.follow(begin);
     let mut records = 0;
     while records < BATCHES * RECORDS_A_BATCH {
         let batch = follow.next().await?;

@@ -1,6 +1,10 @@
 # Shared by the scripts here; sets $top to the repository's root.
 
 top=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/uringlog
+
+# The comment at the head of the script that runs.
+usage() { sed -n '1d; /^#/!q; s/^# \{0,1\}//p' "$0"; }
 
 # Says what is missing and how to get it, and stops.
 missing() {
@@ -41,6 +45,26 @@ need_rust() {
 }
 
 rust_version() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -1; }
+crate_version() { sed -n 's/^version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -1; }
+
+# Where cargo has unpacked a dependency: NAME-VERSION.
+crate_folder() {
+  local found=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$1")
+  echo "${found[0]}"
+}
+
+# Puts programs from PyPI on the PATH, in a virtual environment of the cache: NAME PACKAGE==VERSION ...
+need_python_tools() {
+  local venv=$cache/$1
+  shift
+  if [ "$(cat "$venv/.installed" 2>/dev/null)" != "$*" ]; then
+    python3 -c 'import venv, ensurepip' 2>/dev/null || install_debian python3 python3-venv
+    python3 -m venv --clear "$venv"
+    "$venv/bin/pip" install --quiet --disable-pip-version-check "$@" || missing "$*" "access to PyPI"
+    echo "$*" >"$venv/.installed"
+  fi
+  PATH=$venv/bin:$PATH
+}
 
 # Becomes a program of tests/, with what the clients' tests need installed: PROGRAM [ARG ...].
 # Nothing is left beside its source.

@@ -6,46 +6,45 @@
 //! come:
 //!
 //! ```
-//! use uringlog::{
-//!     BatchBuilder, ByteCount, Codec, Durability, EdgeKind, Engine, EngineKind, EngineOptions,
-//!     NewRecord, Offset, PartitionSpec, RecordsIter, TopicName, edge, now,
-//! };
+//! use uringlog::{Durability, Engine, PartitionSpec, RecordsIter, TopicName};
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let temporary = tempfile::tempdir()?;
-//! # let directory = temporary.path().join("data");
-//! // Plain files work everywhere; `EngineKind::Ring` on `EdgeKind::Uring` is the fast engine.
-//! let values = edge::run(EdgeKind::Tokio, async {
-//!     let options = EngineOptions::new(&directory, EngineKind::PlainFile);
-//!     let engine = Engine::open_directory(options)?;
-//!     let spec = PartitionSpec::new(TopicName::new("flights")?, Durability::Device);
-//!     let partition = engine.open_or_create(spec).await?;
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let directory = std::env::temp_dir().join(format!("flights-{}", std::process::id()));
+//!     // On io_uring where it runs, on plain files where not; closed at the end.
+//!     Engine::run(&directory, async |engine| {
+//!         let spec = PartitionSpec::new(TopicName::new("flights")?, Durability::Device);
+//!         let partition = engine.open_or_create(spec).await?;
 //!
-//!     let mut batch = BatchBuilder::new(Codec::None);
-//!     batch.push(&NewRecord::value(now(), b"LH123 departed"));
-//!     let appended = partition.append(batch.build())?;
-//!     // The bytes are written at the end of this turn; awaiting this is the acknowledgement.
-//!     partition.reached(appended.due).await?;
+//!         // Returns when the record is on the device.
+//!         let offset = partition.append_record(Some(b"LH123"), b"departed").await?;
 //!
-//!     let mut follow = partition.follow(Offset(0));
-//!     let batch = follow.next().await?;
-//!     let mut values = Vec::new();
-//!     for record in RecordsIter::new(batch.header(), batch.payload()) {
-//!         values.push(record?.value.map(<[u8]>::to_vec));
-//!     }
-//!     assert!(partition.read(Offset(0), ByteCount(4096)).await?.len() > 61);
-//!     assert!(engine.close().await.is_empty());
-//!     Ok::<_, Box<dyn std::error::Error>>(values)
-//! })??;
-//! assert_eq!(values, [Some(b"LH123 departed".to_vec())]);
-//! # Ok(())
-//! # }
+//!         let batch = partition.follow(offset).next().await?;
+//!         for record in RecordsIter::new(batch.header(), batch.payload()) {
+//!             assert_eq!(record?.value, Some(&b"departed"[..]));
+//!         }
+//!         Ok(())
+//!     })?;
+//!     Ok(std::fs::remove_dir_all(directory)?)
+//! }
 //! ```
 //!
-//! `examples/embed.rs` does the same on io_uring, with many batches on their way at once. The
+//! `examples/embed.rs` does the same with many batches on their way at once. The
 //! server is built on this face and adds the protocol.
 //!
-//! The layers, ground floor first; each uses only those before it (`tests/tidy.rs` enforces it):
+//! # What to rely on
+//!
+//! The types and functions on this page, [`edge`], [`ring::probe`] and `client` are the interface.
+//! Modules marked *Internal* are public for the tests and benchmarks, and change without notice.
+//!
+//! The default feature `server` brings the broker, the client and the command line.
+//! `default-features = false` leaves them and their dependencies out.
+
+#![cfg_attr(
+    not(feature = "server"),
+    expect(dead_code, unused_imports, reason = "the server uses them")
+)]
+
+// The layers, ground floor first; each uses only those before it (a test enforces it).
 
 pub mod units;
 
@@ -55,27 +54,48 @@ pub mod disk;
 
 pub mod log;
 
+#[cfg(feature = "server")]
 pub mod coordinator;
 
 pub mod ring;
 
+#[cfg(feature = "server")]
 pub mod wire;
 
+#[cfg(feature = "server")]
+pub mod security;
+
+#[cfg(feature = "server")]
 pub mod client;
 
 pub mod shard;
 
+#[cfg(feature = "server")]
+pub mod net;
+
+#[cfg(feature = "server")]
 pub mod broker;
 
+#[cfg(feature = "server")]
+pub mod inspect;
+
+#[cfg(feature = "server")]
 pub mod cli;
 
+#[doc(inline)]
 pub use format::batch::{Codec, RecordBatch};
+#[doc(inline)]
 pub use format::names::TopicName;
+#[doc(inline)]
 pub use format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter};
-pub use log::{AppendError, Appended, Cursors, Durability, LogConfig};
+#[doc(inline)]
+pub use log::{AppendError, Appended, Cursors, Durability, Guard, LogConfig};
+#[doc(inline)]
 pub use shard::edge::{self, EdgeKind};
+#[doc(inline)]
 pub use shard::{
     Engine, EngineError, EngineKind, EngineOptions, Follow, Partition, PartitionSpec, Reached,
     ReadError, now,
 };
+#[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};

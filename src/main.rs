@@ -2,6 +2,11 @@
 
 use std::process::ExitCode;
 
+use uringlog::cli::Version;
+
+/// Here and not in the library, which a commit shall not compile again; see `build.rs`.
+const VERSION: Version = Version::from_head_log(include_bytes!(env!("URINGLOG_HEAD_LOG")));
+
 fn main() -> ExitCode {
-    uringlog::cli::main()
+    uringlog::cli::main_of(VERSION)
 }

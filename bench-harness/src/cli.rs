@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::experiments::{Failure, chains, journal, load, splice};
+use crate::experiments::{Failure, journal, load};
 use crate::{compare, registry, report, run};
 
 /// Experiments on a partition log, with latency histograms, engine against engine.
@@ -22,13 +22,13 @@ enum Command {
     /// Run experiments, and write raw data and report to a new folder.
     Run(run::Options),
     /// Make the report anew from recorded data; with several folders, side by side.
-    Report(Report),
-    /// What differs between two runs, with confidence; fails on a regression beyond the noise.
+    Report(report::Options),
+    /// What differs between two runs, by a rank test; fails on a regression beyond the noise.
     Compare(Compare),
+    /// Run two builds in interleaved pairs and compare them: for a busy machine.
+    Pairs(compare::pairs::Options),
     /// Whether the histograms show a delay that is known: the same as `run self-test`.
     SelfTest(SelfTest),
-    /// From socket to file with two rings on one thread: linked chains against plain writes.
-    Chains(chains::Options),
     /// Turns of one shard that are durable on the device: the commit journal against linked syncs
     /// and plain files.
     Journal(journal::Options),
@@ -37,19 +37,18 @@ enum Command {
     Load(load::Load),
     /// How long a full commit journal takes to be put in place after a crash.
     Replay(journal::replay::Options),
-    /// Ranges of a file to sockets by linked splices, beside stalled readers; sendfile and
-    /// read+send as controls.
-    Splice(splice::Options),
+    #[command(hide = true)]
+    Chains(Replaced),
+    #[command(hide = true)]
+    Splice(Replaced),
 }
 
+/// Takes any arguments, so that the answer names the replacement and not a flag.
 #[derive(clap::Args)]
-struct Report {
-    /// Folders of runs.
-    #[arg(value_name = "DIR", required = true)]
-    folders: Vec<PathBuf>,
-    /// The report's file [default: report.md in the folder; required for several].
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
+#[command(disable_help_flag = true)]
+struct Replaced {
+    #[arg(allow_hyphen_values = true)]
+    _arguments: Vec<String>,
 }
 
 #[derive(clap::Args)]
@@ -60,6 +59,9 @@ struct Compare {
     /// Folder of the run after.
     #[arg(value_name = "DIR_B")]
     after: PathBuf,
+    /// Judge only figures whose name holds this text; may be repeated.
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
 }
 
 #[derive(clap::Args)]
@@ -81,18 +83,25 @@ pub fn execute(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Run(options) => run::run(options),
         Command::Report(options) => {
-            let written = report::write(&options.folders, options.out.as_deref())?;
+            let written = report::write(&options)?;
             println!("report: {}", written.display());
             Ok(())
         }
-        Command::Compare(options) => compare::run(&options.before, &options.after),
+        Command::Compare(options) => compare::run(&options.before, &options.after, &options.only),
+        Command::Pairs(options) => compare::pairs::run(&options),
         Command::SelfTest(options) => run::run(self_test(options)),
-        Command::Chains(options) => chains::run(&options),
+        Command::Chains(_) => Err(replaced("chains", "socket")),
         Command::Journal(options) => journal::run(&options),
         Command::Load(load) => load::run(&load),
         Command::Replay(options) => journal::replay::run(&options),
-        Command::Splice(options) => splice::run(&options),
+        Command::Splice(_) => Err(replaced("splice", "reads")),
     }
+}
+
+fn replaced(command: &str, part: &str) -> Failure {
+    Failure::Usage(format!(
+        "`{command}` is replaced by `bench-harness run uring --set part={part}`"
+    ))
 }
 
 fn self_test(options: SelfTest) -> run::Options {

@@ -4,41 +4,46 @@
 //! judged is part of the figure (`better` in `results.json`):
 //!
 //! - `exact`: values must be equal, in every round; any difference is a regression.
-//! - `lower` and `higher`: the ratio of the medians with a 95 % bootstrap interval. It is a
-//!   regression (or a gain) when the whole interval lies beyond the threshold: 10 %, or twice what
-//!   the calibration loops of the two runs differed by within themselves (middle half of the loop's
-//!   times, relative to their median) where that is more. With fewer than three rounds on either
-//!   side the interval knows nothing of the noise: the ranges of the two must not meet, and lie
-//!   apart by a factor of two at least, by the threshold where that is more.
+//! - `lower` and `higher`: the median must move by 10 %, and a one-sided rank test must agree:
+//!   Wilcoxon's for [`pairs`], else Mann-Whitney. One figure in twenty passes that by chance, so it
+//!   is only a suspect unless it also passes the correction for the number of figures, or all its
+//!   rounds have moved by 10 % and by more than they scatter. Fewer than three rounds allow no
+//!   test: the ranges must lie apart by a factor of two, or by twice the spread of the calibration
+//!   loops where that is more.
 //! - `none`: not judged.
 //!
 //! A figure that only one run has is listed and is no regression. An `exact` one that the second
 //! run lost is one: when it went about that cell and the cell did not end well, or has other
 //! figures there with the same parameters. What it was not asked for is not lost.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+pub mod pairs;
+mod shift;
 
-use serde_json::Value;
+use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
 
 use crate::experiments::Failure;
 use crate::experiments::measure::f64_of;
 use crate::record::output::CellState;
 use crate::record::{Better, Figure, Place};
+use crate::report::chart::digits;
 use crate::report::load::Run;
-use crate::report::stats::{ratio_interval, spread};
+use crate::report::ranks::{LEVEL, cutoff};
+use crate::report::stats::spread;
 use crate::run::noise::Noise;
+use shift::Shift;
 
 /// Less than this is no difference, however quiet the machine is.
 const THRESHOLD_MIN: f64 = 0.10;
 /// Factor that a median is worse by with too few rounds to know the noise.
 const FEW_ROUNDS_FACTOR: f64 = 2.0;
-const ROUNDS_MIN: usize = 3;
 
 /// How a figure of the second run stands to the first's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Verdict {
     Regression,
+    /// Worse on its own, but no more than one of so many figures may be by chance.
+    Suspect,
     Gain,
     OnlyBefore,
     OnlyAfter,
@@ -57,20 +62,31 @@ struct Compared {
 ///
 /// # Errors
 /// Folders without a run; a regression.
-pub fn run(before: &Path, after: &Path) -> Result<(), Failure> {
-    let (before, after) = (Run::load(before)?, Run::load(after)?);
+pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> {
+    let is_paired = pairs::are_paired(before, after);
+    let (mut before, mut after) = (Run::load(before)?, Run::load(after)?);
+    forget_new_parameters(&mut before.figures, &after.figures);
+    forget_new_parameters(&mut after.figures, &before.figures);
+    let names = |text: &String, it: &Figure| it.figure.contains(text);
+    if let Some(text) = only.iter().find(|text| !before.figures.iter().any(|it| names(text, it))) {
+        return Err(Failure::Usage(format!("--only {text}: A has no such figure")));
+    }
+    for run in [&mut before, &mut after] {
+        run.figures.retain(|it| only.is_empty() || only.iter().any(|text| names(text, it)));
+    }
     let threshold = threshold(&before.noise, &after.noise);
-    let after_it = After { figures: &after.figures, cells: &after.state.cells };
+    let after_it = After { figures: &after.figures, cells: &after.state.cells, is_paired };
     let compared = compare(&before.figures, &after_it, threshold);
     println!(
         "A: {} ({})\nB: {} ({})",
         before.label, before.state.command, after.label, after.state.command
     );
-    println!("threshold: {:.0} % (see the calibration loops)", 100.0 * threshold);
+    println!("{}", method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold));
     let count = |verdict| compared.iter().filter(|it| it.verdict == verdict).count();
     for one in &compared {
         match one.verdict {
             Verdict::Regression => println!("WORSE   {}: {}", one.name, one.text),
+            Verdict::Suspect => println!("suspect {}: {}", one.name, one.text),
             Verdict::Gain => println!("better  {}: {}", one.name, one.text),
             Verdict::OnlyBefore | Verdict::OnlyAfter | Verdict::Same => {}
         }
@@ -86,9 +102,45 @@ pub fn run(before: &Path, after: &Path) -> Result<(), Failure> {
         "{} figures: {worse} worse, {gains} better, {same} without difference",
         compared.len()
     );
+    if let suspects @ 1.. = count(Verdict::Suspect) {
+        println!("{suspects} suspect: measure again with more rounds, and name them with --only");
+    }
     match worse {
         0 => Ok(()),
         _ => Err(Failure::Wrong(format!("{worse} figures are worse beyond the noise"))),
+    }
+}
+
+fn method(rounds: u32, is_paired: bool, threshold: f64) -> String {
+    match (rounds, is_paired) {
+        (..3, _) => {
+            let factor = FEW_ROUNDS_FACTOR.max(1.0 + threshold);
+            format!("too few rounds for a rank test: it takes a factor of {factor:.1}")
+        }
+        (5.., true) => "interleaved pairs: Wilcoxon signed-rank test, 10 % or more".to_owned(),
+        _ => {
+            "Mann-Whitney test, 10 % or more; on a busy machine run five or more `pairs`".to_owned()
+        }
+    }
+}
+
+/// A parameter that only one version of the harness knows would keep all figures of its experiment
+/// from being matched. It is forgotten where it tells no figures of a name apart.
+fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
+    let known =
+        others.iter().flat_map(|it| it.parameters.keys().map(|name| (&it.place.experiment, name)));
+    let known: HashSet<_> = known.collect();
+    let mut named: BTreeMap<_, Vec<&mut Figure>> = BTreeMap::new();
+    for it in figures {
+        named.entry((it.place.experiment.clone(), it.figure.clone())).or_default().push(it);
+    }
+    for ((experiment, _), mut all) in named {
+        for (name, value) in all[0].parameters.clone() {
+            let is_new = !known.contains(&(&experiment, &name));
+            if is_new && all.iter().all(|it| it.parameters.get(&name) == Some(&value)) {
+                all.iter_mut().for_each(|it| drop(it.parameters.remove(&name)));
+            }
+        }
     }
 }
 
@@ -132,6 +184,8 @@ fn middle_half(values: impl Iterator<Item = u64>) -> f64 {
 struct After<'a> {
     figures: &'a [Figure],
     cells: &'a [CellState],
+    /// Each of its rounds was run next to the same round of the first.
+    is_paired: bool,
 }
 
 impl After<'_> {
@@ -160,10 +214,26 @@ fn has(cell: &Place, recorded: &Place) -> bool {
 
 fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared> {
     let (before, second, after) = (by_name(before), after, by_name(after.figures));
+    let timed = before.iter().filter(|it| matches!(it.1[0].better, Better::Lower | Better::Higher));
+    let shifts: BTreeMap<_, _> = timed
+        .filter_map(|(name, old)| Some((name, Shift::of(old, after.get(name)?, second.is_paired)?)))
+        .collect();
+    let cutoffs = [false, true].map(|is_worse| {
+        let chances = shifts.iter().filter_map(|(name, it)| {
+            Some(it.chances?[usize::from((before[*name][0].better == Better::Lower) == is_worse)])
+        });
+        cutoff(chances.collect())
+    });
     let mut compared: Vec<Compared> = Vec::new();
     for (name, old) in &before {
         let (verdict, text) = match after.get(name) {
-            Some(new) => judge(old, new, threshold),
+            Some(new) if old[0].better == Better::Exact => judge_exact(old, new),
+            Some(new) => match shifts.get(name) {
+                Some(shift) => {
+                    (judge(shift, old[0].better, cutoffs, threshold), told(shift, old, new))
+                }
+                None => (Verdict::Same, String::new()),
+            },
             None if old[0].better == Better::Exact && second.has_lost(old[0]) => {
                 (Verdict::Regression, format!("{} in A, nothing in B", old[0].value))
             }
@@ -194,15 +264,6 @@ fn by_name(figures: &[Figure]) -> BTreeMap<String, Vec<&Figure>> {
     named
 }
 
-fn judge(before: &[&Figure], after: &[&Figure], threshold: f64) -> (Verdict, String) {
-    let better = before[0].better;
-    match better {
-        Better::Exact => judge_exact(before, after),
-        Better::Lower | Better::Higher => judge_rate(before, after, threshold),
-        Better::None => (Verdict::Same, String::new()),
-    }
-}
-
 fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Verdict, String) {
     let expected = &before[0].value;
     let differs = |it: &&&Figure| it.value != *expected || it.unit != before[0].unit;
@@ -215,36 +276,36 @@ fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Verdict, String) {
     }
 }
 
-fn judge_rate(before: &[&Figure], after: &[&Figure], threshold: f64) -> (Verdict, String) {
-    let numbers = |of: &[&Figure]| of.iter().filter_map(|it| it.number()).collect::<Vec<f64>>();
-    let (old, new) = (numbers(before), numbers(after));
-    let interval = ratio_interval(&old, &new);
-    let (Some(interval), Some(of_old), Some(of_new)) = (interval, spread(&old), spread(&new))
-    else {
-        let values = [&before[0].value, &after[0].value].map(Value::to_string);
-        return (Verdict::Same, values.join(", then "));
-    };
-    let is_few = old.len().min(new.len()) < ROUNDS_MIN;
-    let beyond = if is_few { threshold.max(FEW_ROUNDS_FACTOR - 1.0) } else { threshold };
-    let ratio = of_new.median / of_old.median;
-    let (low, high) =
-        if is_few { (of_new.min / of_old.max, of_new.max / of_old.min) } else { interval };
-    let is_up = 1.0 + beyond < low;
-    let is_down = high < 1.0 / (1.0 + beyond);
-    let unit = &before[0].unit;
-    let (old, new) = (of_old.median, of_new.median);
-    let rounds = if is_few { ", few rounds" } else { "" };
-    let text = format!("{old} {unit}, then {new}: x {ratio:.2} ({low:.2} .. {high:.2}{rounds})");
-    let verdict = match (before[0].better, is_up, is_down) {
-        (Better::Lower, true, _) | (Better::Higher, _, true) => Verdict::Regression,
-        (Better::Lower, _, true) | (Better::Higher, true, _) => Verdict::Gain,
-        _ => Verdict::Same,
-    };
-    (verdict, text)
+/// `cutoffs` are the p-values that a gain and a regression must reach among all figures.
+fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Verdict {
+    let (is_up, least) = (0.0 < shift.moved.median, THRESHOLD_MIN.ln_1p());
+    let is_worse = is_up == (better == Better::Lower);
+    let found = if is_worse { Verdict::Regression } else { Verdict::Gain };
+    match shift.chances.map(|it| it[usize::from(is_up)]) {
+        None if FEW_ROUNDS_FACTOR.max(1.0 + threshold).ln() < shift.gap() => found,
+        Some(chance) if LEVEL < chance || shift.moved.median.abs() < least => Verdict::Same,
+        Some(chance) if chance <= cutoffs[usize::from(is_worse)] => found,
+        Some(_) if shift.scatter.max(least) < shift.gap() => found,
+        Some(_) if is_worse => Verdict::Suspect,
+        Some(_) | None => Verdict::Same,
+    }
+}
+
+fn told(shift: &Shift, before: &[&Figure], after: &[&Figure]) -> String {
+    let [old, new] = [before, after].map(|all| {
+        let numbers: Vec<f64> = all.iter().filter_map(|it| it.number()).collect();
+        digits(spread(&numbers).expect("a shift is of numbers").median)
+    });
+    let [low, ratio, high] = [shift.moved.min, shift.moved.median, shift.moved.max].map(f64::exp);
+    let chance = shift.chances.map(|it| format!("p = {}", digits(it[0].min(it[1]))));
+    let (chance, unit) = (chance.as_deref().unwrap_or("few rounds"), &before[0].unit);
+    format!("{old} {unit}, then {new}: x {ratio:.2} ({low:.2} .. {high:.2}, {chance})")
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
     use crate::record::{Place, Unit, unit};
 
@@ -268,7 +329,7 @@ mod tests {
     }
 
     fn done(figures: &[Figure]) -> After<'_> {
-        After { figures, cells: &[] }
+        After { figures, cells: &[], is_paired: false }
     }
 
     fn verdict(before: &[Figure], after: &[Figure]) -> Verdict {
@@ -293,7 +354,10 @@ mod tests {
     fn what_a_run_was_not_asked_for_is_not_lost() {
         let seed = figures("base_offsets", &[vec![0, 1028]], unit::OFFSET);
         let judged = |figures: &[Figure], cells: &[CellState]| {
-            compare(&seed, &After { figures, cells }, THRESHOLD_MIN).pop().expect("one").verdict
+            compare(&seed, &After { figures, cells, is_paired: false }, THRESHOLD_MIN)
+                .pop()
+                .expect("one")
+                .verdict
         };
         assert_eq!(judged(&[], &[]), Verdict::OnlyBefore);
         let cell = |state: &str, engine: &str| CellState {
@@ -321,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_judged_by_their_interval_and_direction() {
+    fn times_are_judged_by_their_ranks_and_direction() {
         let quiet = [100, 103, 98];
         let slower = [150, 149, 155];
         let times = |values: &[u64]| figures("p99", values, unit::NS);
@@ -329,12 +393,65 @@ mod tests {
         assert_eq!(verdict(&times(&quiet), &times(&slower)), Verdict::Regression);
         assert_eq!(verdict(&times(&slower), &times(&quiet)), Verdict::Gain);
         // One of three rounds reaches back: no confidence.
-        assert_eq!(verdict(&times(&quiet), &times(&[150, 149, 104])), Verdict::Same);
+        assert_eq!(verdict(&times(&quiet), &times(&[150, 149, 102])), Verdict::Same);
         let rates = |values: &[u64]| figures("rate", values, unit::RECORDS_PER_SECOND);
         assert_eq!(verdict(&rates(&slower), &rates(&quiet)), Verdict::Regression);
         assert_eq!(verdict(&rates(&quiet), &rates(&slower)), Verdict::Gain);
         let told = |values: &[u64]| figures("max", values, unit::NS.told());
         assert_eq!(verdict(&told(&quiet), &told(&slower)), Verdict::Same);
+    }
+
+    /// Regressions among 50 figures, of which the first is slower by a factor. The machine's speed
+    /// drifts by up to `drift` from round to round, and each value by up to 25 % on its own.
+    fn found(seed: u32, (rounds, drift): (u32, f64), slower: f64, is_paired: bool) -> usize {
+        let mut state = seed;
+        let mut random = || {
+            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            f64::from(state) / f64::from(u32::MAX)
+        };
+        let busy: Vec<f64> = (0..rounds).map(|_| drift.powf(random())).collect();
+        let [before, after] = [1.0, slower].map(|first| {
+            let figure = |number: u32| {
+                let factor = if number == 0 { first } else { 1.0 };
+                let values = busy.iter().map(|it| it * factor * 1.25f64.powf(random()));
+                figures(&number.to_string(), &values.collect::<Vec<_>>(), unit::NS)
+            };
+            (0..50).flat_map(figure).collect::<Vec<_>>()
+        });
+        // Noisy calibration loops have no say where there is a test.
+        let compared = compare(&before, &After { is_paired, ..done(&after) }, 5.0);
+        compared.iter().filter(|it| it.verdict == Verdict::Regression).count()
+    }
+
+    #[test]
+    fn pairs_find_on_a_busy_machine_what_separate_runs_cannot() {
+        let runs =
+            |slower| (0..20).filter(|seed| 0 < found(*seed, (12, 4.0), slower, true)).count();
+        assert_eq!((runs(1.25), found(0, (12, 4.0), 1.25, false)), (20, 0));
+        assert!(runs(1.0) <= 1, "false alarms");
+    }
+
+    #[test]
+    fn few_rounds_find_a_gross_regression_among_many_figures_and_seldom_one_that_is_none() {
+        for rounds in [3, 5] {
+            let runs = |slower| {
+                (0..20).filter(|seed| 0 < found(*seed, (rounds, 1.0), slower, false)).count()
+            };
+            assert_eq!(runs(3.0), 20);
+            assert!(runs(1.0) <= 1, "false alarms in {rounds} rounds");
+        }
+    }
+
+    #[test]
+    fn a_parameter_that_one_version_lacks_parts_no_figures() {
+        let (old, mut new) = (figures("p", &[1], unit::NS), figures("p", &[9, 9], unit::NS));
+        for it in &mut new {
+            it.parameters.insert("rates".to_owned(), 1.into());
+        }
+        new[0].parameters.insert("fixed_rate".to_owned(), 1.into());
+        forget_new_parameters(&mut new, &old);
+        let all = compare(&old, &done(&new), THRESHOLD_MIN).into_iter().map(|it| it.verdict);
+        assert_eq!(all.collect::<Vec<_>>(), [Verdict::Regression, Verdict::OnlyAfter]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! bench-harness run NAME...|all          run it: raw data, figures, report with pictures
 //! bench-harness report DIR...            the report anew, or several runs side by side
 //! bench-harness compare DIR_A DIR_B      what differs, and whether it is worse
+//! bench-harness pairs A B -- NAME...     two builds in turns, then compared
 //! ```
 //!
 //! [`registry`] says how an experiment is added, [`record`] what a run leaves behind, [`compare`]

@@ -8,14 +8,13 @@ pub mod write_ring;
 use std::fs::File;
 use std::io::{self, Read};
 use std::mem;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
-use rustix::net::RecvFlags;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -35,8 +34,6 @@ pub enum Op {
     Sync { file: RawFd },
     /// `recv` into the whole buffer.
     Receive { socket: RawFd, buffer: Vec<u8>, flags: i32 },
-    /// `recv` that is told to wait for readiness first (`IORING_RECVSEND_POLL_FIRST`).
-    ReceivePollFirst { socket: RawFd, buffer: Vec<u8> },
     /// `send` of `buffer[from..to]`.
     Send { socket: RawFd, buffer: Vec<u8>, from: usize, to: usize },
     /// The same without a copy where the network can do without (`SEND_ZC`): over when the kernel
@@ -185,23 +182,6 @@ impl Ring {
             }
         }
     }
-
-    /// Lets the thread's kernel workers run on these cores only. It covers all rings of the thread.
-    pub fn place_workers(&self, cores: &[usize]) -> io::Result<()> {
-        // SAFETY: an all-zero `cpu_set_t` is the empty set.
-        let mut set: libc::cpu_set_t = unsafe { mem::zeroed() };
-        for core in cores {
-            // SAFETY: `set` is a valid local set, and the macro checks nothing but its bounds,
-            // which a core number of this machine keeps.
-            unsafe { libc::CPU_SET(*core, &mut set) };
-        }
-        self.ring.submitter().register_iowq_aff(&set)
-    }
-
-    /// Bounds the kernel workers of this thread: for regular files, and for everything else.
-    pub fn bound_workers(&self, bounded: u32, unbounded: u32) -> io::Result<()> {
-        self.ring.submitter().register_iowq_max_workers(&mut [bounded, unbounded])
-    }
 }
 
 impl Drop for Ring {
@@ -260,7 +240,6 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
                 .flags(*flags)
                 .build()
         }
-        Op::ReceivePollFirst { socket, buffer } => receive_poll_first(*socket, buffer),
         Op::Send { socket, buffer, from, to } => {
             let part = &buffer[*from..*to];
             opcode::Send::new(types::Fd(*socket), part.as_ptr(), u32_of(part.len())).build()
@@ -287,27 +266,8 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
     }
 }
 
-fn receive_poll_first(socket: RawFd, buffer: &mut [u8]) -> squeue::Entry {
-    /// `IORING_RECVSEND_POLL_FIRST` of the kernel's `io_uring.h`.
-    const POLL_FIRST: u16 = 1;
-    opcode::Recv::new(types::Fd(socket), buffer.as_mut_ptr(), u32_of(buffer.len()))
-        .ioprio(POLL_FIRST)
-        .build()
-}
-
 fn poll_mask(events: libc::c_short) -> u32 {
     u32::from(events.unsigned_abs())
-}
-
-/// Appends what a socket holds right now to the buffer's spare room, by system call.
-pub fn receive_now(socket: impl AsFd, buffer: &mut BytesMut) -> io::Result<usize> {
-    let spare = buffer.spare_capacity_mut();
-    let ((received, _), _) = rustix::net::recv(socket, spare, RecvFlags::DONTWAIT)?;
-    let filled = received.len();
-    let whole = buffer.len() + filled;
-    // SAFETY: the kernel has just filled `filled` bytes behind the buffer's length.
-    unsafe { buffer.set_len(whole) };
-    Ok(filled)
 }
 
 /// Maps a file that nobody writes to or shortens any more, for reading.

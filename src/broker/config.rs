@@ -1,17 +1,30 @@
-//! Configuration: one TOML file and `--set NAME=VALUE`, with Kafka's property names.
+//! Configuration: a file (TOML or `server.properties`), variables and options, with Kafka's names.
 //!
-//! Later sources beat earlier ones for the same name (file, then `--set`, then a flag of its own).
+//! Later sources beat earlier ones for the same name (file, environment, command line).
 //! Between names that mean the same Kafka's precedence holds, wherever they stand:
 //! `log.retention.ms` beats `log.retention.minutes` beats `log.retention.hours`, and a topic's
 //! config beats them all.
 
+mod address;
+mod authorizer;
 mod coordinator_settings;
 mod coordinators;
 mod describe;
 mod dynamic;
+mod environment;
+mod file;
 mod groups;
+mod listeners;
 mod markdown;
+mod notes;
+mod prefixed;
+mod properties;
+mod providers;
+mod refusals;
+mod security;
+mod security_settings;
 mod server_settings;
+mod sift;
 mod source;
 mod table;
 mod topic;
@@ -20,25 +33,36 @@ mod unsupported;
 mod value;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+pub use address::{ADDRESS_DEFAULT, HostPort};
+pub use authorizer::AuthorizerConfig;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};
 pub use describe::{
-    ConfigSource, Described, Synonym, describe_address, describe_common, describe_logger,
+    ConfigSource, Described, Synonym, describe_common, describe_listeners, describe_logger,
     describe_metrics, describe_server, describe_topic,
 };
 pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
     validate_dynamic,
 };
+pub use file::{read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
+pub use listeners::ListenerConfig;
 pub use markdown::markdown_table;
+pub use notes::Notes;
+pub use prefixed::{HTTP_LISTENER, ListenerSettings};
+pub use providers::Providers;
+pub use security::is_secret;
 pub use source::Origin;
 pub use topic::{TopicConfigError, TopicConfigs};
 pub use value::TypeCode;
 
+use crate::log::SyncPolicy;
 use crate::log::config::Durability;
+use crate::ring::Writes;
 use crate::shard::{CleanerOptions, JournalMode, JournalOptions};
 use crate::units::{BrokerId, ByteCount};
 use source::{Given, SyntaxError};
@@ -46,11 +70,20 @@ use source::{Given, SyntaxError};
 /// Largest configuration file that is read, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
+const LISTEN: &str = "uringlog.listen";
+const ADVERTISE: &str = "uringlog.advertise";
+
 /// Where to look for settings.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--config`.
     pub file: Option<PathBuf>,
+    /// Variables and their values.
+    pub environment: BTreeMap<String, OsString>,
+    /// `--kafka-env`.
+    pub reads_kafka_variables: bool,
+    /// Options that stand for a setting, such as `--listen`, and their values.
+    pub flags: Vec<(&'static str, String)>,
     /// Each `--set`.
     pub set: Vec<String>,
     /// `--durability`.
@@ -67,6 +100,24 @@ pub struct ServerConfig {
     pub node_id: BrokerId,
     /// `log.dirs` or `log.dir`, when given.
     pub directory: Option<PathBuf>,
+    /// `uringlog.listen`.
+    pub listen: HostPort,
+    /// `uringlog.advertise`.
+    pub advertise: Option<HostPort>,
+    /// At least one; the first has the two addresses above.
+    pub listeners: Vec<ListenerConfig>,
+    /// `uringlog.http`.
+    pub http: Option<HostPort>,
+    /// `uringlog.metrics.token.file`.
+    pub http_token_file: Option<PathBuf>,
+    /// `uringlog.metrics.public`.
+    pub is_http_public: bool,
+    /// `uringlog.metrics.series.max`.
+    pub series_max: usize,
+    /// `uringlog.shards`, when given.
+    pub shards: Option<usize>,
+    /// `uringlog.engine`.
+    pub engine: String,
     /// `num.partitions`.
     pub partitions_default: u32,
     /// `auto.create.topics.enable`.
@@ -75,7 +126,7 @@ pub struct ServerConfig {
     pub request_bytes_max: ByteCount,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: ByteCount,
-    /// `max.connections`, for each shard.
+    /// `max.connections` at the start.
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`, for each shard.
     pub fetch_sessions_max: u32,
@@ -91,22 +142,34 @@ pub struct ServerConfig {
     pub log_start_checkpoint_ms: u64,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_ms: u64,
+    /// `authorizer.class.name` and what goes with it; `None` allows everything.
+    pub authorizer: Option<AuthorizerConfig>,
     /// What groups and transactions are configured with.
     pub coordinators: CoordinatorConfig,
     /// `log.cleaner.enable` and the others of the cleaner, of all shards.
     pub cleaner: CleanerOptions,
     /// `journal.enable`, `journal.bytes` and `journal.plan.bytes.max`.
     pub journal: JournalOptions,
+    /// `uringlog.sync.*`; `None` without background syncs.
+    pub sync: Option<SyncPolicy>,
+    /// `uringlog.scrub.bytes.per.second`; 0 without the scrubber.
+    pub scrub_bytes_per_second: u64,
+    /// `uringlog.scrub.interval.ms`.
+    pub scrub_interval_ms: u64,
     /// `uringlog.splice.bytes.min`.
     pub splice_bytes_min: ByteCount,
     /// `uringlog.frames.bytes.max`.
     pub frames_bytes_max: ByteCount,
     /// `uringlog.connection.pipeline.max`.
     pub pipeline_max: u32,
+    /// `uringlog.connection.follow.enable`.
+    pub connections_follow: bool,
     /// `uringlog.ring.entries`.
     pub ring_entries: u32,
     /// `uringlog.ring.files.max`.
     pub ring_files_max: u32,
+    /// `uringlog.ring.writes`; `None` for auto.
+    pub ring_writes: Option<Writes>,
     /// `uringlog.pipes.max`.
     pub pipes_max: u32,
     /// `uringlog.workers.bounded.max`.
@@ -122,6 +185,13 @@ pub struct ServerConfig {
 struct Value {
     text: String,
     origin: Origin,
+}
+
+impl Value {
+    fn shown(&self, name: &str) -> &str {
+        let is_secret = prefixed::setting(name).is_some_and(|it| it.kind == value::Kind::Password);
+        if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
+    }
 }
 
 /// Something about a setting that can't be obeyed, and where it stands.
@@ -153,15 +223,15 @@ pub enum ConfigFault {
         /// What was perhaps meant.
         hint: Option<String>,
     },
-    /// Kafka knows the name, but it means nothing here.
-    #[error("{origin}: {name} is known to Kafka but not supported here: {instead}")]
-    Unsupported {
+    /// It can't be obeyed, and must not be ignored.
+    #[error("{origin}: {name} is refused: {why}")]
+    Refused {
         /// Where.
         origin: Origin,
         /// The name.
         name: String,
-        /// Why, or what to do instead.
-        instead: &'static str,
+        /// Why, and what to do instead.
+        why: String,
     },
     /// A value out of range or of another type.
     #[error("{origin}: invalid value {value:?} for {name}: {why} (allowed: {allowed})")]
@@ -185,6 +255,20 @@ pub enum ConfigFault {
         /// Which and why.
         text: String,
     },
+}
+
+impl ConfigFault {
+    /// Where it stands, unless it is about a whole file.
+    pub fn origin(&self) -> Option<&Origin> {
+        match self {
+            ConfigFault::Unreadable { .. } => None,
+            ConfigFault::Syntax { origin, .. }
+            | ConfigFault::Unknown { origin, .. }
+            | ConfigFault::Refused { origin, .. }
+            | ConfigFault::Value { origin, .. }
+            | ConfigFault::Contradiction { origin, .. } => Some(origin),
+        }
+    }
 }
 
 struct Hint<'a>(&'a Option<String>);
@@ -211,25 +295,38 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
+/// All that there is to say about a configuration.
+#[derive(Clone, Debug)]
+pub struct Review {
+    /// Not to be served with while there are faults.
+    pub config: ServerConfig,
+    /// What has no effect.
+    pub notes: Notes,
+    /// What is refused, in the order of the lines.
+    pub faults: Vec<ConfigFault>,
+}
+
+impl Review {
+    /// The configuration, if it can be obeyed.
+    ///
+    /// # Errors
+    /// Its faults.
+    pub fn accepted(self) -> Result<(ServerConfig, Notes), ConfigError> {
+        if self.faults.is_empty() {
+            Ok((self.config, self.notes))
+        } else {
+            Err(ConfigError(self.faults))
+        }
+    }
+}
+
 impl ServerConfig {
     /// Reads the sources and checks all settings.
     ///
     /// # Errors
     /// Every fault of every source.
     pub fn load(sources: &Sources) -> Result<ServerConfig, ConfigError> {
-        let (mut given, mut errors) = (Vec::new(), Vec::new());
-        if let Some(path) = &sources.file {
-            let text = read_file(path).map_err(|fault| ConfigError(vec![fault]))?;
-            (given, errors) = source::parse_file(path, &text);
-        }
-        for argument in &sources.set {
-            match source::parse_set(argument) {
-                Ok(setting) => given.push(setting),
-                Err(error) => errors.push(error),
-            }
-        }
-        given.extend(sources.durability.map(durability_flag));
-        ServerConfig::check(given, errors)
+        ServerConfig::review(sources).accepted().map(|(config, _)| config)
     }
 
     /// The defaults, in the device tier.
@@ -237,10 +334,16 @@ impl ServerConfig {
         ServerConfig::load(&Sources::default()).expect("the defaults are valid, a test says")
     }
 
-    fn check(given: Vec<Given>, errors: Vec<SyntaxError>) -> Result<ServerConfig, ConfigError> {
-        let syntax =
-            |SyntaxError { origin, text }: SyntaxError| ConfigFault::Syntax { origin, text };
-        let mut faults: Vec<_> = errors.into_iter().map(syntax).collect();
+    /// Reads the sources, and says what becomes of each setting.
+    pub fn review(sources: &Sources) -> Review {
+        let mut notes = Notes::default();
+        let (written, mut faults) = gather(sources, &mut notes);
+        let pairs = written.iter().map(|it| (it.name.as_str(), it.value.as_str()));
+        let providers = Providers::new(pairs, &sources.environment);
+        let written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let without_host = listeners::without_host(&written);
+        let (given, refused) = sift::sift(written.clone(), &providers, &mut notes);
+        faults.extend(refused);
         let mut values = BTreeMap::new();
         for setting in given {
             match check_one(setting) {
@@ -251,9 +354,26 @@ impl ServerConfig {
                 Err(fault) => faults.push(fault),
             }
         }
-        let config = ServerConfig::from_values(values);
+        let mut config = ServerConfig::from_values(values);
+        config.listeners = listeners::all(&written, &config);
         faults.extend(config.contradictions());
-        if faults.is_empty() { Ok(config) } else { Err(ConfigError(faults)) }
+        faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
+        faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
+        notes.warnings.extend(config.shadowed());
+        notes.warnings.extend(security::idle(&config));
+        notes.warnings.extend(authorizer::doubt(&config));
+        Review { config, notes, faults }
+    }
+
+    /// That clients would be told an address which nobody can connect to.
+    fn unreachable(&self) -> Option<ConfigFault> {
+        let Value { text, origin } = self.given.get(ADVERTISE).or(self.given.get(LISTEN))?.clone();
+        let reason = address::unusable(&self.advertise.as_ref().unwrap_or(&self.listen).host)?;
+        let text = format!(
+            "{text} is {reason}; clients can't connect to that address: say with --advertise \
+             HOST:PORT (or advertised.listeners) what they should use"
+        );
+        Some(ConfigFault::Contradiction { origin, text })
     }
 
     fn from_values(given: BTreeMap<&'static str, Value>) -> ServerConfig {
@@ -262,6 +382,15 @@ impl ServerConfig {
         ServerConfig {
             node_id: BrokerId(values.int("node.id")),
             directory: values.directory(),
+            listen: values.parsed(LISTEN).expect("it has a default"),
+            advertise: values.parsed(ADVERTISE),
+            listeners: Vec::new(),
+            http: values.parsed("uringlog.http"),
+            http_token_file: values.parsed("uringlog.metrics.token.file"),
+            is_http_public: values.text("uringlog.metrics.public") == "true",
+            series_max: values.parsed("uringlog.metrics.series.max").expect("it has a default"),
+            shards: values.parsed("uringlog.shards"),
+            engine: values.text("uringlog.engine").to_owned(),
             partitions_default: values.count("num.partitions"),
             creates_topics: values.text("auto.create.topics.enable") == "true",
             request_bytes_max: values.bytes("socket.request.max.bytes"),
@@ -280,6 +409,7 @@ impl ServerConfig {
                 .0,
             coordinators: CoordinatorConfig::from_values(&values),
             cleaner: values.cleaner(),
+            authorizer: AuthorizerConfig::from_values(&values),
             journal: JournalOptions {
                 mode: match values.text("journal.enable") {
                     "true" => JournalMode::Always,
@@ -289,11 +419,16 @@ impl ServerConfig {
                 bytes: ByteCount(values.bytes("journal.bytes").0.next_multiple_of(4096)),
                 plan_bytes_max: values.bytes("journal.plan.bytes.max"),
             },
+            sync: values.sync_policy(),
+            scrub_bytes_per_second: values.bytes("uringlog.scrub.bytes.per.second").0,
+            scrub_interval_ms: values.bytes("uringlog.scrub.interval.ms").0,
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
+            connections_follow: values.text("uringlog.connection.follow.enable") == "true",
             pipeline_max: values.count("uringlog.connection.pipeline.max"),
             ring_entries: values.count("uringlog.ring.entries").next_power_of_two(),
             ring_files_max: values.count("uringlog.ring.files.max"),
+            ring_writes: Writes::named(values.text("uringlog.ring.writes")),
             pipes_max: values.count("uringlog.pipes.max"),
             workers_bounded_max: values.count("uringlog.workers.bounded.max"),
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
@@ -301,6 +436,16 @@ impl ServerConfig {
             layers: dynamic::Layers::default(),
             given,
         }
+    }
+
+    /// The settings that aren't defaults: where from, name and value.
+    pub fn given(&self) -> impl Iterator<Item = (&Origin, &str, &str)> {
+        self.given.iter().map(|(name, value)| (&value.origin, *name, value.shown(name)))
+    }
+
+    /// What an acknowledgement promises, unless a topic says otherwise.
+    pub fn durability(&self) -> Durability {
+        TopicConfigs::new(self).resolve(&BTreeMap::new()).durability()
     }
 
     /// Settings that are given and have no effect, because another one beats them; one line each.
@@ -327,7 +472,13 @@ impl ServerConfig {
         self.value("transaction.partition.verification.enable") == Some("true")
     }
 
-    fn value(&self, name: &str) -> Option<&str> {
+    /// Whether the HTTP port speaks TLS.
+    pub fn has_https(&self) -> bool {
+        self.value("uringlog.metrics.tls") == Some("true")
+    }
+
+    /// What goes for a setting, a secret one too.
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         Values(&self.given).optional(name)
     }
 
@@ -352,8 +503,16 @@ impl ServerConfig {
         for name in ["log.dirs", "log.dir"] {
             let several = self.given.get(name).filter(|value| value.text.contains(','));
             if several.is_some() {
-                let text = format!("{name}: exactly one data directory is supported");
+                let text = format!(
+                    "{name}: exactly one data directory is supported; join the disks (LVM, RAID), \
+                     or move all partitions into one directory with Kafka first"
+                );
                 faults.push(contradiction(name, text));
+            }
+            if self.given.get(name).is_some_and(|value| is_meant_for_a_shell(&value.text)) {
+                let why =
+                    "quotes, ~ and $ would be part of the directory's name; write the full path";
+                faults.push(contradiction(name, format!("{name}: {why}")));
             }
         }
         let retention = topic::server_value(self, "retention.ms");
@@ -369,6 +528,8 @@ impl ServerConfig {
                 ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
             faults.push(contradiction(least, format!("{least} exceeds {most}")));
         }
+        let of_acls = authorizer::contradictions(&Values(&self.given));
+        faults.extend(of_acls.into_iter().map(|(name, text)| contradiction(name, text)));
         let of_groups = self.coordinators.contradictions();
         faults.extend(of_groups.into_iter().map(|(name, text)| contradiction(&name, text)));
         faults
@@ -388,6 +549,10 @@ impl<'a> Values<'a> {
         self.optional(name).expect("the setting exists and has a default")
     }
 
+    fn parsed<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+        self.optional(name)?.parse().ok()
+    }
+
     fn number(&self, name: &str) -> i64 {
         self.text(name).parse().expect("the value was checked against its type")
     }
@@ -403,6 +568,15 @@ impl<'a> Values<'a> {
     fn bytes(&self, name: &str) -> ByteCount {
         let number = u64::try_from(self.number(name));
         ByteCount(number.expect("the value was checked against its range"))
+    }
+
+    fn sync_policy(&self) -> Option<SyncPolicy> {
+        let interval_ms = self.bytes("uringlog.sync.interval.ms").0;
+        (interval_ms != 0).then(|| SyncPolicy {
+            interval_ms,
+            bytes: self.bytes("uringlog.sync.bytes"),
+            syncs_per_second: self.bytes("uringlog.sync.per.second").0,
+        })
     }
 
     fn cleaner(&self) -> CleanerOptions {
@@ -431,29 +605,41 @@ impl<'a> Values<'a> {
     }
 }
 
+/// Unless a directory of that very name exists, and may hold records.
+fn is_meant_for_a_shell(path: &str) -> bool {
+    path.starts_with(['~', '$', '"', '\'', '“', '”', '„', '‘']) && !PathBuf::from(path).exists()
+}
+
 /// Limits of rates from here on are none: 2^53 bytes per second.
 const LIMITED_RATE_MAX: f64 = 9_007_199_254_740_992.0;
 
-fn read_file(path: &Path) -> Result<String, ConfigFault> {
-    let shown = path.display().to_string();
-    let unreadable = |why: String| ConfigFault::Unreadable { path: shown.clone(), why };
-    let length = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(unreadable(format!("{length} bytes, at most {FILE_BYTES_MAX} are read")));
+/// All that the sources say, the weakest first, and what in them is no setting.
+fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>) {
+    let (mut given, mut errors) = match sources.file.as_deref().map(file::read).transpose() {
+        Ok(read) => read.unwrap_or_default(),
+        Err(fault) => return (Vec::new(), vec![fault]),
+    };
+    given.extend(environment::read(sources, notes));
+    for argument in &sources.set {
+        match source::parse_set(argument) {
+            Ok(setting) => given.push(setting),
+            Err(error) => errors.push(error),
+        }
     }
-    std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))
+    for (flag, value) in &sources.flags {
+        given.push(Given::new(flag.trim_start_matches('-'), value.clone(), Origin::Flag(flag)));
+    }
+    given.extend(sources.durability.map(|it| durability_setting(it, Origin::Flag("--durability"))));
+    let syntax = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
+    (given, errors.into_iter().map(syntax).collect())
 }
 
-fn durability_flag(durability: Durability) -> Given {
+fn durability_setting(durability: Durability, origin: Origin) -> Given {
     let value = match durability {
         Durability::Device => 1,
         Durability::PageCache => i64::MAX,
     };
-    Given {
-        name: DURABILITY_SETTING.to_owned(),
-        value: value.to_string(),
-        origin: Origin::Flag("--durability"),
-    }
+    Given::new(DURABILITY_SETTING, value.to_string(), origin)
 }
 
 const DURABILITY_SETTING: &str = "log.flush.interval.messages";
@@ -466,22 +652,25 @@ fn repeated(
     values: &BTreeMap<&'static str, Value>,
 ) -> Option<ConfigFault> {
     let now = &values[name];
-    let is_file = |value: &Value| matches!(value.origin, Origin::File { .. });
-    if is_file(before) != is_file(now) || before.text == now.text {
+    if before.origin.rank() != now.origin.rank() || before.text == now.text {
         return None;
     }
-    let text = format!("{name} is {}, but {} says {}", now.text, before.origin, before.text);
+    let text =
+        format!("{name} is {}, but {} says {}", now.shown(name), before.origin, before.shown(name));
     Some(ConfigFault::Contradiction { origin: now.origin.clone(), text })
 }
 
 fn check_one(given: Given) -> Result<(&'static str, Value), ConfigFault> {
-    let Given { name, value, origin } = given;
-    let Some(setting) = table::server(&name) else {
+    let Given { name, value, origin, .. } = given;
+    let Some(setting) = prefixed::setting(&name) else {
         return Err(not_a_setting(name, origin));
     };
     match setting.kind.check(&value) {
         Ok(text) => Ok((setting.name, Value { text, origin })),
-        Err(why) => {
+        Err(mut why) => {
+            if setting.kind == table::ONE {
+                why.push_str("; there is no replication, so set it to 1 if one copy is enough");
+            }
             let allowed = setting.kind.to_string();
             Err(ConfigFault::Value { origin, name: setting.name, value, why, allowed })
         }
@@ -499,10 +688,7 @@ fn not_a_setting(name: String, origin: Origin) -> ConfigFault {
         };
         return ConfigFault::Unknown { origin, name, hint: Some(hint) };
     }
-    if let Some(instead) = table::unsupported(&name) {
-        return ConfigFault::Unsupported { origin, name, instead };
-    }
-    let nearest = table::nearest(&name, server_settings::SERVER.iter().map(|one| one.name));
+    let nearest = table::nearest(&name, table::names_that_matter());
     let hint = nearest.map(|known| format!("did you mean {known}?"));
     ConfigFault::Unknown { origin, name, hint }
 }

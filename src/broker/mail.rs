@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::broker::directory::{PartitionKey, PartitionReport};
-use crate::broker::errors::Refusal;
-use crate::broker::image::{Image, Overrides, Topic};
+use crate::broker::files::directory::{PartitionKey, PartitionReport};
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::{Image, Overrides, Topic};
+use crate::broker::peers::Letter;
 use crate::format::kraft::MetadataRecord;
 use crate::format::names::TopicName;
-use crate::log::RecoveryReport;
-use crate::shard::ShardStats;
+use crate::log::{JournalError, RecoveryReport};
+use crate::shard::{JournalFile, ShardStats};
 use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
 /// What a change means for the image as it is when its turn comes: the records that make it, or why
@@ -44,6 +45,11 @@ pub enum ControllerOrder {
         /// Where the answers go.
         answer: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },
+    /// Write the checkpoint files now.
+    Checkpoint {
+        /// Hears when they are durable.
+        answer: oneshot::Sender<Result<(), Refusal>>,
+    },
     /// Reserve a block of producer ids for a shard.
     ProducerIds {
         /// Where the block goes.
@@ -60,12 +66,10 @@ pub struct NewTopic {
     pub partitions: u32,
     /// Its configs.
     pub overrides: Overrides,
-    /// The shard that is to have partition 0, if the client says so; the others follow.
-    pub first_shard: Option<usize>,
 }
 
-/// Producer ids that one shard may give out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Producer ids that may be given out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ProducerIdBlock {
     /// The next one to give out.
     pub next: i64,
@@ -75,38 +79,59 @@ pub struct ProducerIdBlock {
 
 /// To a shard.
 pub enum ShardOrder {
-    /// Make partitions and image agree, then show the image to clients.
+    /// Open the commit journal; the first order, where there is one.
+    Journal {
+        /// Made ready.
+        file: JournalFile,
+        /// Told how it went.
+        answer: std::sync::mpsc::Sender<Result<(), JournalError>>,
+    },
+    /// Follow an image by one phase.
     Publish {
         /// The image.
         image: Arc<Image>,
+        /// How far.
+        phase: Phase,
         /// Told when all partitions of this shard have followed.
         answer: oneshot::Sender<Applied>,
     },
-    /// The controller's last word at the start: partitions are open, clients may come.
+    /// The controller's last word at the start: topics are known, clients may come.
     Serve,
     /// What the checkpoint files need.
     Report {
         /// Where it goes.
         answer: oneshot::Sender<Vec<PartitionReport>>,
     },
-    /// What the scrape needs.
+    /// Its counters and histograms.
     Stats {
         /// Where it goes.
         answer: oneshot::Sender<ShardStats>,
     },
+    /// Something that only looks, and so waits for no other order.
+    Look(Letter),
     /// Let due answers leave and close everything in order; the thread's result says how it went.
     Stop,
+}
+
+/// Any shard may be asked for any partition, so none shows a topic before all have their part of
+/// it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// New partitions are opened or made, new settings taken.
+    Prepare,
+    /// Clients see the image; partitions that it lacks are retired.
+    Show,
 }
 
 /// How a shard followed an image.
 #[derive(Default, Debug)]
 pub struct Applied {
+    /// Topics that found records without a topic id in the place of a partition.
+    pub adopting: Vec<TopicId>,
     /// Partitions whose log has a newer leader epoch than the image: recovery bumped it.
     pub epochs: Vec<(TopicId, PartitionId, LeaderEpoch)>,
     /// Partitions that should be there and are not, with the reason.
     pub failed: Vec<(TopicId, PartitionId, String)>,
-    /// Partitions that were opened, with what was found.
-    pub opened: Vec<Opened>,
 }
 
 /// A partition that was opened, with what was found.
@@ -119,4 +144,6 @@ pub struct Closed {
     pub reports: Vec<PartitionReport>,
     /// Why partitions could not be closed; empty after a clean stop.
     pub failed: Vec<String>,
+    /// How many still wait for their recovery.
+    pub unrecovered: usize,
 }

@@ -1,44 +1,19 @@
+//! *Internal.*
 //! Topics, partitions and the protocol's APIs on top of the shards.
 //!
 //! Every shard has a [`node`]: its partitions and the image that clients are shown. Shard 0 has the
-//! [`controller`] besides, through which all changes go, and which keeps them in the
-//! [`metadata_log`]. [`server`] starts and stops all of it.
+//! [`control::controller`] besides, through which all changes go. [`start`] starts and stops all
+//! of it. The modules stand in the order in which they build on each other.
 
 pub mod config;
 
-pub mod errors;
+pub mod metadata;
 
-pub mod placement;
+pub mod files;
 
-pub mod capacity;
+pub mod clients;
 
-pub mod image;
-
-pub mod settings;
-
-pub mod alterations;
-
-pub mod log_levels;
-
-pub mod quota;
-
-pub mod sessions;
-
-mod throttle;
-
-mod journals;
-
-mod ports;
-
-pub mod recover;
-
-pub mod checkpoints;
-
-pub mod directory;
-
-pub mod leftovers;
-
-pub mod sweep;
+pub mod listeners;
 
 pub mod mail;
 
@@ -46,27 +21,43 @@ pub mod peers;
 
 pub mod node;
 
-pub mod apply;
+pub mod homes;
 
-pub mod topics;
+mod throttle;
 
-pub mod metadata_log;
+pub mod authorization;
 
-pub mod controller;
+pub mod control;
 
 pub mod coordinators;
 
 pub mod api;
 
+mod login;
+
 pub mod service;
 
-pub mod chores;
+pub mod monitor;
 
-pub mod server;
+mod scrubber;
 
-pub mod metrics;
+pub mod start;
 
-pub mod http;
+pub use start::cores::default_shards;
+pub use start::ports::Listen;
+pub use start::recover::{RecoverError, Recovery, recover};
+pub use start::server::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
 
-pub use recover::{RecoverError, Recovery, recover};
-pub use server::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
+// The paths that release 0.1.0 has.
+#[doc(hidden)]
+pub use clients::{quota, sessions};
+#[doc(hidden)]
+pub use control::{apply, controller, leftovers, metadata_log, topics};
+#[doc(hidden)]
+pub use files::{capacity, checkpoints, directory, sweep};
+#[doc(hidden)]
+pub use metadata::{alterations, errors, image, log_levels, placement, settings};
+#[doc(hidden)]
+pub use monitor::{http, metrics};
+#[doc(hidden)]
+pub use start::{chores, recover, server};

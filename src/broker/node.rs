@@ -1,31 +1,41 @@
 //! One shard's share of the broker: its partitions, the image that clients are shown, the way to
 //! the controller.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
+use crate::broker::authorization::audit::Denials;
+use crate::broker::authorization::cache::Cache;
+use crate::broker::clients::copies::Copies;
+use crate::broker::clients::quota::{Limits, Meters};
+use crate::broker::clients::sessions::Sessions;
 use crate::broker::config::ServerConfig;
+use crate::broker::control::openings::Openings;
 use crate::broker::coordinators::Coordinators;
-use crate::broker::directory::{Checkpoints, DataDirectory, Found, FoundPartitions, PartitionKey};
-use crate::broker::errors::{Complaints, Refusal};
-use crate::broker::image::{Image, Topic};
-use crate::broker::log_levels::LogLevels;
+use crate::broker::files::directory::{DataDirectory, PartitionKey};
+use crate::broker::files::past::Past;
+use crate::broker::listeners::Listeners;
 use crate::broker::mail::{ControllerOrder, Decide, NewTopic, ProducerIdBlock};
-use crate::broker::peers::Peers;
-use crate::broker::placement::{broker_of, shard_of};
-use crate::broker::quota::Meters;
-use crate::broker::sessions::Sessions;
+use crate::broker::metadata::acls::Acls;
+use crate::broker::metadata::errors::{Complaints, Refusal};
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::log_levels::LogLevels;
+use crate::broker::peers::{Letter, Peers};
+use crate::broker::start::progress::Progress;
+use crate::format::kraft::MetadataRecord;
 use crate::format::properties::DirectoryId;
-use crate::shard::{Engine, Mailbox, Partition};
+use crate::net::ConnectionInfo;
+use crate::shard::{Engine, Mailbox, Partition, Post, Pulse};
 use crate::units::{BrokerId, PartitionId, ProducerId, TopicId, usize_of};
 use crate::wire::error::ErrorCode;
-use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicKey};
+use crate::wire::topics::{NodeEndpoint, TopicKey};
 
 /// How long a request waits for the controller before it says REQUEST_TIMED_OUT.
 pub const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -36,70 +46,57 @@ pub struct Shared {
     pub config: ServerConfig,
     /// The data directory.
     pub directory: PathBuf,
-    /// The broker's own id: on disk the only one, on the wire that of shard 0.
+    /// The broker's id.
     pub node: BrokerId,
-    /// The shards as clients see them.
-    pub brokers: Brokers,
+    /// The broker as clients are told to reach it, for each listener.
+    pub endpoints: Vec<NodeEndpoint>,
+    /// Their certificates, users and limits.
+    pub listeners: Listeners,
     /// How many shards there are.
     pub shards: usize,
+    /// Whether each of them runs.
+    pub pulses: Vec<Pulse>,
+    /// Files that one shard lends to others at a time.
+    pub lent_files_max: usize,
+    /// What shards have copied for one another instead.
+    pub copies: Copies,
+    /// When the broker started.
+    pub started: Instant,
+    /// What clients with a quota have sent and fetched, on whichever shard. Nobody else takes this
+    /// lock.
+    pub meters: std::sync::Mutex<Meters>,
     /// The cluster's id.
     pub cluster_id: String,
     /// The data directory's id.
     pub directory_id: DirectoryId,
-    /// Whether the last run ended in order.
-    pub was_clean: bool,
-    /// What the checkpoint files said at the start.
-    pub checkpoints: Checkpoints,
-    /// The partitions that lay in the directory at the start.
-    pub found: FoundPartitions,
+    /// What the last run has left; see [`Shared::past`].
+    pub past: OnceLock<Past>,
+    /// How far the start has come.
+    pub progress: Progress,
+    /// Whether the broker is being stopped.
+    pub is_stopping: AtomicBool,
+    /// Held from asking the shards until the checkpoint files say it.
+    pub checkpointing: std::sync::Mutex<()>,
+    /// One block for all shards, so that each has ids while the controller's shard hangs.
+    pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
     /// The files at the data directory's root.
     pub root: Arc<DataDirectory>,
     /// Levels of what this process logs, where they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
 }
 
-/// The brokers of the cluster as clients should see them: all shards.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Brokers {
-    /// Id of the first; the others follow.
-    pub node: BrokerId,
-    /// The host that clients reach them under.
-    pub host: String,
-    /// The port of each.
-    pub ports: Vec<u16>,
-}
-
-impl Brokers {
-    /// Those of a broker that nobody can reach.
-    pub fn none(node: BrokerId) -> Brokers {
-        Brokers { node, host: String::new(), ports: Vec::new() }
+impl Shared {
+    /// A client is told the address of the listener that it came by.
+    pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
+        &self.endpoints[connection.entrance().number]
     }
 
-    /// Id, host and port of each.
-    pub fn iter(&self) -> impl Iterator<Item = (BrokerId, &str, u16)> {
-        let ports = self.ports.iter().enumerate();
-        ports.map(|(shard, port)| (broker_of(self.node, shard), self.host.as_str(), *port))
-    }
-
-    /// Where one of them can be reached.
-    pub fn endpoint(&self, id: BrokerId) -> Option<NodeEndpoint> {
-        let (id, host, port) = self.iter().find(|(known, _, _)| *known == id)?;
-        Some(NodeEndpoint { id, host: host.to_owned(), port })
-    }
-}
-
-/// A partition that could not be had, as Produce and Fetch tell it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NotHere {
-    /// What the client sees.
-    pub code: ErrorCode,
-    /// Who leads the partition, when another shard does.
-    pub leader: Option<CurrentLeader>,
-}
-
-impl From<ErrorCode> for NotHere {
-    fn from(code: ErrorCode) -> NotHere {
-        NotHere { code, leader: None }
+    /// What the last run has left.
+    ///
+    /// # Panics
+    /// While the journals are being replayed: there is no image yet, and no partition.
+    pub fn past(&self) -> &Past {
+        self.past.get().expect("the controller starts when it is known")
     }
 }
 
@@ -125,16 +122,23 @@ pub struct Node {
     controller: Mailbox<ControllerOrder>,
     serving: Cell<bool>,
     told_serving: Notify,
-    producer_ids: Mutex<ProducerIdBlock>,
+    /// Held while this shard asks for more producer ids.
+    asking_for_ids: Mutex<()>,
     complaints: Complaints,
-    /// When this shard started.
-    pub(crate) started: Instant,
-    /// What clients have sent and fetched.
-    pub(crate) meters: RefCell<Meters>,
+    /// Which clients have a quota.
+    pub(crate) limits: RefCell<Limits>,
+    /// What the authorizer has decided.
+    pub(crate) decisions: RefCell<Cache>,
+    /// Which denials were logged lately.
+    pub(crate) denials: RefCell<Denials>,
     /// What clients fetch.
     pub(crate) sessions: RefCell<Sessions>,
     /// The turn of large requests.
     pub(crate) large_requests: Semaphore,
+    /// Partitions that have yet to be opened.
+    pub(crate) openings: Openings,
+    /// Held while durable points of this shard are written.
+    pub(crate) point_writes: Mutex<()>,
     /// Partitions that are there and could not be opened, with the reason.
     unopened: RefCell<BTreeMap<PartitionKey, String>>,
 }
@@ -145,13 +149,13 @@ impl Node {
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
-        (controller, peers): (Mailbox<ControllerOrder>, Peers),
+        (controller, post): (Mailbox<ControllerOrder>, Rc<Post<Letter>>),
     ) -> Rc<Node> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|node| Node {
             coordinators: Coordinators::new(node, &shared.config.coordinators),
-            peers,
+            peers: Peers::new(shard, node.clone(), post, &shared.pulses),
             shard,
             config,
             shared,
@@ -161,24 +165,27 @@ impl Node {
             controller,
             serving: Cell::new(false),
             told_serving: Notify::new(),
-            producer_ids: Mutex::new(ProducerIdBlock { next: 0, end: 0 }),
+            asking_for_ids: Mutex::default(),
             complaints: Complaints::default(),
-            started: Instant::now(),
-            meters: RefCell::default(),
+            limits: RefCell::default(),
+            decisions: RefCell::new(Cache::new(&TopicId::random().0)),
+            denials: RefCell::default(),
             sessions: RefCell::new(Sessions::new(slots)),
             large_requests: Semaphore::new(1),
+            openings: Openings::default(),
+            point_writes: Mutex::default(),
             unopened: RefCell::default(),
         })
-    }
-
-    /// The broker id of this shard.
-    pub fn broker(&self) -> BrokerId {
-        broker_of(self.shared.node, self.shard)
     }
 
     /// The image that clients see now.
     pub fn image(&self) -> Arc<Image> {
         self.image.borrow().clone()
+    }
+
+    /// Its ACLs, without a write to the reference count that all shards share.
+    pub(crate) fn acls(&self) -> Ref<'_, Acls> {
+        Ref::map(self.image.borrow(), |image| image.acls())
     }
 
     /// The settings as they are now.
@@ -191,12 +198,7 @@ impl Node {
         *self.config.borrow_mut() = Arc::new(config);
     }
 
-    /// Which broker leads a partition.
-    pub fn leader(&self, topic: TopicId, partition: PartitionId) -> BrokerId {
-        broker_of(self.shared.node, shard_of(topic, partition, self.shared.shards))
-    }
-
-    /// Waits until the partitions of all shards are open.
+    /// Waits until all shards know the topics.
     pub async fn served(&self) {
         while !self.serving.get() {
             self.told_serving.notified().await;
@@ -267,25 +269,6 @@ impl Node {
         }
     }
 
-    /// A partition of this shard, from its number on the wire.
-    ///
-    /// # Errors
-    /// UNKNOWN_TOPIC_OR_PARTITION when the topic has no such partition, NOT_LEADER_OR_FOLLOWER with
-    /// the leader when another shard has it, KAFKA_STORAGE_ERROR when it could not be opened.
-    pub fn partition(&self, topic: &Topic, number: i32) -> Result<Partition, NotHere> {
-        let (number, epoch) = u32::try_from(number)
-            .ok()
-            .map(PartitionId)
-            .and_then(|number| Some((number, topic.leader_epoch(number)?)))
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let leader = self.leader(topic.id, number);
-        if leader != self.broker() {
-            let leader = Some(CurrentLeader { id: leader, epoch });
-            return Err(NotHere { code: ErrorCode::NotLeaderOrFollower, leader });
-        }
-        Ok(self.open_partition(topic.id, number).ok_or(ErrorCode::KafkaStorageError)?)
-    }
-
     /// Asks the controller for topics; every one is answered.
     pub async fn create_topics(&self, topics: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
         let count = topics.len();
@@ -310,15 +293,41 @@ impl Node {
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
+    /// Asks the controller for one change, whose decision has something to tell beside its records.
+    pub(crate) async fn change_and_tell<T: Send + 'static>(
+        &self,
+        decide: impl FnOnce(&Image) -> Result<(Vec<MetadataRecord>, T), Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let (tell, told) = oneshot::channel();
+        let change = move |image: &Image| {
+            let (records, outcome) = decide(image)?;
+            drop(tell.send(outcome));
+            Ok(records)
+        };
+        self.change(vec![Box::new(change)], false).await.remove(0)?;
+        Ok(told.await.expect("what was made was decided"))
+    }
+
+    /// Has the checkpoint files written, and waits until they are durable.
+    pub(crate) async fn checkpoint(&self) -> Result<(), Refusal> {
+        self.ask(|answer| ControllerOrder::Checkpoint { answer }).await?
+    }
+
     /// A producer id that nobody has had.
     ///
     /// # Errors
     /// When the controller can't reserve more.
     pub async fn new_producer_id(&self) -> Result<ProducerId, Refusal> {
-        let mut block = self.producer_ids.lock().await;
-        if block.next >= block.end {
-            *block = self.ask(|answer| ControllerOrder::ProducerIds { answer }).await??;
-        }
+        let _alone = self.asking_for_ids.lock().await;
+        let at_hand = || self.shared.producer_ids.lock().expect("nobody panics with it");
+        let mut block = loop {
+            if let Some(block) = Some(at_hand()).filter(|it| it.next < it.end) {
+                break block;
+            }
+            // Of two shards that ask at once, the later one's block stays.
+            let fresh = self.ask(|answer| ControllerOrder::ProducerIds { answer }).await??;
+            *at_hand() = fresh;
+        };
         let id = block.next;
         block.next += 1;
         Ok(ProducerId(id))
@@ -341,7 +350,17 @@ impl Node {
         let (answer, answered) = oneshot::channel();
         let stopping =
             || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
-        self.controller.send(order(answer)).await.map_err(|_| stopping())?;
+        let order = order(answer);
+        let needed = if matches!(order, ControllerOrder::ProducerIds { .. }) {
+            1
+        } else {
+            self.shared.shards
+        };
+        if let Some(shard) = (0..needed).find(|it| self.peers.is_away(*it)) {
+            let message = format!("shard {shard} doesn't answer; nothing was changed");
+            return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+        }
+        self.controller.send(order).await.map_err(|_| stopping())?;
         match tokio::time::timeout(CONTROLLER_WAIT_MAX, answered).await {
             Ok(answer) => answer.map_err(|_| stopping()),
             Err(_) => Err(Refusal::new(
@@ -349,57 +368,5 @@ impl Node {
                 "the controller is busy; the change may still be made",
             )),
         }
-    }
-}
-
-/// What to do with a partition that should be on this shard.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Arrival {
-    /// Nothing of it is there, or only what a kill in the middle of its creation left.
-    Create,
-    /// Open what is there.
-    Open,
-    /// The directory belongs to another topic of that name; it is not ours to touch.
-    Foreign(TopicId),
-}
-
-/// Decides by what was found in the partition's place.
-pub(crate) fn arrival(found: Option<&Found>, topic: TopicId) -> Arrival {
-    match found {
-        None | Some(Found { topic_id: None, has_records: false }) => Arrival::Create,
-        Some(Found { topic_id: None, has_records: true }) => Arrival::Open,
-        Some(Found { topic_id: Some(id), .. }) if *id == topic => Arrival::Open,
-        Some(Found { topic_id: Some(id), .. }) => Arrival::Foreign(*id),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OWN: TopicId = TopicId([1; 16]);
-    const OTHER: TopicId = TopicId([2; 16]);
-
-    fn found(topic_id: Option<TopicId>, has_records: bool) -> Found {
-        Found { topic_id, has_records }
-    }
-
-    #[test]
-    fn what_lies_in_a_partitions_place_decides() {
-        assert_eq!(arrival(None, OWN), Arrival::Create);
-        assert_eq!(arrival(Some(&found(Some(OWN), false)), OWN), Arrival::Open);
-        assert_eq!(arrival(Some(&found(Some(OTHER), false)), OWN), Arrival::Foreign(OTHER));
-        assert_eq!(arrival(Some(&found(None, false)), OWN), Arrival::Create);
-        assert_eq!(arrival(Some(&found(None, true)), OWN), Arrival::Open);
-    }
-
-    #[test]
-    fn shards_have_ids_and_ports_of_their_own() {
-        let brokers =
-            Brokers { node: BrokerId(7), host: "here".to_owned(), ports: vec![9092, 9093] };
-        let seen: Vec<_> = brokers.iter().collect();
-        assert_eq!(seen, [(BrokerId(7), "here", 9092), (BrokerId(8), "here", 9093)]);
-        assert_eq!(brokers.endpoint(BrokerId(8)).map(|node| node.port), Some(9093));
-        assert_eq!(brokers.endpoint(BrokerId(9)), None);
     }
 }

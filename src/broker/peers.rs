@@ -1,112 +1,209 @@
-//! What shards ask each other on behalf of clients: whether a batch belongs to a transaction that
-//! another shard coordinates, and markers for partitions that another shard has.
+//! The hand-over: what a request wants of another shard's partition or coordinator runs there, and
+//! its outcome comes back.
 //!
-//! A mailbox of its own, so that none of it waits behind a change of topics.
+//! An errand owns what it takes along, so nothing mutable is shared. Errands of one shard for
+//! another begin in their order. A shard that is silent for [`SILENCE_MAX`] is away: its errands
+//! fail, and new ones at once, until it is back.
 
-use std::rc::Rc;
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::broker::coordinators::markers;
 use crate::broker::node::Node;
-use crate::coordinator::transactions::{Answer, Request, TopicPartition, TransactionalId};
-use crate::log::producers::Marker;
-use crate::shard::{Inbox, Mailbox, edge};
-use crate::wire::error::ErrorCode;
+use crate::shard::{Post, Pulse, edge};
 
-/// What became of a marker on one partition.
-pub type Marked = (TopicPartition, Result<(), ErrorCode>);
+/// Longer than any pause of a sound shard, and well within the 30 s that clients wait.
+pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// To the shard that has the partitions in question.
-pub enum PeerOrder {
-    /// A question to the coordinator of a transactional id.
-    Transactions {
-        /// The id.
-        id: TransactionalId,
-        /// The question.
-        request: Request,
-        /// Where the answer goes.
-        answer: oneshot::Sender<Result<Answer, ErrorCode>>,
-    },
-    /// A marker for some partitions.
-    Markers {
-        /// What is written.
-        marker: Marker,
-        /// Where.
-        partitions: Vec<TopicPartition>,
-        /// Where the outcome goes, one for each partition.
-        answer: oneshot::Sender<Vec<Marked>>,
-    },
+/// What a shard is sent: something to do on its thread.
+pub type Letter = Box<dyn FnOnce(&Rc<Node>) + Send>;
+
+/// The shard doesn't answer. It may run the errand all the same, when it is back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Away;
+
+/// One shard's way to all shards.
+pub struct Peers {
+    shard: usize,
+    node: Weak<Node>,
+    pub(crate) post: Rc<Post<Letter>>,
+    peers: Vec<Peer>,
+    tickets: Cell<u64>,
 }
 
-/// The mailboxes of all shards, by their numbers.
-#[derive(Clone, Default)]
-pub struct Peers(Vec<Mailbox<PeerOrder>>);
+struct Peer {
+    pulse: Pulse,
+    /// Looks in a row that found it silent.
+    silent_looks: Cell<u32>,
+    /// Who waits for errands there, by ticket: each a `oneshot::Sender` of its outcome's type.
+    waiting: RefCell<BTreeMap<u64, Box<dyn Any>>>,
+}
+
+/// The outcome of an errand, to come.
+pub enum Asked<T> {
+    /// Of this shard.
+    Here(Pin<Box<dyn Future<Output = T>>>),
+    /// Of another.
+    There(oneshot::Receiver<T>),
+}
 
 impl Peers {
-    /// One mailbox for each shard.
-    pub fn new(shards: usize) -> (Peers, Vec<Inbox<PeerOrder>>) {
-        let (mailboxes, inboxes) = (0..shards).map(|_| Mailbox::new()).unzip();
-        (Peers(mailboxes), inboxes)
+    /// Those of a node that is about to be made.
+    pub fn new(shard: usize, node: Weak<Node>, post: Rc<Post<Letter>>, pulses: &[Pulse]) -> Peers {
+        let peer = |pulse| Peer { pulse, silent_looks: Cell::new(0), waiting: RefCell::default() };
+        let peers = pulses.iter().cloned().map(peer).collect();
+        Peers { shard, node, post, peers, tickets: Cell::new(0) }
     }
 
-    /// Puts a question to another shard's coordinator of transactions.
-    ///
-    /// # Errors
-    /// Those of [`Store::ask`](crate::broker::coordinators::Store::ask).
-    pub async fn ask(
+    /// Has a shard, this one or another, run an errand. The call of `errand` is what keeps its
+    /// place in the order; the futures of errands run beside one another.
+    pub fn ask<T, F>(
         &self,
         shard: usize,
-        id: TransactionalId,
-        request: Request,
-    ) -> Result<Answer, ErrorCode> {
-        let (answer, answered) = oneshot::channel();
-        self.send(shard, PeerOrder::Transactions { id, request, answer }).await?;
-        answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+        errand: impl FnOnce(Rc<Node>) -> F + Send + 'static,
+    ) -> Asked<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        if shard == self.shard {
+            return Asked::Here(Box::pin(errand(self.node.upgrade().expect("it owns its peers"))));
+        }
+        let (sender, receiver) = oneshot::channel::<T>();
+        if self.peers[shard].is_away() {
+            return Asked::There(receiver);
+        }
+        let (asker, ticket) = (self.shard, self.tickets.replace(self.tickets.get() + 1));
+        self.peers[shard].waiting.borrow_mut().insert(ticket, Box::new(sender));
+        self.tell(shard, move |node| {
+            let (running, node) = (errand(node.clone()), node.clone());
+            edge::spawn(async move {
+                let outcome = running.await;
+                node.peers
+                    .tell(asker, move |node| node.peers.peers[shard].answered(ticket, outcome));
+            });
+        });
+        Asked::There(receiver)
     }
 
-    /// Has another shard write a marker.
+    /// As [`Peers::ask`] of another shard, for an errand that may wait for long: it is dropped
+    /// there when this future is dropped here.
     ///
     /// # Errors
-    /// NOT_COORDINATOR when the shard has stopped.
-    pub async fn mark(
+    /// [`Away`].
+    pub async fn ask_while_wanted<T, F>(
         &self,
         shard: usize,
-        marker: Marker,
-        partitions: Vec<TopicPartition>,
-    ) -> Result<Vec<Marked>, ErrorCode> {
-        let (answer, answered) = oneshot::channel();
-        self.send(shard, PeerOrder::Markers { marker, partitions, answer }).await?;
-        answered.await.map_err(|_| ErrorCode::NotCoordinator)
+        errand: impl FnOnce(Rc<Node>) -> F + Send + 'static,
+    ) -> Result<T, Away>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        if self.peers[shard].is_away() {
+            return Err(Away);
+        }
+        let (wanted, unwanted) = oneshot::channel();
+        let mut recall = Recall { peers: self, shard, wanted: Some(wanted) };
+        let asked = self.ask(shard, |node| async move {
+            tokio::select! { biased; _ = unwanted => None, outcome = errand(node) => Some(outcome) }
+        });
+        let outcome = asked.await?;
+        recall.wanted = None;
+        outcome.ok_or(Away)
     }
 
-    async fn send(&self, shard: usize, order: PeerOrder) -> Result<(), ErrorCode> {
-        let mailbox = self.0.get(shard).ok_or(ErrorCode::NotCoordinator)?;
-        mailbox.send(order).await.map_err(|_| ErrorCode::NotCoordinator)
+    /// Has another shard do something that needs no answer.
+    pub fn tell(&self, shard: usize, letter: impl FnOnce(&Rc<Node>) + Send + 'static) {
+        self.post.send(shard, Box::new(letter));
+    }
+
+    /// Whether a shard has been silent for too long.
+    pub fn is_away(&self, shard: usize) -> bool {
+        self.peers[shard].is_away()
+    }
+
+    /// Waits until these shards have opened all that this one has sent them, or are away.
+    pub async fn caught_up(&self, shards: impl Iterator<Item = usize>) {
+        for asked in Vec::from_iter(shards.map(|shard| self.ask(shard, |_| async {}))) {
+            let _ = asked.await;
+        }
     }
 }
 
-/// Carries out what other shards ask, until they are gone. Not before this shard serves: a topic
-/// that it doesn't show yet would be taken for a deleted one, and a transaction for finished whose
-/// marker is missing here.
-pub async fn obey(node: Rc<Node>, mut inbox: Inbox<PeerOrder>) {
+/// Ends an errand by a letter: dropping its sender here would wake the other shard past the post.
+struct Recall<'a> {
+    peers: &'a Peers,
+    shard: usize,
+    wanted: Option<oneshot::Sender<()>>,
+}
+
+impl Drop for Recall<'_> {
+    fn drop(&mut self) {
+        if let Some(wanted) = self.wanted.take() {
+            self.peers.tell(self.shard, move |_| drop(wanted));
+        }
+    }
+}
+
+impl Peer {
+    /// One look is not enough: after a pause of the whole process everybody seems silent.
+    fn is_away(&self) -> bool {
+        2 <= self.silent_looks.get() && SILENCE_MAX < self.pulse.silence()
+    }
+
+    fn answered<T: 'static>(&self, ticket: u64, outcome: T) {
+        // Whoever asked may have been told that the shard is away, or be gone.
+        let Some(waiting) = self.waiting.borrow_mut().remove(&ticket) else { return };
+        let sender: Box<oneshot::Sender<T>> = waiting.downcast().expect("a ticket has one type");
+        let _ = sender.send(outcome);
+    }
+}
+
+impl<T> Future for Asked<T> {
+    type Output = Result<T, Away>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.get_mut() {
+            Asked::Here(running) => running.as_mut().poll(context).map(Ok),
+            Asked::There(receiver) => Pin::new(receiver).poll(context).map_err(|_| Away),
+        }
+    }
+}
+
+/// Carries out what other shards ask. Not before this shard serves: a topic that it doesn't show
+/// yet would be taken for a deleted one, and a transaction for finished whose marker is missing.
+pub async fn obey(node: Rc<Node>) {
     node.served().await;
-    while let Some(order) = inbox.receive().await {
-        // Whoever asked may be gone.
-        match order {
-            PeerOrder::Transactions { id, request, answer } => {
-                let node = node.clone();
-                edge::spawn(async move {
-                    drop(
-                        answer.send(node.coordinators.transactions.ask(&node, &id, request).await),
-                    );
-                });
+    node.peers.post.deliver(|letter| letter(&node)).await;
+}
+
+/// Gives signs of life, and ends the wait for shards that give none.
+pub async fn watch(node: Rc<Node>) {
+    let Peers { shard: own, peers, .. } = &node.peers;
+    loop {
+        peers[*own].pulse.beat();
+        for (shard, peer) in peers.iter().enumerate() {
+            let is_silent = node.is_serving() && SILENCE_MAX < peer.pulse.silence();
+            let looks = if is_silent { peer.silent_looks.get().saturating_add(1) } else { 0 };
+            match (peer.silent_looks.replace(looks), looks) {
+                (1, 2) => tracing::error!(
+                    "shard {shard} doesn't answer shard {own}, its disk may hang: requests for its \
+                     partitions and groups are told to try again"
+                ),
+                (2.., 0) => tracing::warn!("shard {shard} answers shard {own} again"),
+                _ => {}
             }
-            PeerOrder::Markers { marker, partitions, answer } => {
-                // Appended in the order in which they come; waited for beside one another.
-                let under_way = markers::append(&node, &marker, partitions);
-                edge::spawn(async move { drop(answer.send(markers::reached(under_way).await)) });
+            if peer.is_away() {
+                peer.waiting.take();
             }
         }
+        tokio::time::sleep(Pulse::EVERY).await;
     }
 }

@@ -3,7 +3,8 @@
 //! A request that can't be understood ends its connection with a named reason, as in Kafka: there
 //! is no telling where the next one would begin. ApiVersions alone is answered in any version.
 
-use std::net::{IpAddr, SocketAddr};
+use std::any::Any;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::mpsc;
 
@@ -11,8 +12,11 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use crate::broker::api;
+use crate::broker::authorization::Caller;
+use crate::broker::clients::sessions::Session;
+use crate::broker::login;
 use crate::broker::node::Node;
-use crate::shard::{Answer, ConnectionInfo, Reply, Service};
+use crate::net::{Answer, ConnectionInfo, Reply, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
 use crate::wire::error::WireError;
@@ -27,6 +31,9 @@ impl Service for Node {
     }
 
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
+        if !login::passes(&frame, connection) {
+            return login::answer(self, frame, connection);
+        }
         let bytes = u64_of(frame.len());
         let (header, body) = match frame::split(frame) {
             Ok(split) => split,
@@ -38,7 +45,7 @@ impl Service for Node {
         match header.api_key {
             key::PRODUCE => {
                 let throttle_ms = self.produced(&header, bytes, connection);
-                api::produce::answer(self, (header, throttle_ms), body)
+                api::produce::answer(self, (header, throttle_ms), connection, body)
             }
             key::FETCH => match FetchRequest::decode(body, header.version) {
                 Ok(request) => {
@@ -49,17 +56,30 @@ impl Service for Node {
                 Err(error) => close(Some(&header), &error),
             },
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
-                let (node, peer) = (self.clone(), connection.peer.ip());
-                Reply::Later(Box::pin(answer_large(node, (header, peer), body)))
+                let (node, connection) = (self.clone(), connection.clone());
+                Reply::Later(Box::pin(answer_large(node, (header, connection), body)))
             }
             _ => match control::decode(&header, body) {
                 Ok(request) => {
                     let node = self.clone();
-                    let peer = connection.peer.ip();
-                    Reply::Later(Box::pin(answer(node, (header, peer), request)))
+                    let connection = connection.clone();
+                    Reply::Later(Box::pin(answer(node, (header, connection), request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
+        }
+    }
+
+    fn pack(&self, connection: &ConnectionInfo) -> Box<dyn Any + Send> {
+        let id = connection.session().get();
+        Box::new((id, self.sessions.borrow_mut().remove(id)))
+    }
+
+    fn unpack(&self, connection: &ConnectionInfo, luggage: Box<dyn Any + Send>) {
+        let packed = luggage.downcast::<(i32, Option<Session>)>().expect("a node has packed it");
+        if let (id, Some(session)) = *packed {
+            connection.session().set(id);
+            self.sessions.borrow_mut().adopt(id, session, self.uptime_ms());
         }
     }
 
@@ -99,7 +119,7 @@ fn sent(frame: Result<Bytes, WireError>) -> Answer {
 /// the frames themselves are by the shard's budget.
 async fn answer_large(
     node: Rc<Node>,
-    (header, peer): (RequestHeader, IpAddr),
+    (header, connection): (RequestHeader, ConnectionInfo),
     body: BytesMut,
 ) -> Answer {
     let turn = node.large_requests.acquire().await.expect("the semaphore is never closed");
@@ -109,7 +129,7 @@ async fn answer_large(
         Err(error) => return closing(Some(&header), &error),
     };
     let kept = (elements > REQUEST_ELEMENTS_MAX).then_some(turn);
-    let answer = answer(node.clone(), (header, peer), request).await;
+    let answer = answer(node.clone(), (header, connection), request).await;
     drop(kept);
     answer
 }
@@ -142,59 +162,68 @@ async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
 
 async fn answer(
     node: Rc<Node>,
-    (header, peer): (RequestHeader, IpAddr),
+    (header, connection): (RequestHeader, ConnectionInfo),
     request: Request,
 ) -> Answer {
     let version = header.version;
     let node = &node;
+    let caller = Caller::new(node, &connection, header.api_key);
+    if let Some(refusal) = api::admission::refusal(node, caller, &header, &request).await {
+        return sent(refusal);
+    }
     sent(match request {
         Request::ApiVersions(request) => {
             let image = node.image();
             control::encode(&header, api::api_versions::answer(&image, &request, version))
         }
         Request::Metadata(request) => {
-            control::encode(&header, api::metadata::answer(node, request, version).await)
+            control::encode(&header, api::metadata::answer(node, caller, request, version).await)
         }
-        Request::ListOffsets(request) => {
-            control::encode(&header, api::list_offsets::answer(node, request, version).await)
-        }
-        Request::OffsetForLeaderEpoch(request) => {
-            control::encode(&header, api::offset_for_leader_epoch::answer(node, request).await)
-        }
+        Request::ListOffsets(request) => control::encode(
+            &header,
+            api::list_offsets::answer(node, caller, request, version).await,
+        ),
+        Request::OffsetForLeaderEpoch(request) => control::encode(
+            &header,
+            api::offset_for_leader_epoch::answer(node, caller, request).await,
+        ),
         Request::CreateTopics(request) => {
-            control::encode(&header, api::create_topics::answer(node, request).await)
+            control::encode(&header, api::create_topics::answer(node, caller, request).await)
         }
-        Request::DeleteTopics(request) => {
-            control::encode(&header, api::delete_topics::answer(node, request, version).await)
-        }
+        Request::DeleteTopics(request) => control::encode(
+            &header,
+            api::delete_topics::answer(node, caller, request, version).await,
+        ),
         Request::DescribeConfigs(request) => {
-            let answer = api::describe_configs::answer(node, request).await;
+            let answer = api::describe_configs::answer(node, caller, request).await;
             answer.and_then(|answer| control::encode(&header, answer))
         }
         Request::DescribeCluster(request) => {
-            control::encode(&header, api::describe_cluster::answer(&node.shared, &request))
+            control::encode(&header, api::describe_cluster::answer(&node.shared, caller, &request))
         }
-        Request::FindCoordinator(request) => {
-            control::encode(&header, api::find_coordinator::answer(node, request, version).await)
-        }
+        Request::FindCoordinator(request) => control::encode(
+            &header,
+            api::find_coordinator::answer(node, caller, request, version).await,
+        ),
         Request::InitProducerId(request) => {
             control::encode(&header, api::init_producer_id::answer(node, request, version).await)
         }
-        Request::Admin(request) => api::admin::answer(node, &header, request).await,
-        Request::Transactions(request) => transactions(node, &header, request).await,
-        request => answer_group(node, (&header, peer), request).await,
+        Request::Admin(request) => api::admin::answer(node, caller, &header, request).await,
+        Request::Transactions(request) => transactions(node, caller, &header, request).await,
+        request => answer_group(node, caller, &header, request).await,
     })
 }
 
 async fn transactions(
     node: &Rc<Node>,
+    caller: Caller<'_>,
     header: &RequestHeader,
     request: TransactionRequest,
 ) -> Result<Bytes, WireError> {
     let version = header.version;
     match request {
         TransactionRequest::AddPartitions(request) => {
-            let answer = api::add_partitions_to_txn::answer(node, request, version).await;
+            let answer = api::add_partitions_to_txn::answer(node, caller, request, version).await;
             control::encode(header, answer)
         }
         TransactionRequest::AddOffsets(request) => {
@@ -205,20 +234,20 @@ async fn transactions(
             control::encode(header, api::end_txn::answer(node, request, version).await)
         }
         TransactionRequest::OffsetCommit(request) => {
-            let answer = api::txn_offset_commit::answer(node, request, version).await;
+            let answer = api::txn_offset_commit::answer(node, caller, request, version).await;
             control::encode(header, answer)
         }
         TransactionRequest::WriteMarkers(request) => {
             control::encode(header, api::write_txn_markers::answer(node, request).await)
         }
         TransactionRequest::Describe(request) => {
-            control::encode(header, api::describe_transactions::answer(node, request).await)
+            control::encode(header, api::describe_transactions::answer(node, caller, request).await)
         }
         TransactionRequest::List(request) => {
-            control::encode(header, api::list_transactions::answer(node, request).await)
+            control::encode(header, api::list_transactions::answer(node, caller, request).await)
         }
         TransactionRequest::DescribeProducers(request) => {
-            control::encode(header, api::describe_producers::answer(node, &request).await)
+            control::encode(header, api::describe_producers::answer(node, caller, request).await)
         }
     }
 }
@@ -226,19 +255,21 @@ async fn transactions(
 /// The APIs of groups.
 async fn answer_group(
     node: &Node,
-    (header, peer): (&RequestHeader, IpAddr),
+    caller: Caller<'_>,
+    header: &RequestHeader,
     request: Request,
 ) -> Result<Bytes, WireError> {
     let version = header.version;
     match request {
-        Request::OffsetCommit(request) => {
-            control::encode(header, api::offset_commit::answer(node, request, version).await)
-        }
+        Request::OffsetCommit(request) => control::encode(
+            header,
+            api::offset_commit::answer(node, caller, request, version).await,
+        ),
         Request::OffsetFetch(request) => {
-            control::encode(header, api::offset_fetch::answer(node, request, version).await)
+            control::encode(header, api::offset_fetch::answer(node, caller, request, version).await)
         }
         Request::JoinGroup(request) => {
-            let client = api::client(header.client_id.as_ref(), peer);
+            let client = api::client(header.client_id.as_ref(), caller.connection);
             let answer = api::join_group::answer(node, request, (version, client)).await;
             control::encode(header, answer)
         }
@@ -251,27 +282,29 @@ async fn answer_group(
         Request::SyncGroup(request) => {
             control::encode(header, api::sync_group::answer(node, request, version).await)
         }
-        Request::DescribeGroups(request) => {
-            control::encode(header, api::describe_groups::answer(node, request, version).await)
-        }
+        Request::DescribeGroups(request) => control::encode(
+            header,
+            api::describe_groups::answer(node, caller, request, version).await,
+        ),
         Request::ListGroups(request) => {
-            control::encode(header, api::list_groups::answer(node, request).await)
+            control::encode(header, api::list_groups::answer(node, caller, request).await)
         }
         Request::DeleteGroups(request) => {
-            control::encode(header, api::delete_groups::answer(node, request).await)
+            control::encode(header, api::delete_groups::answer(node, caller, request).await)
         }
         Request::OffsetDelete(request) => {
-            control::encode(header, api::offset_delete::answer(node, request).await)
+            control::encode(header, api::offset_delete::answer(node, caller, request).await)
         }
         Request::ConsumerGroupHeartbeat(request) => {
-            let client = api::client(header.client_id.as_ref(), peer);
+            let client = api::client(header.client_id.as_ref(), caller.connection);
             let context = (version, client);
             let answer = api::consumer_group_heartbeat::answer(node, request, context).await;
             control::encode(header, answer)
         }
-        Request::ConsumerGroupDescribe(request) => {
-            control::encode(header, api::consumer_group_describe::answer(node, request).await)
-        }
+        Request::ConsumerGroupDescribe(request) => control::encode(
+            header,
+            api::consumer_group_describe::answer(node, caller, request).await,
+        ),
         _ => unreachable!("the other requests are answered above"),
     }
 }

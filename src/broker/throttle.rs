@@ -1,16 +1,17 @@
-//! A shard's byte rates and fetch sessions: the state behind them.
+//! Byte rates at work: requests are counted, and connections muted.
 
+use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, Limit, Meters, PRODUCER_BYTE_RATE};
 use crate::broker::node::Node;
-use crate::broker::quota::{CONSUMER_BYTE_RATE, Limit, PRODUCER_BYTE_RATE};
-use crate::shard::ConnectionInfo;
+use crate::net::ConnectionInfo;
 use crate::wire::frame::RequestHeader;
 
 impl Node {
-    /// Milliseconds since this shard started, for what is only compared.
+    /// Milliseconds since the broker started, for what is only compared.
     pub(crate) fn uptime_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// A session id that nobody can guess.
@@ -27,9 +28,9 @@ impl Node {
         bytes: u64,
         connection: &ConnectionInfo,
     ) -> i32 {
-        let Some(limit) = self.limit(PRODUCER_BYTE_RATE, header) else { return 0 };
+        let Some(limit) = self.limit(PRODUCER_BYTE_RATE, header, connection) else { return 0 };
         let key = (PRODUCER_BYTE_RATE, &limit);
-        let wait_ms = self.meters.borrow_mut().record(key, bytes, self.uptime_ms());
+        let wait_ms = self.meters().record(key, bytes, self.uptime_ms());
         mute(connection, wait_ms)
     }
 
@@ -41,9 +42,9 @@ impl Node {
         bytes: u64,
         connection: &ConnectionInfo,
     ) -> i32 {
-        let Some(limit) = self.limit(CONSUMER_BYTE_RATE, header) else { return 0 };
+        let Some(limit) = self.limit(CONSUMER_BYTE_RATE, header, connection) else { return 0 };
+        let mut meters = self.meters();
         let (key, now_ms) = ((CONSUMER_BYTE_RATE, &limit), self.uptime_ms());
-        let mut meters = self.meters.borrow_mut();
         let wait_ms = meters.record(key, bytes, now_ms);
         if wait_ms != 0 {
             meters.take_back(key, bytes, now_ms);
@@ -52,20 +53,37 @@ impl Node {
     }
 
     /// The most bytes that the client's rate can give at once; `None` when it has no quota.
-    pub(crate) fn bytes_at_once(&self, key: &'static str, header: &RequestHeader) -> Option<i32> {
-        let most = self.limit(key, header)?.at_once();
+    pub(crate) fn bytes_at_once(
+        &self,
+        key: &'static str,
+        header: &RequestHeader,
+        connection: &ConnectionInfo,
+    ) -> Option<i32> {
+        let most = self.limit(key, header, connection)?.at_once();
         let most = Duration::try_from_secs_f64(most.max(0.0)).map_or(u64::MAX, |it| it.as_secs());
         Some(i32::try_from(most).unwrap_or(i32::MAX).max(1))
     }
 
-    fn limit(&self, key: &'static str, header: &RequestHeader) -> Option<Limit> {
+    /// The time is read under the lock, so that it never goes back for a meter.
+    fn meters(&self) -> MutexGuard<'_, Meters> {
+        self.shared.meters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn limit(
+        &self,
+        key: &'static str,
+        header: &RequestHeader,
+        connection: &ConnectionInfo,
+    ) -> Option<Limit> {
         let image = self.image();
         let quotas = image.settings().quotas();
         if quotas.is_empty() {
             return None;
         }
         let client_id = header.client_id.as_deref().unwrap_or("");
-        self.meters.borrow_mut().limit((quotas, image.version), key, client_id)
+        let principal = connection.principal();
+        let user = principal.split_once(':').map_or("", |(_kind, name)| name);
+        self.limits.borrow_mut().limit((quotas, image.version), key, (user, client_id))
     }
 }
 

@@ -6,11 +6,10 @@ use serde_json::{Value, json};
 
 use super::args;
 use super::command::CommandError;
-use super::output::{self, Cell, Output, Table, Tone, left, right};
+use super::output::{self, Cell, Table, Tone, left, right};
 use crate::client::apis::api_name;
 use crate::client::{
-    Client, ClientError, ClientOptions, ClusterDescription, Feature, LogDirectory, Node,
-    TopicPartition, features,
+    Client, ClientError, ClusterDescription, Feature, LogDirectory, Node, TopicPartition, features,
 };
 
 /// Runs the command.
@@ -23,8 +22,8 @@ pub async fn run(action: &args::Cluster, out: &mut impl Write) -> Result<(), Com
     | Action::Features { server }
     | Action::ApiVersions { server, .. }
     | Action::LogDirs { server, .. }) = action;
-    let output = Output::of_process(server.json, server.color);
-    let client = Client::connect(&server.server.bootstrap, ClientOptions::default()).await?;
+    let output = server.output();
+    let client = server.server.connect().await?;
     match action {
         Action::Describe { .. } => {
             let cluster = client.describe_cluster().await?;
@@ -60,8 +59,13 @@ fn heading(cluster: &ClusterDescription) -> String {
 }
 
 fn brokers_table(cluster: &ClusterDescription) -> Table {
-    let mut table =
-        Table::new(&[right("BROKER"), left("ADDRESS"), left("RACK"), left("ROLE"), left("STATE")]);
+    let mut table = Table::new(&[
+        right("BROKER"),
+        left("ADDRESS"),
+        left("RACK").optional(2),
+        left("ROLE").optional(1),
+        left("STATE"),
+    ]);
     for broker in &cluster.brokers {
         let is_controller = broker.id == cluster.controller;
         table.row([
@@ -161,12 +165,12 @@ fn state(directory: &LogDirectory) -> Cell {
 fn dirs_table(found: &Found) -> Table {
     let mut table = Table::new(&[
         right("BROKER"),
-        left("DIRECTORY"),
+        left("DIRECTORY").shortened(),
         left("STATE"),
-        right("PARTITIONS"),
+        right("PARTITIONS").optional(2),
         right("SIZE"),
-        right("FREE"),
-        right("TOTAL"),
+        right("FREE").optional(1),
+        right("TOTAL").optional(3),
     ]);
     for (broker, one) in found {
         let size: i64 = one.partitions.iter().map(|(_, size)| size).sum();
@@ -189,7 +193,7 @@ fn sizes_table(found: &Found) -> Table {
         right("PARTITION"),
         right("SIZE"),
         right("BROKER"),
-        left("DIRECTORY"),
+        left("DIRECTORY").optional(1),
     ]);
     let each = found.iter().flat_map(|(broker, one)| {
         one.partitions.iter().map(move |(at, size)| (at, *size, *broker, one.path.as_str()))
@@ -247,7 +251,7 @@ BROKER  ADDRESS  RACK  ROLE        STATE
      2  h:2      -     controller  up
      3  h:3      -     broker      fenced
 ";
-        assert_eq!(brokers_table(&cluster).render(false, false), expected);
+        assert_eq!(brokers_table(&cluster).render(false, None), expected);
     }
 
     #[test]
@@ -267,18 +271,18 @@ BROKER  ADDRESS  RACK  ROLE        STATE
 BROKER  DIRECTORY  STATE  PARTITIONS    SIZE  FREE   TOTAL
      1  /data      up              2  1.5 kB     -  2.0 GB
 ";
-        assert_eq!(dirs_table(&found).render(false, false), expected);
+        assert_eq!(dirs_table(&found).render(false, None), expected);
         let expected = "\
 TOPIC  PARTITION    SIZE  BROKER  DIRECTORY
 t              0  1.0 kB       1  /data
 t              1   500 B       1  /data
 ";
-        assert_eq!(sizes_table(&found).render(false, false), expected);
+        assert_eq!(sizes_table(&found).render(false, None), expected);
     }
 
     #[test]
     fn apis_have_kafkas_names() {
-        let text = apis_table(&[(0, 0, 13), (1_000, 0, 1)]).render(false, false);
+        let text = apis_table(&[(0, 0, 13), (1_000, 0, 1)]).render(false, None);
         assert!(text.contains("   0  Produce"), "{text}");
         assert!(text.contains("1000  API 1000"), "{text}");
     }

@@ -11,6 +11,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use crate::client::ClientError;
+use crate::format::names::TopicName;
+use crate::wire::error::ErrorCode;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +20,14 @@ pub enum CommandError {
     /// The broker refused, or can't be reached.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The same, where the command knows better than [`advice`] what to do.
+    #[error("{error}")]
+    Advised {
+        /// What happened.
+        error: ClientError,
+        /// What to do.
+        advice: String,
+    },
     /// The input can't be read.
     #[error("cannot read {name}: {source}")]
     Input {
@@ -47,15 +57,19 @@ impl CommandError {
 /// What to do about an error, in words for the person who typed the command; `None` when the error
 /// says all there is.
 pub fn advice(error: &CommandError) -> Option<String> {
+    const DENIED: &str = "the broker's log names the missing right; grant it: uringlog acl add";
     const KNOWN: &[(i16, &str)] = &[
         (3, "list topics with: uringlog topic list"),
         (15, "the broker has no coordinator for groups; does it serve consumer groups?"),
-        (17, "the broker alone writes its own topics; choose another one"),
         (23, "its members share out partitions in another way; choose theirs with --assignor"),
         (25, "the group has members; stop them first: uringlog group members GROUP"),
+        (29, DENIED),
+        (30, DENIED),
+        (31, DENIED),
         (36, "use --if-not-exists where that is fine"),
-        (37, "partitions can be added, not taken away; ask for more than there are"),
         (40, "see the names and values with: uringlog config describe topic/NAME --all"),
+        (54, "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        (58, "see security.protocol, sasl.mechanism, user and password in --command-config"),
         (68, "the group has members; stop them first: uringlog group members GROUP"),
         (69, "list groups with: uringlog group list"),
         (82, "another member took over the name given with --instance"),
@@ -66,8 +80,20 @@ pub fn advice(error: &CommandError) -> Option<String> {
             "the broker shares out partitions itself; choose its way: --assignor uniform or range",
         ),
     ];
-    let CommandError::Client(error) = error else { return None };
+    let error = match error {
+        CommandError::Client(error) => error,
+        CommandError::Advised { advice, .. } => return Some(advice.clone()),
+        _ => return None,
+    };
     match error {
+        _ if error.is_other_protocol() => Some(
+            "--bootstrap wants the broker's Kafka port: that of serve --listen, usually 9092; \
+             for TLS add --command-config"
+                .to_owned(),
+        ),
+        ClientError::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
+            Some("see security.protocol and ssl.* in --command-config".to_owned())
+        }
         ClientError::Connect { .. } => Some(
             "is a broker running there? say where one is with --bootstrap HOST:PORT or in \
              URINGLOG_BOOTSTRAP"
@@ -79,10 +105,11 @@ pub fn advice(error: &CommandError) -> Option<String> {
                 .to_owned(),
         ),
         ClientError::Wire { .. } => {
-            Some("is it a Kafka broker's plain-text port (no TLS, no SASL)?".to_owned())
+            Some("is it a Kafka broker's port? One with TLS needs --command-config".to_owned())
         }
         ClientError::Lost { .. } => Some(
-            "a port that wants TLS or SASL ends connections like this; so does a broker that stops"
+            "a port that wants TLS or SASL (see --command-config) ends connections like this; so \
+             does a broker that stops"
                 .to_owned(),
         ),
         error => {
@@ -91,6 +118,45 @@ pub fn advice(error: &CommandError) -> Option<String> {
             found.map(|(_, text)| (*text).to_owned())
         }
     }
+}
+
+/// The error, with this advice if it has this code: one code has several causes, and only the
+/// command knows which it can be.
+pub fn advise(error: CommandError, code: ErrorCode, advice: String) -> CommandError {
+    match error {
+        CommandError::Client(error) if error.code() == Some(code) => {
+            CommandError::Advised { error, advice }
+        }
+        other => other,
+    }
+}
+
+/// A refusal of batches of up to `batch_bytes`, with what to do in the words of this program.
+pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usize) -> CommandError {
+    let CommandError::Client(mut error) = error else { return error };
+    let raise = |limit: &str| {
+        format!(
+            "lower --batch-bytes or, where one record is that large, raise the limit: uringlog \
+             config set topic/{topic} {limit}={}",
+            batch_bytes.next_power_of_two()
+        )
+    };
+    let advice = match error.code() {
+        Some(ErrorCode::MessageTooLarge) => raise("max.message.bytes"),
+        Some(ErrorCode::RecordListTooLarge) => raise("segment.bytes"),
+        Some(ErrorCode::InvalidRecord) => {
+            "a compacted topic needs keys: produce with --key-separator or --key".to_owned()
+        }
+        Some(ErrorCode::InvalidTopicException) if topic.is_internal() => {
+            "the broker alone writes its own topics; choose another one".to_owned()
+        }
+        _ => return error.into(),
+    };
+    if let ClientError::Refused { message, .. } = &mut error {
+        // The broker's own advice names options of the Java client.
+        message.truncate(message.find("; send smaller").unwrap_or(message.len()));
+    }
+    CommandError::Advised { error, advice }
 }
 
 /// Runs a command on a runtime of its own. That the reader of standard output has left is no

@@ -1,15 +1,18 @@
 //! `uringlog config`: settings of topics, groups and brokers, levels of loggers.
 
 use std::io::Write;
+use std::path::Path;
 use std::str::FromStr;
 
 use serde_json::{Value, json};
 
-use super::args;
-use super::command::CommandError;
-use super::output::{Cell, Output, Table, Tone, left};
-use crate::client::{Alteration, Client, ClientOptions, Resource, Setting};
+use super::command::{self, CommandError};
+use super::output::{Cell, Table, Tone, left};
+use super::{args, misspelt};
+use crate::broker::config::{is_secret, read_properties};
+use crate::client::{Alteration, Client, ClientError, Resource, Setting};
 use crate::format::names::TopicName;
+use crate::wire::error::ErrorCode;
 
 /// What has settings, as it is written on the command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,29 +51,31 @@ fn broker(id: &str) -> Result<i32, String> {
 ///
 /// # Errors
 /// [`CommandError`].
-pub async fn run(action: &args::Config, out: &mut impl Write) -> Result<(), CommandError> {
-    use args::Config as Action;
+pub async fn run(
+    action: &args::admin::LiveConfig,
+    out: &mut impl Write,
+) -> Result<(), CommandError> {
+    use args::admin::LiveConfig as Action;
     let (Action::Describe { target, server, .. }
     | Action::Set { target, server, .. }
     | Action::Unset { target, server, .. }) = action;
-    let output = Output::of_process(server.json, server.color);
-    let client = Client::connect(&server.server.bootstrap, ClientOptions::default()).await?;
+    let output = server.output();
+    let client = server.server.connect().await?;
     let (alterations, dry_run): (Vec<_>, bool) = match action {
         Action::Describe { all, .. } => {
-            let mut settings = client.settings(&target.0).await?;
+            let settings = client.settings(&target.0).await;
+            let mut settings = advised(&client, &target.0, settings).await?;
             settings.retain(|setting| *all || !setting.is_default());
             return output.show(out, &table(&settings), &json(&settings));
         }
-        Action::Set { settings, dry_run, .. } => {
-            let set =
-                |(name, value): &(String, String)| Alteration::Set(name.clone(), value.clone());
-            (settings.iter().map(set).collect(), *dry_run)
+        Action::Set { settings, file, dry_run, .. } => {
+            (wanted(settings, file.as_deref())?, *dry_run)
         }
         Action::Unset { settings, dry_run, .. } => {
             (settings.iter().cloned().map(Alteration::Unset).collect(), *dry_run)
         }
     };
-    client.alter_settings(&target.0, &alterations, dry_run).await?;
+    alter(&client, &target.0, &alterations, dry_run).await?;
     let line = match dry_run {
         true => format!("{} would be altered", target.0),
         false => format!("altered {}", target.0),
@@ -79,8 +84,66 @@ pub async fn run(action: &args::Config, out: &mut impl Write) -> Result<(), Comm
     output.line(out, &line, &json)
 }
 
+/// The settings of the file and of the arguments, which beat it.
+fn wanted(
+    arguments: &[(String, String)],
+    file: Option<&Path>,
+) -> Result<Vec<Alteration>, CommandError> {
+    if let Some((name, _)) = arguments.iter().find(|it| is_secret(&it.0) && !it.1.is_empty()) {
+        return Err(CommandError::Usage(format!(
+            "{name:?} is refused: all users of the host see arguments; pass it by --file"
+        )));
+    }
+    let read = |path| match read_properties(path) {
+        Ok(none) if none.is_empty() => Err(format!("{path:?} holds no setting")),
+        other => other.map_err(|why| format!("{path:?}: {why}")),
+    };
+    let mut filed = file.map(read).transpose().map_err(CommandError::Usage)?.unwrap_or_default();
+    filed.retain(|name, _| arguments.iter().all(|it| it.0 != *name));
+    let all = filed.into_iter().chain(arguments.iter().cloned());
+    Ok(all.map(|(name, value)| Alteration::Set(name, value)).collect())
+}
+
+/// Changes settings, all or none.
+pub(super) async fn alter(
+    client: &Client,
+    resource: &Resource,
+    alterations: &[Alteration],
+    dry_run: bool,
+) -> Result<(), CommandError> {
+    let altered = client.alter_settings(resource, alterations, dry_run).await;
+    let target = match resource {
+        Resource::Topic(name) => format!("topic/{name}"),
+        Resource::Group(_) => "group/NAME".to_owned(),
+        Resource::Broker(Some(id)) => format!("broker/{id}"),
+        Resource::Broker(None) => "broker/ID".to_owned(),
+        Resource::Loggers(id) => format!("loggers/{id}"),
+    };
+    let advice = format!("see the names and values with: uringlog config describe {target} --all");
+    let altered = advised(client, resource, altered).await;
+    altered.map_err(|error| command::advise(error, ErrorCode::InvalidConfig, advice))
+}
+
+async fn advised<T>(
+    client: &Client,
+    resource: &Resource,
+    result: Result<T, ClientError>,
+) -> Result<T, CommandError> {
+    match resource {
+        Resource::Topic(name) | Resource::Group(name) => {
+            misspelt::advised(client, name, result).await
+        }
+        Resource::Broker(_) | Resource::Loggers(_) => Ok(result?),
+    }
+}
+
 fn table(settings: &[Setting]) -> Table {
-    let mut table = Table::new(&[left("NAME"), left("VALUE"), left("SOURCE"), left("NOTE")]);
+    let mut table = Table::new(&[
+        left("NAME"),
+        left("VALUE"),
+        left("SOURCE").optional(1),
+        left("NOTE").optional(2),
+    ]);
     for setting in settings {
         let value = match (&setting.value, setting.sensitive) {
             (_, true) => Cell::from("(hidden)").toned(Tone::Dim),
@@ -146,6 +209,6 @@ NAME          VALUE     SOURCE                NOTE
 retention.ms  1         DYNAMIC_TOPIC_CONFIG
 ssl.key       (hidden)  DYNAMIC_TOPIC_CONFIG
 ";
-        assert_eq!(table(&settings).render(false, false), expected);
+        assert_eq!(table(&settings).render(false, None), expected);
     }
 }

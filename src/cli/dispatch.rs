@@ -1,58 +1,157 @@
-//! From parsed arguments to what the client commands run with.
+//! From a parsed command line to the function that runs it, and from its outcome to an exit status.
 
 use std::io;
+use std::process::ExitCode;
 
 use super::args::clients::{AssignorChoice, ProtocolChoice};
-use super::args::{self, Command, Input};
+use super::args::{self, Command, Config};
 use super::command::{self, CommandError};
 use super::consume::Style;
 use super::{
-    bench, cluster, config, consume, group, manual, offsets, output, produce, topic, wire_number,
+    Version, acl, bench, cluster, config, config_check, consume, doctor, group, health, logging,
+    manual, offsets, output, produce, recover, serve, top, topic, user, wire_number,
 };
+use crate::broker::metadata::log_levels::LogLevels;
 use crate::client::member::Protocol;
 use crate::client::member::assign::Assignor;
+use crate::inspect::{dump, explain, flat, repair, verify};
 
-/// Runs a command that speaks to a broker, or that is about the command line; `None` for the
-/// others.
-pub(super) fn run(command: Command) -> Result<Result<(), CommandError>, Box<Command>> {
+/// What a failed command exits with; clap's own errors exit with 2.
+const FAILURE: u8 = 1;
+
+pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> ExitCode {
     let out = || io::BufWriter::new(io::stdout().lock());
-    Ok(match command {
-        Command::Topic(own) => command::run(async move { topic::run(&own, &mut out()).await }),
-        Command::Group(own) => command::run(async move { group::run(&own, &mut out()).await }),
-        Command::Offsets(own) => command::run(async move { offsets::run(&own, &mut out()).await }),
-        Command::Config(own) => command::run(async move { config::run(&own, &mut out()).await }),
-        Command::Cluster(own) => command::run(async move { cluster::run(&own, &mut out()).await }),
-        Command::Bench(own) => command::run(async move { bench::run(&own, &mut out()).await }),
-        Command::Produce(own) => produce(own),
-        Command::Consume(own) => consume(own),
-        Command::Completions(own) => manual::completions(own.shell, &mut out()),
-        Command::Man(own) => manual::pages(&own.dir).map(|pages| {
-            output::say(&format!("{pages} pages in {}", own.dir.display()));
-        }),
-        other => return Err(Box::new(other)),
-    })
-}
-
-fn produce(produce: args::Produce) -> Result<(), CommandError> {
-    let options = produce::ProduceOptions {
-        bootstrap: produce.server.bootstrap,
-        topic: produce.topic.to_string(),
-        partition: produce.partition.map(wire_number),
-        key_separator: produce.key_separator,
-        acks: produce.acks.into(),
-        codec: produce.codec.into(),
-        headers: produce.header,
-        batch_bytes: crate::units::usize_of(u64::from(produce.batch_bytes)),
-        input: match produce.file {
-            Input::StandardInput => None,
-            Input::File(path) => Some(path),
+    match command {
+        Command::Serve(own) => match serve::run(&own, version, log_levels) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(reason) => {
+                logging::fail(&reason.to_string());
+                ExitCode::from(FAILURE)
+            }
         },
-        json: produce.json,
-    };
-    command::run(async move { produce::run(&options).await })
+        Command::Recover(own) => exit(recover::run(&own, &mut io::stdout().lock())),
+        Command::Topic(own) => run_client(topic::run(&own, &mut out())),
+        Command::Group(own) => run_client(group::run(&own, &mut out())),
+        Command::Produce(own) => run_client(produce::run(&own)),
+        Command::Consume(own) => run_client(consume(own)),
+        Command::Offsets(own) => run_client(offsets::run(&own, &mut out())),
+        Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
+        Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
+        Command::Acl(own) => run_client(acl::run(&own, &mut out())),
+        Command::Cluster(own) => run_client(cluster::run(&own, &mut out())),
+        Command::User(own) => run_client(user::run(&own, &mut out())),
+        Command::Health(own) => run_client(health::run(&own, &mut out())),
+        Command::Top(own) => run_client(top::run(&own, &mut out())),
+        Command::Bench(own) => run_client(bench::run(&own, &mut out())),
+        Command::Completions(own) => exit_advised(manual::completions(own.shell, &mut out())),
+        Command::Man(own) => exit_advised(manual::pages(&own.dir, version).map(|pages| {
+            output::say(&format!("{pages} pages in {}", own.dir.display()));
+        })),
+        Command::Doctor(own) => run_doctor(&own),
+        Command::Dump(own) => run_dump(&own),
+        Command::Verify(own) => run_verify(&own),
+        Command::Explain(own) => run_explain(&own),
+        Command::Repair(own) => run_repair(&own),
+        Command::DecodeFlat(own) => run_decode_flat(&own),
+    }
 }
 
-fn consume(consume: args::Consume) -> Result<(), CommandError> {
+fn run_client(command: impl Future<Output = Result<(), CommandError>>) -> ExitCode {
+    exit_advised(command::run(command))
+}
+
+/// Like [`exit`], with what to do about the error.
+fn exit_advised(outcome: Result<(), CommandError>) -> ExitCode {
+    match outcome {
+        // Whoever read the output has seen enough.
+        Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
+        Err(error) => {
+            let code = exit(Err(error.to_string()));
+            if let Some(advice) = command::advice(&error) {
+                output::say(&format!("  help: {advice}"));
+            }
+            code
+        }
+        Ok(()) => ExitCode::SUCCESS,
+    }
+}
+
+fn exit(outcome: Result<(), impl std::fmt::Display>) -> ExitCode {
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(reason) => {
+            output::say(&format!("uringlog: {reason}"));
+            ExitCode::from(FAILURE)
+        }
+    }
+}
+
+fn run_doctor(doctor: &args::Doctor) -> ExitCode {
+    match doctor::run(&doctor.dir, &mut io::stdout().lock()) {
+        Ok(verdict) => ExitCode::from(verdict.exit_status()),
+        // Whoever read the output has seen enough.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        Err(error) => exit(Err(format!("cannot write the report: {error}"))),
+    }
+}
+
+fn run_dump(dump: &args::Dump) -> ExitCode {
+    // A line at a time would be a system call each.
+    let mut out = io::BufWriter::with_capacity(1 << 20, io::stdout().lock());
+    match dump::run(&dump.options(), &mut out, &mut io::stderr().lock()) {
+        Err(dump::DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            // What is left in the buffer has no reader.
+            drop(out.into_parts());
+            ExitCode::SUCCESS
+        }
+        outcome => exit(outcome),
+    }
+}
+
+fn run_verify(verify: &args::Verify) -> ExitCode {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let outcome = verify::run(&verify.options(), &mut out);
+    match outcome.and_then(|verdict| Ok(io::Write::flush(&mut out).map(|()| verdict)?)) {
+        Ok(verdict) => ExitCode::from(verdict.exit_status()),
+        Err(verify::VerifyError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("uringlog: {error}");
+            ExitCode::from(verify::Verdict::Unseen.exit_status())
+        }
+    }
+}
+
+fn run_decode_flat(flat: &args::DecodeFlat) -> ExitCode {
+    match flat::run(&flat.file, &mut io::stdout().lock()) {
+        Err(flat::FlatError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        outcome => exit(outcome),
+    }
+}
+
+fn run_explain(explain: &args::Explain) -> ExitCode {
+    match explain::run(&explain.options(), &mut io::stdout().lock()) {
+        Err(explain::ExplainError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        outcome => exit(outcome),
+    }
+}
+
+fn run_repair(repair: &args::Repair) -> ExitCode {
+    match repair::run(&repair.options(), &mut io::stdout().lock()) {
+        Ok(outcome) => ExitCode::from(outcome.exit_status()),
+        Err(error) => {
+            eprintln!("uringlog: {error}");
+            ExitCode::from(repair::NOT_REPAIRED)
+        }
+    }
+}
+
+async fn consume(consume: args::Consume) -> Result<(), CommandError> {
     let style = match (consume.json, consume.with.is_empty()) {
         (true, _) => Style::Json,
         (false, true) => Style::Format(consume.format),
@@ -68,7 +167,7 @@ fn consume(consume: args::Consume) -> Result<(), CommandError> {
     }
     let group = consume.group;
     let options = consume::ConsumeOptions {
-        bootstrap: consume.server.bootstrap,
+        server: consume.server,
         topics,
         partition: consume.partition.map(wire_number),
         from: consume.from,
@@ -79,7 +178,7 @@ fn consume(consume: args::Consume) -> Result<(), CommandError> {
         style,
         group: group.map(|id| consume::GroupOptions { id, protocol, instance, shows_lag }),
     };
-    command::run(async move { consume::run(&options, &mut io::stdout().lock()).await })
+    consume::run(&options, &mut io::stdout().lock()).await
 }
 
 /// How to be a member; some ways of sharing out partitions belong to one of the protocols only.

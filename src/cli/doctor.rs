@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::ring::Writes;
 use crate::ring::limits;
 use crate::ring::probe::{Punting, probe, punting};
 use crate::shard::journals::{JournalProbe, try_journal};
@@ -27,12 +28,12 @@ pub const EXIT_FALLBACK: u8 = 3;
 
 /// Open files that a server with many partitions and connections wants.
 const OPEN_FILES_WANTED: u64 = 65_536;
-/// Locked memory that the rings of a few shards are charged with by kernels before Linux 5.12.
+/// Locked memory that the journals' buffers of four shards are charged with.
 const MEMLOCK_BYTES_WANTED: u64 = 8 << 20;
 /// Capacity of the pipes that answers are spliced through, in bytes.
 const PIPE_BYTES_WANTED: u64 = 1 << 20;
-/// Pages of the pipes of one shard: 16 pipes of 1 MiB.
-const PIPE_PAGES_OF_SHARD: u64 = 16 * 256;
+/// Pipes of one shard.
+const PIPES_OF_SHARD: u64 = 16;
 /// Syncs that are timed, and the longest time spent on them.
 const SYNC_SAMPLES: usize = 50;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
@@ -65,6 +66,8 @@ pub struct Host {
 /// What the directory's file system is like.
 #[derive(Clone, Debug)]
 pub struct Storage {
+    /// Who would write appends there.
+    pub writes: Writes,
     /// The directory that was asked for.
     pub asked: PathBuf,
     /// Whether that exists.
@@ -157,6 +160,7 @@ pub fn examine_storage(asked: &Path) -> Storage {
     Storage {
         asked: asked.to_owned(),
         exists: asked.is_dir(),
+        writes: Writes::best_in(&directory),
         has_journal: mount.as_ref().and_then(has_journal),
         directory,
         mount,
@@ -173,6 +177,13 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
     report_ring(&mut out, findings);
     report_storage(&mut out, storage);
     out.line("buffered writes", &buffered_writes(&findings.buffered_writes));
+    out.line(
+        "ring writes auto",
+        match storage.writes {
+            Writes::Inline => "inline: shards append by system call, their rings do the rest",
+            Writes::Chains => "chains: appends go through the ring",
+        },
+    );
     match verdict(findings) {
         Verdict::Ring => out.line("engine auto", "uring: everything that it needs works"),
         Verdict::PlainFile(why) => out.line("engine auto", &format!("plain-file: {why}")),
@@ -223,7 +234,7 @@ fn report_host(out: &mut Lines, host: &Host) {
         None => {}
         Some(0) => out.line("pipe pages", "no limit"),
         Some(pages) => out.line("pipe pages", &{
-            let shards = pages / PIPE_PAGES_OF_SHARD;
+            let shards = pages / (PIPES_OF_SHARD * PIPE_BYTES_WANTED / limits::page_bytes());
             format!("{pages} for all pipes of a user, enough for {shards} shards")
         }),
     }
@@ -285,15 +296,7 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
             let Mount { kind, device, point, options } = mount;
             let point = point.display();
             out.line("file system", &format!("{kind} on {device} at {point} ({options})"));
-            if mount.is_read_only() {
-                out.line("", "read-only - nothing can be stored here");
-            }
-            if mount.is_memory() {
-                out.line("", "in memory - nothing here survives a restart of the host");
-            }
-            if mount.is_remote() {
-                out.line("", "over a network - use a local disk");
-            }
+            mount.warnings().for_each(|warning| out.line("", warning));
         }
         None => out.line("file system", "its mount is not visible"),
     }
@@ -357,7 +360,9 @@ fn nearest_directory(asked: &Path) -> PathBuf {
 }
 
 fn has_journal(mount: &Mount) -> Option<bool> {
-    let device = Path::new(&mount.device).file_name()?.to_str()?;
+    // `/dev/mapper/NAME` is a link to the `dm-N` that sysfs knows.
+    let device = fs::canonicalize(&mount.device).unwrap_or_else(|_| mount.device.clone().into());
+    let device = device.file_name()?.to_str()?;
     let path = format!("/sys/fs/ext4/{device}/journal_task");
     let task = (mount.kind == "ext4").then(|| fs::read_to_string(path).ok())??;
     Some(task.trim().parse::<u32>().is_ok())
@@ -402,6 +407,7 @@ mod tests {
     fn storage() -> Storage {
         Storage {
             asked: "/srv/data".into(),
+            writes: Writes::Inline,
             exists: false,
             directory: "/srv".into(),
             mount: Some(Mount {
@@ -448,6 +454,7 @@ space             3.0 GiB free of 10.0 GiB
 fdatasync         median 2.00 ms, worst 30.00 ms of 3 after 4 KiB each
 commit journal    used: a direct write takes 170 us, an append with fdatasync 390 us
 buffered writes   handed to kernel workers on this file system
+ring writes auto  inline: shards append by system call, their rings do the rest
 engine auto       uring: everything that it needs works
 ";
         assert_eq!(report(&host(), &storage(), &findings), expected);

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::CommandFactory;
 
+use super::Version;
 use super::args::CommandLine;
 use super::command::CommandError;
 
@@ -26,10 +27,10 @@ pub fn completions(shell: clap_complete::Shell, out: &mut impl Write) -> Result<
 ///
 /// # Errors
 /// [`CommandError::Usage`] when they can't be written.
-pub fn pages(directory: &Path) -> Result<usize, CommandError> {
+pub fn pages(directory: &Path, version: Version) -> Result<usize, CommandError> {
     let write = || {
         fs::create_dir_all(directory)?;
-        clap_mangen::generate_to(CommandLine::command(), directory)
+        clap_mangen::generate_to(CommandLine::definition(version), directory)
     };
     write().map_err(|error| {
         CommandError::Usage(format!("cannot write man pages into {}: {error}", directory.display()))
@@ -60,14 +61,15 @@ mod tests {
     #[test]
     fn every_command_has_a_page() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let count = pages(directory.path()).expect("it can be written");
+        let count = pages(directory.path(), Version::default()).expect("it can be written");
         assert!(count > 30, "{count}");
         assert_eq!(fs::read_dir(directory.path()).expect("it is there").count(), count);
         let page = directory.path().join("uringlog-group-reset.1");
         let text = fs::read_to_string(page).expect("it is there");
         assert!(text.contains("to\\-earliest") && text.contains(".TH"), "{text}");
         let file = directory.path().join("uringlog.1");
-        let error = pages(&file).expect_err("a file is no directory").to_string();
+        let error =
+            pages(&file, Version::default()).expect_err("a file is no directory").to_string();
         assert!(error.contains("uringlog.1"), "{error}");
     }
 }

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::args;
 use super::command::CommandError;
-use super::output::{Cell, Output, Table, left, right};
+use super::output::{Cell, Table, left, right};
 use super::{time, topic};
-use crate::client::{Asker, Client, ClientError, ClientOptions, TopicPartition, timestamp};
+use crate::client::{Asker, Client, ClientError, TopicPartition, timestamp};
 
 /// What one partition has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -27,9 +27,8 @@ struct Ends {
 /// # Errors
 /// [`CommandError`].
 pub async fn run(options: &args::Offsets, out: &mut impl Write) -> Result<(), CommandError> {
-    let output = Output::of_process(options.server.json, options.server.color);
-    let bootstrap = &options.server.server.bootstrap;
-    let client = Client::connect(bootstrap, ClientOptions::default()).await?;
+    let output = options.server.output();
+    let client = options.server.server.connect().await?;
     let wanted = wanted(&client, options).await?;
     let now = time::now_ms();
     let times: Vec<i64> = options.at.iter().map(|when| when.ms(now)).collect();
@@ -93,10 +92,10 @@ async fn look(
 fn table(rows: &[(TopicPartition, Ends)], times: &[i64]) -> Table {
     let mut columns = vec![left("TOPIC"), right("PARTITION")];
     if times.is_empty() {
-        columns.extend([right("EARLIEST"), right("LATEST"), right("RECORDS")]);
-        columns.extend([right("NEWEST"), left("NEWEST-TIME")]);
+        columns.extend([right("EARLIEST"), right("LATEST"), right("RECORDS").optional(1)]);
+        columns.extend([right("NEWEST").optional(3), left("NEWEST-TIME").optional(2)]);
     } else {
-        columns.extend([left("TIME"), right("OFFSET"), left("RECORD-TIME")]);
+        columns.extend([left("TIME"), right("OFFSET"), left("RECORD-TIME").optional(1)]);
     }
     let mut table = Table::new(&columns);
     for (at, ends) in rows {
@@ -171,7 +170,7 @@ TOPIC  PARTITION  EARLIEST  LATEST  RECORDS  NEWEST  NEWEST-TIME
 t              0         5    1005     1000    1004  2023-11-14T22:13:20.123Z
 t              1         0       0        0       -  -
 ";
-        assert_eq!(table(&rows(), &[]).render(false, false), expected);
+        assert_eq!(table(&rows(), &[]).render(false, None), expected);
     }
 
     #[test]
@@ -181,7 +180,7 @@ TOPIC  PARTITION  TIME                      OFFSET  RECORD-TIME
 t              0  1970-01-01T00:00:00.009Z       7  2023-11-14T22:13:20.000Z
 t              1  1970-01-01T00:00:00.009Z       -  -
 ";
-        assert_eq!(table(&rows(), &[9]).render(false, false), expected);
+        assert_eq!(table(&rows(), &[9]).render(false, None), expected);
         let json = json(&rows(), &[9]);
         assert_eq!(json[0]["at"][0]["offset"], 7);
         assert_eq!(json[1]["at"][0]["offset"], Value::Null);

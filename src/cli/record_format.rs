@@ -14,8 +14,8 @@
 use std::io::{self, Write};
 
 use super::command::CommandError;
-use super::time;
 use crate::format::record::RecordView;
+use crate::inspect::time;
 
 /// What is printed unless the user says otherwise: the value on a line of its own.
 pub const DEFAULT: &str = "%s\\n";
@@ -87,6 +87,23 @@ impl RecordFormat {
     pub fn print(&self, out: &mut impl Write, one: &Located<'_>) -> io::Result<()> {
         self.pieces.iter().try_for_each(|piece| piece.print(out, one))
     }
+}
+
+/// The bytes of a text with the escapes of a format. A backslash that begins none is itself.
+pub fn unescaped(text: &str) -> Vec<u8> {
+    let (mut bytes, mut rest) = (Vec::new(), text.chars());
+    while let Some(next) = rest.next() {
+        let mut behind = rest.clone();
+        if next == '\\'
+            && let Ok(byte) = parse_escape(&mut behind)
+        {
+            bytes.push(byte);
+            rest = behind;
+        } else {
+            bytes.extend(next.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+    }
+    bytes
 }
 
 fn push_literal(pieces: &mut Vec<Piece>, literal: &mut Vec<u8>) {

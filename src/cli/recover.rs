@@ -3,25 +3,12 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 
-use crate::broker::config::{ConfigError, ServerConfig, Sources};
-use crate::broker::server::{EngineChoice, ServerOptions};
-use crate::broker::{RecoverError, recover};
-use crate::ring::{affinity, limits};
-
-/// What the command line says.
-#[derive(Clone, Debug)]
-pub struct RecoverOptions {
-    /// The data directory.
-    pub directory: PathBuf,
-    /// `--shards`; one per core that this process may run on otherwise.
-    pub shards: Option<usize>,
-    /// `--engine`.
-    pub engine: EngineChoice,
-    /// `--config` and each `--set`.
-    pub sources: Sources,
-}
+use super::args;
+use crate::broker::config::{ConfigError, ServerConfig};
+use crate::broker::start::server::ServerOptions;
+use crate::broker::{RecoverError, default_shards, recover};
+use crate::ring::limits;
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
@@ -44,17 +31,17 @@ pub enum RecoverCommandError {
 ///
 /// # Errors
 /// [`RecoverCommandError`].
-pub fn run(options: RecoverOptions, out: &mut impl Write) -> Result<(), RecoverCommandError> {
-    let config = ServerConfig::load(&options.sources)?;
+pub fn run(options: &args::Recover, out: &mut impl Write) -> Result<(), RecoverCommandError> {
+    let config = ServerConfig::load(&options.sources())?;
     limits::raise_nofile();
     let recovery = recover(ServerOptions {
-        config,
-        directory: options.directory,
+        directory: options.dir.clone(),
         // Nobody listens.
-        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
         advertise: None,
-        shards: options.shards.unwrap_or_else(|| affinity::allowed_cores().len()),
-        engine: options.engine,
+        shards: config.shards.unwrap_or_else(default_shards),
+        engine: args::serve::engine(&config),
+        config,
         log_levels: None,
         faults: None,
     })?;

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::args;
-use super::command::CommandError;
+use super::args::clients::Deletion;
+use super::command::{self, CommandError};
 use super::consume::From;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
-use super::time;
+use super::{args, misspelt};
 use crate::client::{
     Alteration, Asker, Client, ClientError, ClientOptions, NewTopic, Resource, Setting, Topic,
     TopicPartition, timestamp,
 };
 use crate::format::names::TopicName;
-use crate::units::u64_of;
+use crate::inspect::time;
 use crate::wire::error::ErrorCode;
 
 /// Runs one action and prints what it has to say.
@@ -25,8 +25,8 @@ use crate::wire::error::ErrorCode;
 pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), CommandError> {
     use args::Topic as Action;
     let server = server_of(action);
-    let output = Output::of_process(server.json, server.color);
-    let client = Client::connect(&server.server.bootstrap, ClientOptions::default()).await?;
+    let output = server.output();
+    let client = server.server.connect().await?;
     match action {
         Action::Create(create) => {
             for name in &create.names {
@@ -36,16 +36,15 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
         }
         Action::List { internal, .. } => list(&client, *internal, (&output, out)).await,
         Action::Describe { names, .. } => describe(&client, names, (&output, out)).await,
-        Action::Delete { names, if_exists, .. } => {
+        Action::Delete { names, if_exists, deletion, .. } => {
             for name in names {
-                delete_one(&client, (name, *if_exists), (&output, out)).await?;
+                delete_one(&client, (name.as_str(), *if_exists), *deletion, (&output, out)).await?;
             }
             Ok(())
         }
         Action::AddPartitions { name, total, .. } => {
-            client.add_partitions(name.as_str(), *total).await?;
-            let count = u64::try_from(*total).expect("the command line wants 1 or more");
-            let count = output::counted(count, ("partition", "partitions"));
+            add_partitions(&client, name.as_str(), *total).await?;
+            let count = output::plural(*total, "partition");
             let line = format!("topic {name} has {count}");
             output.line(out, &line, &json!({"topic": name.as_str(), "partitions": total}))
         }
@@ -54,9 +53,9 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
             let line = format!("altered topic {name}");
             output.line(out, &line, &json!({"topic": name.as_str(), "altered": true}))
         }
-        Action::Trim { name, partition, before, .. } => {
+        Action::Trim { name, partition, before, deletion, .. } => {
             let partition = partition.map(super::wire_number);
-            trim(&client, (name.as_str(), partition, *before), (&output, out)).await
+            trim(&client, (name.as_str(), partition, *before), *deletion, (&output, out)).await
         }
     }
 }
@@ -92,24 +91,47 @@ async fn create_one<W: Write>(
         {
             (format!("topic {name} exists"), None)
         }
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(advise_name(error.into())),
     };
     output.line(out, &line, &json!({"topic": name.as_str(), "created": id.is_some(), "id": id}))
 }
 
+/// The form of a name is checked before it is sent, so a broker refuses only one that collides.
+fn advise_name(error: CommandError) -> CommandError {
+    let advice = "choose another name; two names must differ in more than '.' against '_'";
+    command::advise(error, ErrorCode::InvalidTopicException, advice.to_owned())
+}
+
 async fn delete_one<W: Write>(
     client: &Client,
-    (name, if_exists): (&TopicName, bool),
+    (name, if_exists): (&str, bool),
+    deletion: Deletion,
     (output, out): (&Output, &mut W),
 ) -> Result<(), CommandError> {
-    let (line, deleted) = match client.delete_topic(name.as_str()).await {
-        Ok(()) => (format!("deleted topic {name}"), true),
+    let result = match deletion.dry_run {
+        true => look_up(client, name).await.map(drop),
+        false => client.delete_topic(name).await,
+    };
+    let (line, deleted) = match result {
         Err(error) if if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             (format!("there is no topic {name}"), false)
         }
-        Err(error) => return Err(error.into()),
+        result => {
+            misspelt::advised(client, name, result).await?;
+            (format!("{} topic {name}", deletion.verb()), !deletion.dry_run)
+        }
     };
-    output.line(out, &line, &json!({"topic": name.as_str(), "deleted": deleted}))
+    output.line(out, &line, &json!({"topic": name, "deleted": deleted}))
+}
+
+async fn add_partitions(client: &Client, name: &str, total: i32) -> Result<(), CommandError> {
+    let present = find(client, name).await?.partitions.len();
+    let Err(error) = client.add_partitions(name, total).await else { return Ok(()) };
+    if usize::try_from(total).is_ok_and(|total| total > present) {
+        return Err(error.into());
+    }
+    let advice = "partitions can be added, not taken away; ask for more than there are";
+    Err(command::advise(error.into(), ErrorCode::InvalidPartitions, advice.to_owned()))
 }
 
 async fn alter(
@@ -120,7 +142,7 @@ async fn alter(
     let set = set.iter().map(|(name, value)| Alteration::Set(name.clone(), value.clone()));
     let unset = unset.iter().map(|name| Alteration::Unset(name.clone()));
     let alterations: Vec<_> = set.chain(unset).collect();
-    Ok(client.alter_settings(&Resource::Topic(name.to_string()), &alterations, false).await?)
+    super::config::alter(client, &Resource::Topic(name.to_string()), &alterations, false).await
 }
 
 async fn list<W: Write>(
@@ -144,8 +166,12 @@ fn replicas(topic: &Topic) -> usize {
 }
 
 fn topics_table(topics: &[Topic]) -> Table {
-    let mut table =
-        Table::new(&[left("TOPIC"), right("PARTITIONS"), right("REPLICAS"), left("ID")]);
+    let mut table = Table::new(&[
+        left("TOPIC"),
+        right("PARTITIONS"),
+        right("REPLICAS").optional(2),
+        left("ID").optional(4),
+    ]);
     for topic in topics {
         table.row([
             Cell::from(topic.name.as_str()),
@@ -187,7 +213,7 @@ async fn describe<W: Write>(
     }
     for (topic, settings, ends) in &described {
         let head = heading(topic, settings);
-        let table = partitions_table(topic, ends).render(output.colour, output.wrap);
+        let table = partitions_table(topic, ends).render(output.colour, output.width);
         output::print(out, &format!("{head}{table}"))?;
     }
     Ok(())
@@ -211,10 +237,10 @@ async fn ends(client: &Client, topic: &Topic) -> Result<Ends, CommandError> {
 }
 
 fn heading(topic: &Topic, settings: &[Setting]) -> String {
-    let count = output::counted(u64_of(topic.partitions.len()), ("partition", "partitions"));
+    let count = output::plural(topic.partitions.len(), "partition");
     let mut text = format!("topic {} ({}), {count}\n", topic.name, topic.id);
     for setting in settings {
-        let value = setting.value.as_deref().unwrap_or("(hidden)");
+        let value = output::printable(setting.value.as_deref().unwrap_or("(hidden)"));
         text.push_str(&format!("  {}={value}\n", setting.name));
     }
     text
@@ -224,9 +250,9 @@ fn partitions_table(topic: &Topic, ends: &Ends) -> Table {
     let mut table = Table::new(&[
         right("PARTITION"),
         right("LEADER"),
-        right("EPOCH"),
-        left("REPLICAS"),
-        left("IN-SYNC"),
+        right("EPOCH").optional(3),
+        left("REPLICAS").optional(2),
+        left("IN-SYNC").optional(1),
         right("LOG-START"),
         right("HIGH-WATERMARK"),
     ]);
@@ -281,27 +307,48 @@ fn detail(topic: &Topic, settings: &[Setting], ends: &Ends) -> Value {
 async fn trim<W: Write>(
     client: &Client,
     (name, partition, before): (&str, Option<i32>, From),
+    deletion: Deletion,
     (output, out): (&Output, &mut W),
 ) -> Result<(), CommandError> {
     let topic = find(client, name).await?;
     let mut table = Table::new(&[left("TOPIC"), right("PARTITION"), right("LOG-START")]);
-    let mut json = Vec::new();
+    let (mut json, mut total) = (Vec::new(), 0);
     for one in partitions_of(&topic, partition)? {
         let find = async |target| client.list_offsets(name, one.partition, target).await;
+        let first = find(timestamp::EARLIEST).await?.offset;
         let offset = match before {
-            From::Earliest => find(timestamp::EARLIEST).await?.offset,
+            From::Earliest => first,
             From::Latest => -1,
             From::Offset(offset) => offset,
             // No record is that young: all of them go.
             From::Time(when) => find(when.ms(time::now_ms())).await?.offset,
         };
-        let start = client.delete_records(&one, offset).await?;
+        let start = match deletion.dry_run {
+            true => start_after(offset, first, find(timestamp::LATEST).await?.offset)?,
+            false => client.delete_records(&one, offset).await?,
+        };
+        total += start - first;
         table.row([Cell::from(name), Cell::from(one.partition), Cell::from(start)]);
         json.push(json!({
             "topic": name, "partition": one.partition, "log_start_offset": start,
         }));
     }
-    output.show(out, &table, &Value::Array(json))
+    output.show(out, &table, &Value::Array(json))?;
+    if !output.json {
+        // Offsets, since compaction leaves gaps.
+        let count = output::plural(total, "offset");
+        output::say(&format!("{} the records at {count}", deletion.verb()));
+    }
+    Ok(())
+}
+
+/// The log start offset that a broker would answer with; -1 means the high watermark.
+fn start_after(wanted: i64, log_start: i64, high_watermark: i64) -> Result<i64, CommandError> {
+    if wanted > high_watermark {
+        let text = format!("offset {wanted} is out of range: a partition ends at {high_watermark}");
+        return Err(CommandError::Usage(text));
+    }
+    Ok(if wanted == -1 { high_watermark } else { wanted.max(log_start) })
 }
 
 /// All partitions of a topic, or the one that is asked for.
@@ -318,7 +365,7 @@ pub(super) fn partitions_of(
     match only {
         Some(partition) if found.is_empty() => {
             let (topic, count) = (&topic.name, topic.partitions.len());
-            let count = output::counted(u64_of(count), ("partition", "partitions"));
+            let count = output::plural(count, "partition");
             let text = format!("topic {topic} has {count}, none is {partition}");
             Err(CommandError::Usage(text))
         }
@@ -329,35 +376,55 @@ pub(super) fn partitions_of(
 /// A topic with its partitions.
 ///
 /// # Errors
-/// [`CommandError::Client`]; [`ErrorCode::UnknownTopicOrPartition`] when there is no such topic.
+/// [`CommandError`]; [`ErrorCode::UnknownTopicOrPartition`] when there is no such topic.
 pub(super) async fn find(client: &Client, name: &str) -> Result<Topic, CommandError> {
+    misspelt::advised(client, name, look_up(client, name).await).await
+}
+
+async fn look_up(client: &Client, name: &str) -> Result<Topic, ClientError> {
     let cluster = client.metadata(Some(&[name])).await?;
     let what = || format!("look for topic {name:?}");
     let found = cluster.topics.into_iter().find(|topic| topic.name == name);
     let Some(topic) = found else {
         let code = ErrorCode::UnknownTopicOrPartition.to_wire();
-        return Err(ClientError::check(code, what).expect_err("not 0").into());
+        return Err(ClientError::check(code, what).expect_err("not 0"));
     };
     ClientError::check(topic.error_code, what)?;
     Ok(topic)
 }
 
-/// Like [`find`], for a client whose question creates the topic where the broker allows that: it
-/// is not there at once.
+/// Like [`find`], but has a missing topic created where the broker allows that, and says so: the
+/// name may be a slip.
 ///
 /// # Errors
 /// As [`find`], once waiting is no use.
-pub(super) async fn find_created(client: &Client, name: &str) -> Result<Topic, CommandError> {
+pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic, CommandError> {
     const TRIES: u32 = 50;
     const PAUSE: Duration = Duration::from_millis(100);
+    let is_new = match look_up(client, name).await {
+        Err(error) if is_coming(&error) => error.code() != Some(ErrorCode::LeaderNotAvailable),
+        other => return Ok(other?),
+    };
+    let creating = ClientOptions { auto_create: true, ..client.options().clone() };
+    let creating = client.sibling(creating).await?;
     for _ in 0..TRIES {
-        match find(client, name).await {
-            Err(CommandError::Client(error)) if is_coming(&error) => {}
-            other => return other,
+        match look_up(&creating, name).await {
+            Err(error) if is_coming(&error) => tokio::time::sleep(PAUSE).await,
+            Ok(_) | Err(_) => break,
         }
-        tokio::time::sleep(PAUSE).await;
     }
-    find(client, name).await
+    let hint = misspelt::topic_hint(client, name).await;
+    let topic = look_up(&creating, name).await.map_err(|error| {
+        let advice = format!(
+            "the broker did not create it{hint} (uringlog topic create {name} does, or says why)"
+        );
+        command::advise(error.into(), ErrorCode::UnknownTopicOrPartition, advice)
+    })?;
+    if is_new {
+        let count = output::plural(topic.partitions.len(), "partition");
+        output::say(&format!("created topic {name} ({count}){hint}"));
+    }
+    Ok(topic)
 }
 
 fn is_coming(error: &ClientError) -> bool {
@@ -396,12 +463,12 @@ PARTITION  LEADER  EPOCH  REPLICAS  IN-SYNC  LOG-START  HIGH-WATERMARK
         0       1      3  1,2       1,2              0          123456
         1    none      3  1,2                        -               -
 ";
-        assert_eq!(partitions_table(&topic(), &ends).render(false, false), expected);
+        assert_eq!(partitions_table(&topic(), &ends).render(false, None), expected);
     }
 
     #[test]
     fn a_list_is_a_table() {
-        let text = topics_table(&[topic()]).render(false, false);
+        let text = topics_table(&[topic()]).render(false, None);
         assert!(
             text.starts_with("TOPIC    PARTITIONS  REPLICAS  ID\nflights           2         2")
         );

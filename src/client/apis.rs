@@ -35,7 +35,14 @@ pub(super) const CALLED: &[Called] = &[
     called(api::SYNC_GROUP, SYNC_GROUP_ANSWER),
     called(api::DESCRIBE_GROUPS, DESCRIBE_GROUPS_ANSWER),
     called(api::LIST_GROUPS, LIST_GROUPS_ANSWER),
+    called(api::SASL_HANDSHAKE, SASL_HANDSHAKE_ANSWER),
+    called(api::SASL_AUTHENTICATE, SASL_AUTHENTICATE_ANSWER),
+    called(api::DESCRIBE_USER_SCRAM_CREDENTIALS, DESCRIBE_USERS_ANSWER),
+    called(api::ALTER_USER_SCRAM_CREDENTIALS, ALTER_USERS_ANSWER),
     called(api::DELETE_RECORDS, DELETE_RECORDS_ANSWER),
+    called(api::DESCRIBE_ACLS, DESCRIBE_ACLS_ANSWER),
+    called(api::CREATE_ACLS, CREATE_ACLS_ANSWER),
+    called(api::DELETE_ACLS, DELETE_ACLS_ANSWER),
     up_to(4, api::DESCRIBE_LOG_DIRS, DESCRIBE_LOG_DIRS_ANSWER),
     called(api::CREATE_PARTITIONS, CREATE_PARTITIONS_ANSWER),
     called(api::DELETE_GROUPS, DELETE_GROUPS_ANSWER),
@@ -93,6 +100,53 @@ const OFFSET_COMMIT_TOPIC: &[Field] = &[
 ];
 const OFFSET_COMMIT_PARTITION: &[Field] =
     &[field("partition index", INT32, 0), field("error code", INT16, 0)];
+
+const DESCRIBE_ACLS_ANSWER: &[Field] = &[
+    field("throttle time", INT32, 0),
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("resources", Kind::Array(&Kind::Struct(ACL_RESOURCE)), 0),
+];
+const ACL_RESOURCE: &[Field] = &[
+    field("resource type", INT8, 0),
+    field("resource name", Kind::Text, 0),
+    field("pattern type", INT8, 1),
+    field("acls", Kind::Array(&Kind::Struct(ACL_ENTRY)), 0),
+];
+const ACL_ENTRY: &[Field] = &[
+    field("principal", Kind::Text, 0),
+    field("host", Kind::Text, 0),
+    field("operation", INT8, 0),
+    field("permission type", INT8, 0),
+];
+
+const CREATE_ACLS_ANSWER: &[Field] = &[
+    field("throttle time", INT32, 0),
+    field("results", Kind::Array(&Kind::Struct(CREATE_ACLS_RESULT)), 0),
+];
+const CREATE_ACLS_RESULT: &[Field] =
+    &[field("error code", INT16, 0), field("error message", Kind::Text, 0)];
+
+const DELETE_ACLS_ANSWER: &[Field] = &[
+    field("throttle time", INT32, 0),
+    field("filter results", Kind::Array(&Kind::Struct(DELETE_ACLS_RESULT)), 0),
+];
+const DELETE_ACLS_RESULT: &[Field] = &[
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("matching acls", Kind::Array(&Kind::Struct(DELETED_ACL)), 0),
+];
+const DELETED_ACL: &[Field] = &[
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("resource type", INT8, 0),
+    field("resource name", Kind::Text, 0),
+    field("pattern type", INT8, 1),
+    field("principal", Kind::Text, 0),
+    field("host", Kind::Text, 0),
+    field("operation", INT8, 0),
+    field("permission type", INT8, 0),
+];
 
 const OFFSET_FETCH_ANSWER: &[Field] = &[
     field("throttle time", INT32, 3),
@@ -219,6 +273,34 @@ const LISTED_GROUP: &[Field] = &[
     field("group state", Kind::Text, 4),
     field("group type", Kind::Text, 5),
 ];
+
+const SASL_HANDSHAKE_ANSWER: &[Field] =
+    &[field("error code", INT16, 0), field("mechanisms", TEXTS, 0)];
+const SASL_AUTHENTICATE_ANSWER: &[Field] = &[
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("authentication bytes", Kind::Blob, 0),
+    field("session lifetime", INT64, 1),
+];
+
+const DESCRIBE_USERS_ANSWER: &[Field] = &[
+    field("throttle time", INT32, 0),
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("users", Kind::Array(&Kind::Struct(DESCRIBED_USER)), 0),
+];
+const DESCRIBED_USER: &[Field] = &[
+    field("user", Kind::Text, 0),
+    field("error code", INT16, 0),
+    field("error message", Kind::Text, 0),
+    field("credentials", Kind::Array(&Kind::Struct(CREDENTIAL)), 0),
+];
+const CREDENTIAL: &[Field] = &[field("mechanism", INT8, 0), field("iterations", INT32, 0)];
+const ALTER_USERS_ANSWER: &[Field] = &[
+    field("throttle time", INT32, 0),
+    field("users", Kind::Array(&Kind::Struct(ALTERED_USER)), 0),
+];
+const ALTERED_USER: &[Field] = DESCRIBED_USER.split_at(3).0;
 
 const DELETE_RECORDS_ANSWER: &[Field] = &[
     field("throttle time", INT32, 0),

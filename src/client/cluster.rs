@@ -11,7 +11,9 @@ use tokio::time::Instant;
 
 use super::connection::{Connection, ConnectionOptions};
 use super::error::ClientError;
+use super::login;
 use super::produce::check_topic;
+use super::security::Security;
 use crate::units::TopicId;
 use crate::wire::StrBytes;
 use crate::wire::versions::api;
@@ -50,6 +52,7 @@ pub struct Client {
 struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
+    security: Security,
     /// Never held across a wait.
     state: Mutex<State>,
 }
@@ -123,15 +126,41 @@ impl Client {
     /// # Errors
     /// [`ClientError::Argument`]; what the last of the brokers failed with.
     pub async fn connect(bootstrap: &str, options: ClientOptions) -> Result<Client, ClientError> {
+        Client::connect_secured(bootstrap, options, Security::default()).await
+    }
+
+    /// The same with TLS and a login on every connection.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn connect_secured(
+        bootstrap: &str,
+        options: ClientOptions,
+        security: Security,
+    ) -> Result<Client, ClientError> {
         let bootstrap: Vec<String> =
             bootstrap.split(',').map(|one| one.trim().to_owned()).collect();
         for address in &bootstrap {
             check_address(address)?;
         }
         let state = Mutex::default();
-        let client = Client { inner: Arc::new(Inner { bootstrap, options, state }) };
+        let client = Client { inner: Arc::new(Inner { bootstrap, options, security, state }) };
         client.any_connection().await?;
         Ok(client)
+    }
+
+    /// Another client of the same brokers, as the same user, with connections of its own.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn sibling(&self, options: ClientOptions) -> Result<Client, ClientError> {
+        let Inner { bootstrap, security, .. } = &*self.inner;
+        Client::connect_secured(&bootstrap.join(","), options, security.clone()).await
+    }
+
+    /// A connection that nobody shares.
+    pub(super) async fn open(&self, address: &str) -> Result<Connection, ClientError> {
+        Connection::open_secured(address, &self.options().connection, &self.inner.security).await
     }
 
     /// The options that it was made with.
@@ -262,7 +291,7 @@ impl Client {
         if let Some(connection) = open {
             return Ok(connection);
         }
-        let connection = Connection::open(address, &self.inner.options.connection).await?;
+        let connection = self.open(address).await?;
         self.state().connections.insert(address.to_owned(), connection.clone());
         Ok(connection)
     }
@@ -332,7 +361,15 @@ impl Tries<'_> {
         if !error.is_retriable() {
             return Err(error);
         }
-        self.last = error.to_string();
+        let before = std::mem::replace(&mut self.last, error.to_string());
+        if let ClientError::Lost { address, .. } = &error
+            && before == self.last
+            && self.client.inner.security.sasl.is_none()
+            && let Ok(Some(refusal)) =
+                self.limited(async { login::demand(&self.client.open(address).await?).await }).await
+        {
+            return Err(refusal);
+        }
         let options = self.client.options();
         if self.start.elapsed() + options.retry_pause >= options.timeout {
             return Err(self.timeout());

@@ -12,13 +12,17 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Decodable, Request};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
+};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::apis;
-use super::error::ClientError;
+use super::error::{ClientError, OTHER_PROTOCOLS};
+use super::login::Session;
+use super::security::Security;
+use crate::security::tls::{self, explain};
 use crate::units::ByteCount;
 use crate::wire::StrBytes;
 use crate::wire::control::{self, Answer, Ask};
@@ -74,6 +78,8 @@ impl Encoded {
 #[derive(Clone, Debug)]
 pub struct Connection {
     inner: Arc<Inner>,
+    /// `None` unless its login has to be repeated.
+    session: Option<Arc<Mutex<Session>>>,
 }
 
 #[derive(Debug)]
@@ -126,8 +132,21 @@ impl Connection {
         address: &str,
         options: &ConnectionOptions,
     ) -> Result<Connection, ClientError> {
+        Connection::open_secured(address, options, &Security::default()).await
+    }
+
+    /// The same with TLS and a login, which is repeated before its session ends.
+    ///
+    /// # Errors
+    /// As [`Connection::open`]; [`ClientError::Refused`] for the login.
+    pub async fn open_secured(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+    ) -> Result<Connection, ClientError> {
         let limit = options.connect_timeout;
-        match tokio::time::timeout(limit, Connection::open_unlimited(address, options)).await {
+        let opening = Box::pin(Connection::open_unlimited(address, options, security));
+        match tokio::time::timeout(limit, opening).await {
             Ok(result) => result,
             Err(_) => Err(ClientError::Timeout {
                 what: format!("connecting to {address}"),
@@ -140,14 +159,22 @@ impl Connection {
     async fn open_unlimited(
         address: &str,
         options: &ConnectionOptions,
+        security: &Security,
     ) -> Result<Connection, ClientError> {
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        let mut inner = Inner::start(stream, address, options);
+        let mut inner = match security.tls.clone() {
+            None => Inner::start(stream.into_split(), address, options),
+            Some(config) => {
+                let host = address.rsplit_once(':').map_or(address, |it| it.0);
+                let stream = tls::connect(stream, host, config).await.map_err(failed)?;
+                Inner::start(tokio::io::split(stream), address, options)
+            }
+        };
         // Version 0 is answered by every broker, without tagged fields to be wary of.
         inner.versions = HashMap::from([(api::API_VERSIONS, 0)]);
-        let first = Connection { inner: Arc::new(inner) };
+        let first = Connection { inner: Arc::new(inner), session: None };
         let answer = first.call(&ApiVersionsRequest::default()).await?;
         ClientError::check(answer.error_code, || format!("asking {address} for its versions"))?;
         let ranges = answer.api_keys.iter();
@@ -155,7 +182,11 @@ impl Connection {
         let mut inner = Arc::into_inner(first.inner).expect("the call above has ended");
         inner.theirs = theirs.collect();
         inner.versions = common_versions(inner.theirs.iter().copied());
-        Ok(Connection { inner: Arc::new(inner) })
+        let mut connection = Connection { inner: Arc::new(inner), session: None };
+        if let Some(credentials) = security.sasl.clone() {
+            connection.session = Session::begin(connection.clone(), credentials).await?;
+        }
+        Ok(connection)
     }
 
     /// Host and port.
@@ -199,6 +230,10 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Lost`].
     pub async fn send(&self, request: Encoded) -> Result<Answering, ClientError> {
+        let _turn = match self.session.clone() {
+            Some(session) => Some(Session::turn(session).await?),
+            None => None,
+        };
         let permits = Arc::clone(&self.inner.permits);
         let permit = permits.acquire_owned().await.map_err(|_| self.lost())?;
         let (reply, receiver) = oneshot::channel();
@@ -274,7 +309,7 @@ impl Connection {
         ClientError::Wire { address: self.inner.address.clone(), source }
     }
 
-    fn lost(&self) -> ClientError {
+    pub(super) fn lost(&self) -> ClientError {
         let why = self.inner.ending.get().map_or("it was closed", String::as_str).to_owned();
         ClientError::Lost { address: self.inner.address.clone(), why }
     }
@@ -300,8 +335,16 @@ impl Answering {
 }
 
 impl Inner {
-    fn start(stream: TcpStream, address: &str, options: &ConnectionOptions) -> Inner {
-        let (read, write) = stream.into_split();
+    fn start(
+        (read, write): (
+            impl AsyncRead + Send + Unpin + 'static,
+            impl AsyncWrite + Send + Unpin + 'static,
+        ),
+        address: &str,
+        options: &ConnectionOptions,
+    ) -> Inner {
+        // Just enough to notice an end while idle; frames go past the buffer.
+        let read = BufReader::with_capacity(SIZE_BYTES, read);
         let (outgoing, requests) = mpsc::channel(options.in_flight_max.max(1));
         // What awaits an answer is bounded by the permits that it holds.
         let (sent, waiting) = mpsc::unbounded_channel();
@@ -339,7 +382,7 @@ fn common_versions(theirs: impl Iterator<Item = (i16, i16, i16)>) -> HashMap<i16
 }
 
 async fn write_requests(
-    mut stream: OwnedWriteHalf,
+    mut stream: impl AsyncWrite + Unpin,
     mut requests: mpsc::Receiver<Outgoing>,
     (sent, ending): (mpsc::UnboundedSender<Waiting>, Ending),
 ) {
@@ -348,16 +391,18 @@ async fn write_requests(
             return;
         }
         let mut frame = head.chain(middle).chain(tail);
-        if let Err(error) = stream.write_all_buf(&mut frame).await {
+        if let Err(error) = stream.write_all_buf(&mut frame).await.and(stream.flush().await) {
             // The first reason stands.
             let _ = ending.set(error.to_string());
             return;
         }
     }
+    // Nobody is left to hear of a failure.
+    let _ = stream.shutdown().await;
 }
 
 async fn read_answers(
-    mut stream: OwnedReadHalf,
+    mut stream: impl AsyncBufRead + Unpin,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
     (permits, ending): (Arc<Semaphore>, Ending),
 ) {
@@ -371,7 +416,7 @@ async fn read_answers(
                 Err("an answer came that nobody asked for".to_owned())
             }
             Event::Idle(Ok(_)) => Ok(()),
-            Event::Idle(Err(error)) => Err(error.to_string()),
+            Event::Idle(Err(error)) => Err(explain(&error)),
         };
         if let Err(why) = step {
             break why;
@@ -394,15 +439,14 @@ enum Event {
 /// Waits for an answer to be due, or, as long as none is, for the broker to close the connection:
 /// that should be known before the next request is sent.
 async fn next_event(
-    stream: &mut OwnedReadHalf,
+    stream: &mut (impl AsyncBufRead + Unpin),
     waiting: &mut mpsc::UnboundedReceiver<Waiting>,
 ) -> Event {
-    let mut byte = [0];
     let is_idle = waiting.is_empty();
     tokio::select! {
         biased;
         one = waiting.recv() => one.map_or(Event::Dropped, Event::Waiting),
-        peeked = stream.peek(&mut byte), if is_idle => Event::Idle(peeked),
+        peeked = stream.fill_buf(), if is_idle => Event::Idle(peeked.map(<[u8]>::len)),
     }
 }
 
@@ -425,9 +469,12 @@ async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<BytesMut, S
     let mut prefix = [0; SIZE_BYTES];
     let ended = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
-        _ => error.to_string(),
+        _ => explain(&error),
     };
     stream.read_exact(&mut prefix).await.map_err(ended)?;
+    if let Some((_, text)) = OTHER_PROTOCOLS.iter().find(|(first, _)| prefix.starts_with(first)) {
+        return Err((*text).to_owned());
+    }
     let size = frame_size(prefix, FRAME_BYTES_MAX).map_err(|error| error.to_string())?;
     let mut frame = BytesMut::with_capacity(size);
     while frame.len() < size {

@@ -6,6 +6,13 @@ use kafka_protocol::error::{ParseResponseErrorCode, ResponseError};
 
 use crate::wire::error::{ErrorCode, WireError};
 
+/// How the answers of other servers begin, and what is said then. No frame is that long.
+pub(super) const OTHER_PROTOCOLS: &[(&[u8], &str)] = &[
+    (b"HTTP", "it speaks HTTP, not Kafka's protocol"),
+    (b"SSH-", "it speaks SSH, not Kafka's protocol"),
+    (b"\x15\x03", "it speaks TLS, and this client plain text"),
+];
+
 /// Why a call failed. Every text names the thing and the peer.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -138,6 +145,12 @@ impl ClientError {
             ClientError::Refused { code, .. } => Some(*code),
             _ => None,
         }
+    }
+
+    /// Whether the peer has answered in a protocol that isn't plain Kafka.
+    pub fn is_other_protocol(&self) -> bool {
+        let ClientError::Lost { why, .. } = self else { return false };
+        OTHER_PROTOCOLS.iter().any(|(_, text)| text == why)
     }
 
     /// Whether another try, after a look at where the leaders are, may succeed.

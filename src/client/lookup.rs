@@ -1,5 +1,7 @@
 //! Offsets of many partitions at once: one request for each leader.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
@@ -44,10 +46,18 @@ impl Client {
         asker: Asker,
     ) -> Result<Vec<Lookup>, ClientError> {
         let what = "looking for offsets".to_owned();
-        self.retried(what, move || self.try_lookup_offsets(wanted, target, asker)).await
+        let settled = |lookup: Lookup| match lookup {
+            (_, Err(error)) if error.is_retriable() => Err(error),
+            lookup => Ok(lookup),
+        };
+        let all = move || async move {
+            self.try_lookup_offsets(wanted, target, asker).await?.into_iter().map(settled).collect()
+        };
+        self.retried(what, all).await
     }
 
-    async fn try_lookup_offsets(
+    /// The same without waiting for partitions whose error may pass.
+    pub(crate) async fn try_lookup_offsets(
         &self,
         wanted: &[TopicPartition],
         target: i64,
@@ -66,8 +76,8 @@ impl Client {
         for (connection, own) in &leaders {
             found.extend(lookup_at(connection, own, (target, asker)).await?);
         }
-        let place = |at: &TopicPartition| wanted.iter().position(|one| one == at);
-        found.sort_by_key(|(at, _)| place(at));
+        let places = BTreeMap::from_iter(wanted.iter().zip(0_usize..));
+        found.sort_by_cached_key(|(at, _)| places.get(at).copied());
         Ok(found)
     }
 }
@@ -91,10 +101,7 @@ async fn lookup_at(
                 timestamp: one.timestamp,
                 leader_epoch: one.leader_epoch,
             });
-            match result {
-                Err(error) if error.is_retriable() => return Err(error),
-                result => found.push((at, result)),
-            }
+            found.push((at, result));
         }
     }
     Ok(found)

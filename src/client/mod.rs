@@ -9,7 +9,11 @@ mod error;
 
 pub mod apis;
 
+mod security;
+
 mod connection;
+
+mod login;
 
 mod keys;
 
@@ -22,6 +26,8 @@ mod cluster;
 mod cluster_admin;
 
 mod cluster_records;
+
+mod acls;
 
 mod groups;
 
@@ -47,3 +53,4 @@ pub use lookup::{Asker, Lookup};
 pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
 pub use resources::{Alteration, Resource, Setting};
+pub use security::Security;

@@ -148,9 +148,9 @@ pub trait Coordinator: Sized + 'static {
     /// What it is configured with.
     type Settings;
     /// What it is asked; carries what is needed to answer, random ids included.
-    type Request: 'static;
+    type Request: Send + 'static;
     /// What it answers, errors included.
-    type Answer: 'static;
+    type Answer: Send + 'static;
     /// What it wants done elsewhere.
     type Effect: 'static;
 
@@ -186,6 +186,9 @@ pub trait Coordinator: Sized + 'static {
         request: Self::Request,
         now: Timestamp,
     ) -> Output<Self::Answer, Self::Effect>;
+
+    /// The clock was set by so much: timers keep the time that they had left.
+    fn shift_timers(&mut self, by_ms: i64);
 
     /// When [`Coordinator::expire`] is to be called; `None` when no timer runs.
     fn deadline(&self) -> Option<Timestamp>;

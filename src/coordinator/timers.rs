@@ -36,6 +36,12 @@ impl<K: Ord + Clone> Timers<K> {
         }
     }
 
+    /// Moves all timers.
+    pub fn shift(&mut self, by_ms: i64) {
+        self.by_key.values_mut().for_each(|at| at.0 = at.0.saturating_add(by_ms));
+        self.by_time = self.by_key.iter().map(|(key, at)| (*at, key.clone())).collect();
+    }
+
     /// Whether a timer runs.
     pub fn runs(&self, key: &K) -> bool {
         self.by_key.contains_key(key)

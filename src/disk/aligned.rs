@@ -9,8 +9,8 @@ use crate::disk::errors;
 use crate::disk::plan::DiskError;
 use crate::units::{Position, u64_of};
 
-/// What the position, the memory and the length of direct I/O are multiples of. Larger than or
-/// equal to the logical block of every disk in use, and a page.
+/// What the position, the memory and the length of direct I/O are multiples of. A disk with
+/// larger logical blocks refuses such writes, and gets no journal.
 pub const BLOCK_BYTES: usize = 4096;
 
 /// The number of the next buffer: each has its own, for the life of the process.

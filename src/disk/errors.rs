@@ -55,6 +55,13 @@ pub fn is_retried(step: &Step, done: u64, error: DiskError, retries: u32) -> boo
         && retries < TRANSIENT_RETRIES_MAX
 }
 
+/// Whether this failure leaves unknown what is durable. A sync that found no descriptor for its
+/// file or directory has not begun.
+pub fn is_failed_sync(step: &Step, error: DiskError) -> bool {
+    matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. })
+        && !matches!(error, DiskError::TooManyFiles(_))
+}
+
 fn syncs(step: &Step) -> bool {
     matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. } | Step::WriteDurable { .. })
 }

@@ -2,11 +2,14 @@
 //!
 //! The lock is the one that Java's `FileChannel.tryLock` takes, a POSIX write lock on the whole
 //! file, so that a Kafka broker and this one keep each other out. It belongs to the process: the
-//! kernel frees it however the process ends, and the file itself stays where it is.
+//! kernel frees it however the process ends, and the file itself stays where it is. A free lock
+//! does not say that the last holder's direct writes are over: the replay of the journals waits for
+//! those.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -19,8 +22,9 @@ use crate::format::clean_shutdown;
 /// The lock's file in the data directory.
 pub const LOCK_FILE: &str = ".lock";
 
-/// Directories that this process holds: the kernel's lock doesn't keep a process from itself.
-static HELD: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+/// Directories that this process holds: the kernel's lock doesn't keep a process from itself. By
+/// device and inode, since a bind mount gives a directory a second path.
+static HELD: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
 
 /// The lock, held until it is dropped.
 #[derive(Debug)]
@@ -28,7 +32,13 @@ pub struct DirectoryLock {
     directory: PathBuf,
     // Closing any descriptor of the file frees a POSIX lock, so this one stays open.
     _file: File,
+    // Dropped after the file, whose closing would free the next holder's lock.
+    _claim: Claim,
 }
+
+/// An entry of [`HELD`].
+#[derive(Debug)]
+struct Claim((u64, u64));
 
 /// Why the lock can't be had.
 #[derive(Debug, thiserror::Error)]
@@ -62,17 +72,14 @@ impl DirectoryLock {
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
         let directory = directory.canonicalize().map_err(failed)?;
-        if !held().insert(directory.clone()) {
+        let found = std::fs::metadata(&directory).map_err(failed)?;
+        let inode = (found.dev(), found.ino());
+        if !held().insert(inode) {
             let pid = std::process::id();
             return Err(LockError::Held { directory, pid });
         }
-        match lock(&directory) {
-            Ok(file) => Ok(DirectoryLock { directory, _file: file }),
-            Err(error) => {
-                held().remove(&directory);
-                Err(error)
-            }
-        }
+        let claim = Claim(inode);
+        Ok(DirectoryLock { _file: lock(&directory)?, directory, _claim: claim })
     }
 
     /// Takes away what says that the last server stopped in order, and says whether it was there:
@@ -89,13 +96,13 @@ impl DirectoryLock {
     }
 }
 
-impl Drop for DirectoryLock {
+impl Drop for Claim {
     fn drop(&mut self) {
-        held().remove(&self.directory);
+        held().remove(&self.0);
     }
 }
 
-fn held() -> std::sync::MutexGuard<'static, BTreeSet<PathBuf>> {
+fn held() -> std::sync::MutexGuard<'static, BTreeSet<(u64, u64)>> {
     HELD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,3 +1,4 @@
+//! *Internal.*
 //! The seam between the log and the files: plans, and the disks that run them.
 //!
 //! Every disk keeps the same promise: the steps of a plan run front to back, and the first failure
@@ -19,7 +20,13 @@ pub mod errors;
 
 pub mod faults;
 
+pub mod workers;
+
 pub mod plain;
+
+pub mod reopening;
+
+pub mod uncached;
 
 pub mod sim;
 

@@ -3,13 +3,17 @@
 //! It is what the reports compare the ring with, and what serves where io_uring is refused. A plan
 //! runs to its end inside [`Disk::submit`], so [`Disk::reap`] only hands out what is over. The
 //! exception is a plan whose sync a [`FaultHook`] holds: it is parked, and goes on at a later
-//! [`Disk::reap`] (see [`PlainDisk::is_holding`]).
+//! [`Disk::reap`] (see [`PlainDisk::is_holding`]), and so does one that waits for another
+//! thread ([`PlainDisk::work_in_background`]).
+
+mod background;
 
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps};
@@ -20,7 +24,7 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::plan::{
-    Disk, DiskError, FileId, Finished, Listed, Parts, Place, Plan, Step, StepFailure,
+    Disk, DiskError, FileId, Finished, Lane, Listed, Parts, Place, Plan, Step, StepFailure,
 };
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
@@ -39,20 +43,26 @@ pub const DIRECTORY_MODE: u32 = 0o755;
 /// Runs plans with ordinary system calls.
 #[derive(Debug)]
 pub struct PlainDisk {
-    files: HashMap<FileId, OwnedFd>,
+    files: HashMap<FileId, Arc<OwnedFd>>,
     /// Never more entries in `files` than this.
     files_max: usize,
     finished: VecDeque<Finished>,
     /// Plans whose next step is a sync that the fault hook holds, and that step's number.
     held: Vec<(Plan, usize)>,
     faults: Option<FaultHook>,
+    background: Option<background::Background>,
 }
 
 /// What to do after one step.
 enum After {
     Next,
     Park,
-    Fail { done: u64, error: DiskError },
+    /// To another thread, with the delay that the fault hook wants.
+    HandOff(Duration),
+    Fail {
+        done: u64,
+        error: DiskError,
+    },
 }
 
 impl PlainDisk {
@@ -66,6 +76,7 @@ impl PlainDisk {
             finished: VecDeque::new(),
             held: Vec::new(),
             faults,
+            background: None,
         }
     }
 
@@ -73,6 +84,15 @@ impl PlainDisk {
     /// to time; without faults this is never so.
     pub fn is_holding(&self) -> bool {
         !self.held.is_empty()
+    }
+
+    /// A descriptor of an open file; it stays good when the file is closed, renamed or removed.
+    ///
+    /// # Errors
+    /// The file isn't open, or no descriptor is left.
+    pub fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
+        let duplicate = rustix::io::fcntl_dupfd_cloexec(self.file(file)?, 0);
+        duplicate.map_err(|errno| errors::classify(errno.raw_os_error()))
     }
 
     /// How many files are open.
@@ -83,10 +103,11 @@ impl PlainDisk {
     /// Runs `plan` from step `from` on; `resumed` says that the fault hook has let that one go.
     fn run_from(&mut self, mut plan: Plan, from: usize, mut resumed: bool) {
         for index in from..plan.steps.len() {
-            let after = self.guarded(&mut plan.steps[index], resumed);
+            let after = self.guarded(plan.tag.lane, &mut plan.steps[index], resumed);
             resumed = false;
             match after {
                 After::Next => {}
+                After::HandOff(delay) => return self.hand_off(plan, index, delay),
                 After::Park => return self.park(plan, index),
                 After::Fail { done, error } => {
                     let failure = errors::failure(index, &plan.steps[index], done, error);
@@ -119,8 +140,8 @@ impl PlainDisk {
     }
 
     /// One step, after the fault hook was asked about it.
-    fn guarded(&mut self, step: &mut Step, resumed: bool) -> After {
-        let Some(faults) = self.faults.clone() else { return self.step(step) };
+    fn guarded(&mut self, lane: Lane, step: &mut Step, resumed: bool) -> After {
+        let Some(faults) = self.faults.clone() else { return self.step(lane, step) };
         let syncs = matches!(step, Step::Sync { .. } | Step::WriteDurable { .. });
         if syncs && !resumed {
             match faults.before_sync() {
@@ -129,12 +150,15 @@ impl PlainDisk {
                 SyncFault::Fail(errno) => {
                     return After::Fail { done: 0, error: errors::classify(errno) };
                 }
+                SyncFault::Delay(by) if self.is_for_background(lane, step) => {
+                    return After::HandOff(by);
+                }
                 SyncFault::Delay(by) => std::thread::sleep(by),
             }
         }
         let writes = matches!(step, Step::Write { .. } | Step::WriteDurable { .. });
         match if writes { faults.before_write() } else { WriteFault::None } {
-            WriteFault::None => self.step(step),
+            WriteFault::None => self.step(lane, step),
             WriteFault::Short { bytes, errno } => self.short_write(step, bytes, errno),
         }
     }
@@ -157,7 +181,10 @@ impl PlainDisk {
         }
     }
 
-    fn step(&mut self, step: &mut Step) -> After {
+    fn step(&mut self, lane: Lane, step: &mut Step) -> After {
+        if self.is_for_background(lane, step) {
+            return After::HandOff(Duration::ZERO);
+        }
         let mut retries = 0;
         loop {
             match self.attempt(step) {
@@ -193,9 +220,9 @@ impl PlainDisk {
                 outcome(step, rustix::fs::ftruncate(self.file(*file)?, length.0))
             }
             Step::Sync { file } => outcome(step, rustix::fs::fdatasync(self.file(*file)?)),
-            Step::Forget { file } => {
+            Step::Forget { file, from } => {
                 let (file, advice) = (self.file(*file)?, rustix::fs::Advice::DontNeed);
-                outcome(step, rustix::fs::fadvise(file, 0, None, advice))
+                outcome(step, rustix::fs::fadvise(file, folio_start(*from), None, advice))
             }
             Step::CreateDirectory { place } => {
                 outcome(step, rustix::fs::mkdir(path_of(place), Mode::from(DIRECTORY_MODE)))
@@ -216,7 +243,7 @@ impl PlainDisk {
     }
 
     fn file(&self, file: FileId) -> Result<&OwnedFd, DiskError> {
-        self.files.get(&file).ok_or_else(errors::not_open)
+        self.files.get(&file).map(Arc::as_ref).ok_or_else(errors::not_open)
     }
 
     fn open(&mut self, file: FileId, place: &Place, more: OFlags) -> Result<(), DiskError> {
@@ -224,10 +251,7 @@ impl PlainDisk {
         if self.files_max <= self.files.len() {
             return Err(errors::table_full());
         }
-        let flags = OFlags::RDWR | OFlags::CLOEXEC | more;
-        let opened = rustix::fs::open(path_of(place), flags, Mode::from(FILE_MODE));
-        let descriptor = opened.map_err(|errno| errors::classify(errno.raw_os_error()))?;
-        self.files.insert(file, descriptor);
+        self.files.insert(file, Arc::new(open_place(place, more)?));
         Ok(())
     }
 
@@ -235,7 +259,6 @@ impl PlainDisk {
         self.files.remove(&file).map(drop).ok_or_else(errors::not_open)
     }
 
-    /// Writes the first `bytes_max` bytes of `parts`, going on after short writes.
     fn write(
         &self,
         file: FileId,
@@ -243,20 +266,7 @@ impl PlainDisk {
         parts: &Parts,
         bytes_max: u64,
     ) -> Result<(), (u64, DiskError)> {
-        let descriptor = self.file(file).map_err(|error| (0, error))?;
-        let total = parts_bytes(parts).min(bytes_max);
-        let mut done = 0;
-        while done < total {
-            let slices = slices_from(parts, done, total - done);
-            match rustix::io::pwritev(descriptor, &slices, (at + ByteCount(done)).0) {
-                Ok(0) => return Err((done, errors::input_output())),
-                Ok(written) => done += u64_of(written),
-                // Bytes were written before, so the step as a whole can't be tried again.
-                Err(Errno::INTR) if done != 0 => {}
-                Err(errno) => return Err((done, errors::classify(errno.raw_os_error()))),
-            }
-        }
-        Ok(())
+        write_at(self.file(file).map_err(|error| (0, error))?, at, parts, bytes_max)
     }
 
     /// Overwrites `bytes` at a place, durably. A short write goes on at the last whole block, which
@@ -290,21 +300,57 @@ impl PlainDisk {
     }
 
     fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), (u64, DiskError)> {
-        let descriptor = self.file(file).map_err(|error| (0, error))?;
-        let mut done = 0;
-        while done < bytes.len() {
-            let from = (at + ByteCount(u64_of(done))).0;
-            match rustix::io::pread(descriptor, &mut bytes[done..], from) {
-                Ok(0) => return Err((u64_of(done), DiskError::UnexpectedEnd)),
-                Ok(count) => done += count,
-                Err(Errno::INTR) => {}
-                Err(errno) => {
-                    return Err((u64_of(done), errors::classify(errno.raw_os_error())));
-                }
+        read_at(self.file(file).map_err(|error| (0, error))?, at, bytes)
+    }
+}
+
+/// Writes the first `bytes_max` bytes of `parts`, going on after short writes.
+///
+/// # Errors
+/// How many bytes were written, and why no more.
+pub(crate) fn write_at(
+    descriptor: &OwnedFd,
+    at: Position,
+    parts: &Parts,
+    bytes_max: u64,
+) -> Result<(), (u64, DiskError)> {
+    let total = parts_bytes(parts).min(bytes_max);
+    let mut done = 0;
+    while done < total {
+        let slices = slices_from(parts, done, total - done);
+        match rustix::io::pwritev(descriptor, &slices, (at + ByteCount(done)).0) {
+            Ok(0) => return Err((done, errors::input_output())),
+            Ok(written) => done += u64_of(written),
+            // Bytes were written before, so the step as a whole can't be tried again.
+            Err(Errno::INTR) if done != 0 => {}
+            Err(errno) => return Err((done, errors::classify(errno.raw_os_error()))),
+        }
+    }
+    Ok(())
+}
+
+/// Fills `bytes` from a position of a file on.
+///
+/// # Errors
+/// How many bytes came, and why no more.
+pub(crate) fn read_at(
+    descriptor: &OwnedFd,
+    at: Position,
+    bytes: &mut [u8],
+) -> Result<(), (u64, DiskError)> {
+    let mut done = 0;
+    while done < bytes.len() {
+        let from = (at + ByteCount(u64_of(done))).0;
+        match rustix::io::pread(descriptor, &mut bytes[done..], from) {
+            Ok(0) => return Err((u64_of(done), DiskError::UnexpectedEnd)),
+            Ok(count) => done += count,
+            Err(Errno::INTR) => {}
+            Err(errno) => {
+                return Err((u64_of(done), errors::classify(errno.raw_os_error())));
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 impl Disk for PlainDisk {
@@ -319,6 +365,7 @@ impl Disk for PlainDisk {
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         loop {
             self.resume_held();
+            while self.finished.is_empty() && self.take_back(wait) {}
             let finished = self.finished.pop_front();
             if finished.is_some() || !wait || self.held.is_empty() {
                 return finished;
@@ -330,6 +377,52 @@ impl Disk for PlainDisk {
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         list_directory(directory)
     }
+}
+
+/// Opens a file as the steps do; without further flags as [`Step::Open`].
+pub(crate) fn open_place(place: &Place, more: OFlags) -> Result<OwnedFd, DiskError> {
+    let open = |access| {
+        rustix::fs::open(path_of(place), access | OFlags::CLOEXEC | more, Mode::from(FILE_MODE))
+            .map_err(|errno| errors::classify(errno.raw_os_error()))
+    };
+    match open(OFlags::RDWR) {
+        Err(DiskError::Denied(_)) if more.is_empty() => open(OFlags::RDONLY),
+        opened => opened,
+    }
+}
+
+/// Makes a directory and those above it that are missing, every new name durable.
+///
+/// # Errors
+/// As the system says; a link that leads nowhere is named as that.
+pub fn create_directories(path: &Path) -> std::io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
+    if let Some(error) = missing.iter().find_map(|it| broken_link(it)) {
+        return Err(error);
+    }
+    std::fs::create_dir_all(&path)?;
+    Ok(missing.iter().filter_map(|it| it.parent()).try_for_each(sync_directory)?)
+}
+
+/// The error for a symbolic link that leads nowhere. It must not pass for a name that is free: what
+/// it leads to may lie on a disk that is not mounted.
+pub fn broken_link(path: &Path) -> Option<std::io::Error> {
+    let target = std::fs::read_link(path).ok()?;
+    let why = std::fs::metadata(path).err()?;
+    Some(std::io::Error::other(format!("the link to {target:?} leads nowhere ({why})")))
+}
+
+/// The magic number of the file system that a directory lies on.
+pub(crate) fn file_system_type(directory: &Path) -> Option<u32> {
+    let found = loop {
+        match rustix::fs::statfs(directory) {
+            Err(Errno::INTR) => {}
+            other => break other.ok()?,
+        }
+    };
+    // A magic number has 32 bits, whatever type the platform gives it.
+    u32::try_from(found.f_type & 0xffff_ffff).ok()
 }
 
 /// A place as the path that system calls take.
@@ -350,17 +443,31 @@ pub fn list_directory(directory: &Path) -> Result<Vec<Listed>, DiskError> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(|error| of_std(&error))? {
         let entry = entry.map_err(|error| of_std(&error))?;
-        let metadata = entry.metadata().map_err(|error| of_std(&error))?;
-        let is_directory = metadata.is_dir();
+        let metadata = match entry.metadata() {
+            Ok(link) if link.is_symlink() => std::fs::metadata(entry.path()).unwrap_or(link),
+            Ok(metadata) => metadata,
+            // Somebody else's file, gone since its name was read.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(of_std(&error)),
+        };
+        let whole_seconds_ms = metadata.mtime().saturating_mul(1000);
         entries.push(Listed {
             name: entry.file_name().to_string_lossy().into_owned(),
-            length: ByteCount(if is_directory { 0 } else { metadata.len() }),
-            is_directory,
-            modified_ms: metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000,
+            length: ByteCount(if metadata.is_file() { metadata.len() } else { 0 }),
+            is_directory: metadata.is_dir(),
+            is_file: metadata.is_file(),
+            modified_ms: whole_seconds_ms.saturating_add(metadata.mtime_nsec() / 1_000_000),
         });
     }
     entries.sort();
     Ok(entries)
+}
+
+/// No later than where the folio of a position begins: none is larger than what a page of the page
+/// table maps.
+fn folio_start(at: Position) -> u64 {
+    let page = rustix::param::page_size();
+    at.0 - at.0 % u64_of(page / size_of::<usize>() * page)
 }
 
 /// Opens a directory, makes its names durable, closes it.
@@ -417,13 +524,11 @@ fn slices_from(parts: &Parts, done: u64, bytes: u64) -> SmallVec<[IoSlice<'_>; 8
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::{Bytes, BytesMut};
     use smallvec::smallvec;
 
     use super::*;
-    use crate::disk::plan::{Lane, PlanTag};
+    use crate::disk::plan::PlanTag;
 
     const FILE: FileId = FileId { owner: 1, number: 7 };
 

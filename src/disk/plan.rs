@@ -49,7 +49,8 @@ pub enum Step {
         /// Where.
         place: Place,
     },
-    /// Opens an existing file for reading and writing.
+    /// Opens an existing file for reading, and for writing where that is permitted: sealed segments
+    /// may be read-only. Who has to write and wants to hear why it can't takes [`Step::Create`].
     Open {
         /// The number that the file is known by from here on.
         file: FileId,
@@ -129,12 +130,14 @@ pub enum Step {
     ///   mm/fadvise.c only begins to write them and waits for none): [`Step::Sync`] first.
     /// - A page that somebody else refers to stays: one that is mapped, or that a splice left in a
     ///   pipe or a socket, even of a process that is gone. The kernel doesn't say so.
-    /// - It is the whole file (length 0): a range spares the page or large folio that it cuts.
+    /// - A disk may drop more, up to the whole file: a range spares the large folio that it cuts.
     /// - The file's length stays: it is the inode's. Where the page cache is the file (tmpfs), and
     ///   where there is none (DAX), nothing happens.
     Forget {
         /// Which file.
         file: FileId,
+        /// From here to its end.
+        from: Position,
     },
     /// Sets when a file was last modified: what is written in the place of old files keeps their
     /// age (`LogSegment#setLastModified`). Goes by name, since a file of a ring's table has no
@@ -257,15 +260,17 @@ pub enum DiskError {
     Io(i32),
 }
 
-/// An entry of a directory.
+/// An entry of a directory; of a symbolic link, what it leads to.
 #[derive(Clone, PartialEq, Eq, Debug, PartialOrd, Ord)]
 pub struct Listed {
     /// The entry's name.
     pub name: String,
-    /// Apparent length in bytes; 0 for a directory.
+    /// Apparent length in bytes; 0 for what is no file.
     pub length: ByteCount,
     /// Whether it is a directory.
     pub is_directory: bool,
+    /// Whether it is a regular file. A link that leads nowhere, a pipe or a device is neither.
+    pub is_file: bool,
     /// Last modification, milliseconds since the epoch: Kafka's retention falls back on it.
     pub modified_ms: i64,
 }

@@ -12,7 +12,11 @@
 use std::fmt::Write;
 
 use crate::format::names::{TopicName, TopicNameError};
+use crate::format::text;
 use crate::units::{LeaderEpoch, Offset, PartitionId, u64_of};
+
+/// The file at a data directory's root that names every partition, with its recovery point.
+pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 
 /// The only version.
 const VERSION: &str = "0";
@@ -140,8 +144,8 @@ fn parse<T, const WORDS: usize>(
     entry: impl Fn([&str; WORDS]) -> Result<T, CheckpointFault>,
 ) -> Result<Vec<T>, CheckpointError> {
     let failed = |line: usize, fault| CheckpointError { line: u64_of(line), fault };
-    let text = str::from_utf8(bytes).map_err(|_| failed(1, CheckpointFault::NotText))?;
-    let mut lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim()));
+    let text = text::of(bytes).ok_or(failed(1, CheckpointFault::NotText))?;
+    let mut lines = text::lines(text);
     let Some((_, version)) = lines.next() else { return Ok(Vec::new()) };
     if version != VERSION {
         return Err(failed(1, CheckpointFault::Version(shown(version))));
@@ -152,9 +156,6 @@ fn parse<T, const WORDS: usize>(
     let mut entries = Vec::new();
     for (line, text) in lines {
         let present = u64_of(entries.len());
-        if text.is_empty() && present == expected {
-            continue;
-        }
         if present == expected {
             return Err(failed(line, CheckpointFault::Surplus { expected }));
         }

@@ -42,6 +42,8 @@ pub const RECORDS_START: u64 = 2 * 4096;
 pub const VERSION: u32 = 1;
 /// Suffix of a journal's file in the data directory.
 pub const SUFFIX: &str = ".journal";
+/// No generation, sequence or position gets this far; below it they can be added to.
+const NUMBER_MAX: u64 = 1 << 62;
 /// Bytes of a record before its entries.
 pub const RECORD_HEADER_BYTES: usize = 48;
 /// Bytes of an entry before its payload.
@@ -139,7 +141,9 @@ impl Superblock {
         if version != VERSION {
             return Err(SuperblockError::Version(version));
         }
-        if crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..]) != u32_at(block, 12) {
+        if crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..]) != u32_at(block, 12)
+            || NUMBER_MAX < u64_at(block, 16)
+        {
             return Err(SuperblockError::Checksum);
         }
         Ok(Superblock {
@@ -167,6 +171,17 @@ impl Superblock {
             // Neither is ours: no journal at all.
             (Err(SuperblockError::Magic), Err(error)) | (Err(error), Err(_)) => Err(error),
         }
+    }
+
+    /// Whether no record of this round was written, by the beginning of the file: the circle starts
+    /// and wraps at [`RECORDS_START`], and there stands nothing, or a record of an earlier round.
+    pub fn is_unwritten(&self, head: &[u8]) -> bool {
+        let start = usize_of(RECORDS_START);
+        let Some(first) = head.get(start..start + RECORD_HEADER_BYTES) else { return true };
+        let is_earlier = u32_at(first, 0) == RECORD_MAGIC
+            && u64_at(first, 16) < self.generation.number
+            && u64_at(first, 24) != self.generation.nonce;
+        is_earlier || first.iter().all(|byte| *byte == 0)
     }
 
     /// Whether a copy is neither whole nor blank, as it is until it is written the first time: the
@@ -375,7 +390,8 @@ impl<'a> Record<'a> {
         let record = Record { header, entries: &record[RECORD_HEADER_BYTES..] };
         // The checksum says that we wrote it: then its entries are right, too.
         let count = record.entries().count();
-        (u64::from(u32_at(head, 12)) == u64_of(count)).then_some(record)
+        (u64::from(u32_at(head, 12)) == u64_of(count) && header.sequence <= NUMBER_MAX)
+            .then_some(record)
     }
 
     /// The round of the record at the start of `bytes`, whichever it is, if one stands there whole.
@@ -409,7 +425,7 @@ fn decode_entry<'a>(head: &[u8], bytes: &'a [u8]) -> Option<Entry<'a>> {
     let name = PartitionName { topic, partition: PartitionId(u32_at(head, 24)) };
     let first = Offset(u64_at(head, 32));
     match head[0] {
-        KIND_DATA => Some(Entry::Data(Data {
+        KIND_DATA if u64_at(head, 48) <= NUMBER_MAX => Some(Entry::Data(Data {
             name,
             epoch: LeaderEpoch(i32::from_be_bytes(bytes_at(head, 28))),
             first,

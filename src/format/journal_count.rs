@@ -15,7 +15,7 @@ pub fn print(count: u32) -> String {
 
 /// Reads the number; `None` when the content makes no sense.
 pub fn parse(bytes: &[u8]) -> Option<u32> {
-    let text = std::str::from_utf8(bytes).ok()?;
+    let text = super::text::of(bytes)?.replace("\r\n", "\n");
     let (version, count) = text.strip_suffix('\n')?.split_once('\n')?;
     (version == VERSION).then(|| count.parse().ok()).flatten()
 }

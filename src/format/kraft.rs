@@ -7,9 +7,9 @@
 //!
 //! Read are the types that this broker writes and those that Kafka adds when it runs on the same
 //! directory. Of these, records about brokers and controllers are checked and say nothing here;
-//! what would have to be obeyed and isn't (access control, credentials, quotas) is an error, never
-//! skipped.
+//! what would have to be obeyed and isn't (delegation tokens) is an error, never skipped.
 
+use crate::format::acl::{Acl, AclId, UnknownCode};
 use crate::format::compact::{
     self, CompactError, Reader, put_items, put_nullable_string, put_string, put_tagged,
 };
@@ -31,6 +31,8 @@ const FEATURE_LEVEL: u32 = 12;
 const PRODUCER_IDS: u32 = 15;
 const USER_SCRAM_CREDENTIAL: u32 = 11;
 const CLIENT_QUOTA: u32 = 14;
+const ACL: u32 = 18;
+const REMOVE_ACL: u32 = 19;
 const NO_OP: u32 = 20;
 const REMOVE_USER_SCRAM_CREDENTIAL: u32 = 22;
 const BEGIN_TRANSACTION: u32 = 23;
@@ -80,6 +82,9 @@ pub enum KraftError {
     /// A resource that has no configs.
     #[error("metadata record: configs of resource type {0} are not supported")]
     Resource(i8),
+    /// An ACL that could not be obeyed.
+    #[error("metadata record of an ACL: {0}")]
+    Acl(#[from] UnknownCode),
 }
 
 /// What a config belongs to.
@@ -149,6 +154,18 @@ pub enum MetadataRecord {
         user: String,
         /// As in [`ScramRecord`].
         mechanism: i8,
+    },
+    /// An ACL exists.
+    Acl {
+        /// What its removal will call it.
+        id: AclId,
+        /// The rule.
+        acl: Acl,
+    },
+    /// An ACL is gone.
+    RemoveAcl {
+        /// Its id.
+        id: AclId,
     },
     /// Says nothing.
     NoOp,
@@ -258,6 +275,8 @@ impl MetadataRecord {
             MetadataRecord::ClientQuota(_) => (CLIENT_QUOTA, 0),
             MetadataRecord::UserScramCredential(_) => (USER_SCRAM_CREDENTIAL, 0),
             MetadataRecord::RemoveUserScramCredential { .. } => (REMOVE_USER_SCRAM_CREDENTIAL, 0),
+            MetadataRecord::Acl { .. } => (ACL, 0),
+            MetadataRecord::RemoveAcl { .. } => (REMOVE_ACL, 0),
             MetadataRecord::NoOp => (NO_OP, 0),
             MetadataRecord::Begin => (BEGIN_TRANSACTION, 0),
             MetadataRecord::End => (END_TRANSACTION, 0),
@@ -303,6 +322,8 @@ impl MetadataRecord {
                 put_string(out, user);
                 out.extend(mechanism.to_be_bytes());
             }
+            MetadataRecord::Acl { id, acl } => put_acl(out, *id, acl),
+            MetadataRecord::RemoveAcl { id } => out.extend(id),
             MetadataRecord::NoOp
             | MetadataRecord::Begin
             | MetadataRecord::End
@@ -378,12 +399,37 @@ fn decode_fields(reader: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, K
             user: reader.string()?.to_owned(),
             mechanism: reader.i8()?,
         },
+        ACL => MetadataRecord::Acl { id: reader.array()?, acl: decode_acl(reader)? },
+        REMOVE_ACL => MetadataRecord::RemoveAcl { id: reader.array()? },
         NO_OP => MetadataRecord::NoOp,
         BEGIN_TRANSACTION => MetadataRecord::Begin,
         END_TRANSACTION => MetadataRecord::End,
         ABORT_TRANSACTION => MetadataRecord::Abort,
         _ => return Err(KraftError::Unknown { kind, version: 0 }),
     })
+}
+
+fn decode_acl(reader: &mut Reader<'_>) -> Result<Acl, KraftError> {
+    Ok(Acl {
+        resource_type: reader.i8()?.try_into()?,
+        name: reader.string()?.to_owned(),
+        pattern: reader.i8()?.try_into()?,
+        principal: reader.string()?.to_owned(),
+        host: reader.string()?.to_owned(),
+        operation: reader.i8()?.try_into()?,
+        permission: reader.i8()?.try_into()?,
+    })
+}
+
+fn put_acl(out: &mut Vec<u8>, id: AclId, acl: &Acl) {
+    out.extend(id);
+    out.extend(acl.resource_type.code().to_be_bytes());
+    put_string(out, &acl.name);
+    out.extend(acl.pattern.code().to_be_bytes());
+    put_string(out, &acl.principal);
+    put_string(out, &acl.host);
+    out.extend(acl.operation.code().to_be_bytes());
+    out.extend(acl.permission.code().to_be_bytes());
 }
 
 /// Only its form matters.

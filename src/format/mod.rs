@@ -1,12 +1,17 @@
+//! *Internal.*
 //! Bytes: what Kafka's files and record batches look like. No I/O, no clock.
 
 pub mod batch;
 pub mod codec;
 pub mod control;
+pub mod legacy;
+pub mod outline;
 pub mod record;
 pub mod scan;
+pub mod stored;
 pub mod varint;
 
+pub mod acl;
 pub mod compact;
 pub mod consumer_protocol;
 pub mod group_records;
@@ -20,10 +25,13 @@ pub mod id;
 pub mod java_text;
 
 pub mod aborted;
+pub mod durable_points;
 pub mod index;
 pub mod journal;
 pub mod journal_count;
+pub mod loss_report;
 pub mod names;
 pub mod partition_metadata;
 pub mod producer_snapshot;
 pub mod properties;
+pub(crate) mod text;

@@ -6,6 +6,7 @@
 //! ```
 
 use crate::format::id::{self, IdError};
+use crate::format::text;
 use crate::units::TopicId;
 
 /// Name of the file.
@@ -36,8 +37,8 @@ pub enum PartitionMetadataError {
 /// # Errors
 /// [`PartitionMetadataError`].
 pub fn parse(bytes: &[u8]) -> Result<TopicId, PartitionMetadataError> {
-    let text = str::from_utf8(bytes).map_err(|_| PartitionMetadataError::NotText)?;
-    let mut lines = text.lines();
+    let text = text::of(bytes).ok_or(PartitionMetadataError::NotText)?;
+    let mut lines = text::lines(text).map(|(_, line)| line);
     let version = lines.next().and_then(|line| value(line, "version"));
     let is_number = |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_digit());
     if !version.is_some_and(is_number) {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::format::id::{self, IdError};
+use crate::format::text;
 use crate::units::{BrokerId, Timestamp};
 
 /// Name of the file.
@@ -47,7 +48,7 @@ pub enum MetaPropertiesError {
     #[error("meta.properties is not text")]
     NotText,
     /// A version other than 1. Version 0 belongs to ZooKeeper's times.
-    #[error("meta.properties has version {0:?}, only 1 is supported")]
+    #[error("meta.properties has version {0:?}, only 1 is supported (0 is a ZooKeeper broker's)")]
     Version(String),
     /// A key without which the directory has no owner.
     #[error("meta.properties has no {0}")]
@@ -68,7 +69,7 @@ pub enum MetaPropertiesError {
 /// # Errors
 /// [`MetaPropertiesError`].
 pub fn parse(bytes: &[u8]) -> Result<MetaProperties, MetaPropertiesError> {
-    let text = str::from_utf8(bytes).map_err(|_| MetaPropertiesError::NotText)?;
+    let text = text::of(bytes).ok_or(MetaPropertiesError::NotText)?;
     let mut pairs = pairs(text);
     let version = pairs.remove("version").ok_or(MetaPropertiesError::Missing("version"))?;
     if version != "1" {

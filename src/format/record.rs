@@ -21,9 +21,6 @@ use crate::units::{
     ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of, usize_of,
 };
 
-/// Smallest record: length, attributes, two deltas, two null lengths and no headers.
-pub const RECORD_BYTES_MIN: usize = 7;
-
 /// Why the records of a batch aren't valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {

@@ -1,7 +1,8 @@
 //! Walking from batch to batch through a window of a `.log` file: recovery, reads and the offline
 //! tools step with these two functions and read more of the file when told to.
 
-use crate::format::batch::{BatchError, BatchHeader, HEADER_BYTES, check_crc};
+use crate::format::batch::{BatchError, BatchHeader, HEADER_BYTES};
+use crate::format::stored::{self, check_crc};
 use crate::units::{ByteCount, Position, u64_of, usize_of};
 
 /// Part of a file in memory.
@@ -68,15 +69,13 @@ pub fn header_at(window: Window<'_>, at: Position, end: Position) -> Scan {
         return Scan::End;
     }
     let left = end - at;
-    let header_bytes = ByteCount(u64_of(HEADER_BYTES));
-    if left < header_bytes {
-        return Scan::Invalid(ScanFault::PartialHeader { left });
-    }
-    let present = bytes_from(window, at);
-    if present.len() < HEADER_BYTES {
-        return Scan::NeedMore { bytes: header_bytes };
-    }
-    match BatchHeader::decode(present) {
+    // A message of an old format may be shorter than a header of format 2.
+    let wanted = left.min(ByteCount(u64_of(HEADER_BYTES)));
+    let Some(head) = bytes_from(window, at).get(..usize_of(wanted.0)) else {
+        return Scan::NeedMore { bytes: wanted };
+    };
+    match stored::header(head) {
+        Err(BatchError::Truncated { .. }) => Scan::Invalid(ScanFault::PartialHeader { left }),
         Ok(header) if header.size > left => {
             Scan::Invalid(ScanFault::PartialBatch { size: header.size, left })
         }

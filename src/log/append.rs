@@ -28,64 +28,13 @@ pub struct Appended {
 }
 
 impl PartitionLog {
-    /// Assigns offsets to one batch of a client and stages it for the next plan.
+    /// Assigns offsets to one batch of a client and stages it for the next plan. `guard` says who
+    /// vouches for it, should it belong to a transaction.
     ///
     /// # Errors
     /// Every [`AppendError`], decided by the first failing check in Kafka's order
     /// (`UnifiedLog#append`). A batch that the producer checks refuse may leave the segment rolled.
-    pub fn append(&mut self, batch: RecordBatch, now: Timestamp) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Unverified, now)
-    }
-
-    /// The same for a batch of a transaction that the coordinator has vouched for, which may be
-    /// the first of it here.
-    ///
-    /// # Errors
-    /// As [`PartitionLog::append`].
-    pub fn append_verified(
-        &mut self,
-        batch: RecordBatch,
-        now: Timestamp,
-    ) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Verified, now)
-    }
-
-    /// The same for a batch that a coordinator writes on behalf of a producer.
-    ///
-    /// # Errors
-    /// As [`PartitionLog::append`].
-    pub fn append_coordinated(
-        &mut self,
-        batch: RecordBatch,
-        now: Timestamp,
-    ) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Coordinator, now)
-    }
-
-    /// Ends a producer's transaction: stages the marker that readers of committed records wait
-    /// for. `now` is the marker's time.
-    ///
-    /// # Errors
-    /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
-    /// log that doesn't serve.
-    pub fn append_marker(
-        &mut self,
-        marker: &Marker,
-        now: Timestamp,
-    ) -> Result<Appended, AppendError> {
-        self.check_serving()?;
-        let mut batch = marker_batch(marker, now);
-        let base_offset = self.cursors.next;
-        batch.assign(base_offset, self.leader_epoch);
-        if self.epochs.assign(self.leader_epoch, base_offset) {
-            self.housekeeping.has_new_epochs = true;
-        }
-        self.make_room(&batch, now);
-        self.producers.check_marker(marker)?;
-        Ok(self.stage(batch, (Timestamp::NONE, Some(marker)), now))
-    }
-
-    fn append_guarded(
+    pub fn append(
         &mut self,
         batch: RecordBatch,
         guard: Guard,
@@ -93,7 +42,7 @@ impl PartitionLog {
     ) -> Result<Appended, AppendError> {
         self.check_serving()?;
         let Validated { mut batch, log_append_time } = validate(batch, &self.config, now)?;
-        let base_offset = self.cursors.next;
+        let base_offset = self.base_offset_for(&batch)?;
         batch.assign(base_offset, self.leader_epoch);
         if self.epochs.assign(self.leader_epoch, base_offset) {
             self.housekeeping.has_new_epochs = true;
@@ -117,12 +66,44 @@ impl PartitionLog {
         }
     }
 
+    /// Ends a producer's transaction: stages the marker that readers of committed records wait
+    /// for. `now` is the marker's time.
+    ///
+    /// # Errors
+    /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
+    /// log that doesn't serve.
+    pub fn append_marker(
+        &mut self,
+        marker: &Marker,
+        now: Timestamp,
+    ) -> Result<Appended, AppendError> {
+        self.check_serving()?;
+        let mut batch = marker_batch(marker, now);
+        let base_offset = self.base_offset_for(&batch)?;
+        batch.assign(base_offset, self.leader_epoch);
+        if self.epochs.assign(self.leader_epoch, base_offset) {
+            self.housekeeping.has_new_epochs = true;
+        }
+        self.make_room(&batch, now);
+        self.producers.check_marker(marker)?;
+        Ok(self.stage(batch, (Timestamp::NONE, Some(marker)), now))
+    }
+
     pub(super) fn check_serving(&self) -> Result<(), AppendError> {
         match self.state {
             LogState::Serving => Ok(()),
             LogState::ReadOnly(cause) => Err(AppendError::NoSpace { reason: cause.to_string() }),
             LogState::Offline(cause) => Err(AppendError::Offline { reason: cause.to_string() }),
         }
+    }
+
+    /// No traffic uses the offsets up, but a wrong file name or checkpoint can.
+    fn base_offset_for(&self, batch: &RecordBatch) -> Result<Offset, AppendError> {
+        let next = self.cursors.next;
+        if next + batch.offsets() < Offset::MAX {
+            return Ok(next);
+        }
+        Err(AppendError::InvalidBatch(format!("the log is at offset {next} and has none left")))
     }
 
     /// Kafka's `maybeRoll`, with its side effect: whoever asks the indexes whether they are full

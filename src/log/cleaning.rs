@@ -71,6 +71,13 @@ impl Cleaning {
         self.round.iter().flat_map(|round| round.open.iter().copied())
     }
 
+    /// The round goes on at once, whatever its rate.
+    pub fn end_pause(&mut self) {
+        if let Some(round) = &mut self.round {
+            round.not_before = None;
+        }
+    }
+
     /// Ends the round at the next opportunity.
     pub fn abort(&mut self) {
         if let Some(round) = &mut self.round {
@@ -84,7 +91,7 @@ impl PartitionLog {
     /// round is under way.
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
         let is_wanted = self.state == LogState::Serving && self.config.cleanup_policy.compact;
-        if !is_wanted || self.cleaning.is_under_way() {
+        if !is_wanted || self.cleaning.is_under_way() || self.has_flaws() {
             return None;
         }
         let segments: Vec<_> = self.segments().collect();
@@ -128,11 +135,6 @@ impl PartitionLog {
     /// Whether a round is under way.
     pub fn is_cleaning(&self) -> bool {
         self.cleaning.is_under_way()
-    }
-
-    /// Ends a round that is under way; what it has written is removed.
-    pub fn abort_cleaning(&mut self) {
-        self.cleaning.abort();
     }
 
     /// What the round that is over has done; once.

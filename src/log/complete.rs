@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use super::partition::{Cause, LogState, PartitionLog, Target};
 use super::recorded::InRecord;
 use super::segment::SealedSegment;
+use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Finished, Lane, Plan, Step, StepFailure};
 use crate::units::{Offset, Timestamp};
 
@@ -179,22 +180,18 @@ impl PartitionLog {
 
     pub(super) fn state_after(&self, step: &Step, failure: StepFailure) -> LogState {
         let (file, error) = (self.file_of(step), failure.error);
-        match step {
-            Step::Sync { .. } | Step::SyncDirectory { .. } => {
-                LogState::Offline(Cause::Sync { file, error })
-            }
-            _ => {
-                let cause = Cause::Write { file, error };
-                // Both pass: there is room, or a file table has a place, sooner or later.
-                match error {
-                    DiskError::NoSpace | DiskError::TooManyFiles(_) => LogState::ReadOnly(cause),
-                    DiskError::Transient(_)
-                    | DiskError::NotFound
-                    | DiskError::Denied(_)
-                    | DiskError::UnexpectedEnd
-                    | DiskError::Io(_) => LogState::Offline(cause),
-                }
-            }
+        if is_failed_sync(step, error) {
+            return LogState::Offline(Cause::Sync { file, error });
+        }
+        let cause = Cause::Write { file, error };
+        // Both pass: there is room, or a file table has a place, sooner or later.
+        match error {
+            DiskError::NoSpace | DiskError::TooManyFiles(_) => LogState::ReadOnly(cause),
+            DiskError::Transient(_)
+            | DiskError::NotFound
+            | DiskError::Denied(_)
+            | DiskError::UnexpectedEnd
+            | DiskError::Io(_) => LogState::Offline(cause),
         }
     }
 

@@ -243,6 +243,7 @@ mod tests {
         assert_eq!(error.record_errors()[7].batch_index, 7);
     }
 
+    /// Pitfall G2: "too large" does not say what was measured, or against which limit.
     #[test]
     fn size_errors_name_both_numbers_and_the_setting() {
         let (size, limit) = (ByteCount(2_000), ByteCount(1_000));

@@ -15,8 +15,9 @@ use super::retention::{self, FutureTimestamp, RetentionView, SegmentInfo};
 use super::segment::{Extras, SealedSegment, SegmentFiles};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step, StepFailure};
-use crate::format::batch::{BatchHeader, HEADER_BYTES};
+use crate::format::batch::HEADER_BYTES;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::format::stored;
 use crate::units::{Offset, Position, Timestamp};
 
 /// Name of the file that holds the leader epochs.
@@ -34,6 +35,8 @@ pub struct Retained {
     pub segments: usize,
     /// Whether the active segment had expired, too, and was sealed first: a plan is due.
     pub rolled: bool,
+    /// Whether expired segments stay because the log is read-only: it has to resume first.
+    pub is_held_up: bool,
     /// A record from the future that holds up `retention.ms`.
     pub blocked_by: Option<FutureTimestamp>,
 }
@@ -56,8 +59,10 @@ pub enum AdvanceError {
 enum Job {
     /// Syncs the sealed segment with this base, its indexes and the directory.
     Flush(Offset),
-    /// Syncs what only the commit journal holds so far: up to this end.
+    /// Syncs `.log` up to this end, for the commit journal or a durable point.
     Settle(Target),
+    /// Syncs the indexes of the active segment, for the durable point at this offset.
+    Indexes(Offset),
     /// Writes `leader-epoch-checkpoint`.
     Epochs,
     /// Renames the files of a deleted segment.
@@ -86,6 +91,8 @@ struct Doomed {
 pub(super) struct Housekeeping {
     job: Option<Job>,
     pub has_new_epochs: bool,
+    /// Their file waits behind the deletions then, which make that room.
+    epochs_lack_room: bool,
     /// Off the log, their files not yet renamed. Oldest first.
     pub deleted: VecDeque<SealedSegment>,
     renamed: VecDeque<Doomed>,
@@ -106,6 +113,11 @@ impl Housekeeping {
 
     pub fn is_settle_under_way(&self) -> bool {
         matches!(self.job, Some(Job::Settle(_)))
+    }
+
+    /// Whether a start would still find segments that are off the log.
+    pub fn is_renaming(&self) -> bool {
+        !self.deleted.is_empty() || matches!(self.job, Some(Job::Rename(_)))
     }
 
     /// Files of deleted segments that are still open.
@@ -159,12 +171,22 @@ impl PartitionLog {
             let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
             self.raise_log_start(first);
         }
-        Retained { segments: count, rolled, blocked_by: expired.blocked_by }
+        let is_held_up = count < expired.count();
+        Retained { segments: count, rolled, is_held_up, blocked_by: expired.blocked_by }
     }
 
     /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.config.producer_expiration_ms);
+    }
+
+    /// The clock was set back: no delay lasts longer than if it began now.
+    pub fn clock_set_back(&mut self, now: Timestamp) {
+        let latest = self.unlink_at(now);
+        self.housekeeping.renamed.iter_mut().for_each(|it| it.unlink_at = it.unlink_at.min(latest));
+        self.housekeeping.not_before = None;
+        self.last_sync = self.last_sync.min(now);
+        self.cleaning.end_pause();
     }
 
     /// Moves the log start up to `to` (DeleteRecords); a lower value is ignored. Whole segments
@@ -243,8 +265,11 @@ impl PartitionLog {
         if let Some(settle) = self.settle_job() {
             return Some(settle);
         }
-        if std::mem::take(&mut self.housekeeping.has_new_epochs) {
-            return Some((Job::Epochs, self.epochs_steps()));
+        if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
+            return Some(self.epochs_job());
+        }
+        if let Some((next, steps)) = self.index_sync() {
+            return Some((Job::Indexes(next), steps));
         }
         if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_settled) {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
@@ -263,10 +288,18 @@ impl PartitionLog {
                 files.into_iter().map(|file| Step::Close { file }).collect(),
             ));
         }
+        if self.housekeeping.has_new_epochs {
+            return Some(self.epochs_job());
+        }
         if let Some(base) = self.unknown_first().map(|segment| segment.base) {
             return Some((Job::Peek(base), self.peek_steps(base)));
         }
         self.cleaning_job(now).map(|(slice, steps)| (Job::Clean(slice), steps))
+    }
+
+    fn epochs_job(&mut self) -> (Job, Steps) {
+        (self.housekeeping.has_new_epochs, self.housekeeping.epochs_lack_room) = (false, false);
+        (Job::Epochs, self.epochs_steps())
     }
 
     fn peek_steps(&mut self, base: Offset) -> Steps {
@@ -283,7 +316,7 @@ impl PartitionLog {
         let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
         self.housekeeping.close_later(opened(&plan.steps[..done]));
         let header = plan.steps.into_iter().find_map(|step| match step {
-            Step::Read { bytes, .. } => BatchHeader::decode(&bytes).ok(),
+            Step::Read { bytes, .. } => stored::header(&bytes).ok(),
             _ => None,
         });
         let first = header.filter(|_| result.is_ok()).map(|header| header.max_timestamp);
@@ -395,6 +428,7 @@ impl PartitionLog {
             (Job::Peek(base), result) => self.peeked(base, (plan, result)),
             (job, Err(failure)) if failure.error == DiskError::NoSpace => {
                 self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
+                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
                 let step = &plan.steps[failure.step];
                 let is_sync = matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
                 if is_sync || !self.housekeeping.again(job) {
@@ -407,6 +441,8 @@ impl PartitionLog {
                 }
             }
             (_, Err(failure)) => {
+                // A read-only log would try again, and say so, without a pause.
+                self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
                 let state = self.state_after(&plan.steps[failure.step], failure);
                 completed.stopped = Some(self.stop(state));
             }
@@ -422,6 +458,7 @@ impl PartitionLog {
                 completed.sealed.push(base);
             }
             (Job::Settle(target), Ok(())) => self.settled(target),
+            (Job::Indexes(next), Ok(())) => self.indexes_synced(next),
             (Job::Rename(doomed), Ok(())) => self.housekeeping.renamed.push_back(doomed),
             (Job::Epochs | Job::Unlink | Job::Close, Ok(())) => {}
         }
@@ -468,8 +505,8 @@ impl Housekeeping {
     /// Puts a job back that found no room; `false` when it can't be repeated.
     fn again(&mut self, job: Job) -> bool {
         match job {
-            Job::Epochs => self.has_new_epochs = true,
-            Job::Flush(_) => {}
+            Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
+            Job::Flush(_) | Job::Indexes(_) => {}
             Job::Settle(_) => self.wants_settle = true,
             Job::Rename(_) | Job::Unlink | Job::Close | Job::Peek(_) | Job::Clean(_) => {
                 return false;

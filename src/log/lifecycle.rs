@@ -10,6 +10,7 @@ use super::epochs::LeaderEpochs;
 use super::housekeeping::{Housekeeping, place_of_directory};
 use super::locate::Notes;
 use super::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target};
+use super::points::Pointing;
 use super::producers::{Ended, Producers};
 use super::recorded::{self, Recorded};
 use super::roll;
@@ -78,6 +79,8 @@ impl PartitionLog {
         let metadata = partition_metadata::print(self.topic_id).into_bytes();
         steps.extend(self.replace_steps(partition_metadata::FILE_NAME, metadata));
         steps.extend(self.epochs_steps());
+        // One sync, further down, does for all names.
+        steps.retain(|step| !matches!(step, Step::SyncDirectory { .. }));
         let mut planner = Planner {
             directory: &self.directory,
             steps,
@@ -91,6 +94,18 @@ impl PartitionLog {
         steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         steps.push(Step::SyncDirectory { directory: parent });
         steps
+    }
+
+    /// For a log that was just made or opened on another disk: the plan that opens its files on
+    /// this one. Its outcome is the caller's.
+    pub fn move_in(&self) -> Plan {
+        let SegmentFiles { log, index, time_index } = self.active.files;
+        let files =
+            [(log, FileKind::Log), (index, FileKind::Index), (time_index, FileKind::TimeIndex)];
+        assert!(self.open_files().eq(files.map(|(file, _)| file)), "it has not been used yet");
+        let place = |kind| self.place_of(SegmentFile::new(self.active.base, kind));
+        let steps = files.map(|(file, kind)| Step::Open { file, place: place(kind) });
+        Plan { tag: self.tag(Lane::Append, 0), steps: Steps::from_iter(steps) }
     }
 
     /// The last plan of a clean stop: closing time entry, files cut to what is in them, everything
@@ -240,7 +255,9 @@ impl PartitionLog {
             housekeeping: Housekeeping::default(),
             cleaning: Cleaning::default(),
             notes: Notes::default(),
+            flaws: Vec::new(),
             recorded: Recorded::new(end, name),
+            pointing: Pointing::default(),
             scratch: BytesMut::new(),
             spare: Parts::new(),
         }

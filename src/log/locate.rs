@@ -119,6 +119,7 @@ impl PartitionLog {
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
+        let offset = self.offset_past_flaws(offset);
         if offset >= self.cursors.high_watermark {
             return Ok(Located::Empty);
         }
@@ -167,7 +168,8 @@ impl PartitionLog {
         let end = self.readable_end(segment.base, Position(segment.size.0));
         let next_segment = Some(segment.next_base);
         let segment = segment.base;
-        Located::Slice(Slice { segment, file, at, end, exact, next_segment })
+        let slice = Slice { segment, file, at, end, exact, next_segment };
+        Located::Slice(self.between_flaws(slice, offset))
     }
 
     /// The start of the batch with the offset, if it is known, or of one before it.
@@ -240,6 +242,34 @@ impl PartitionLog {
         let position = u32::try_from(to.0).unwrap_or(u32::MAX);
         let entry = offsets.and_then(|offsets| index::upper_position(offsets, position));
         entry.map_or(end, |entry| entry.offset(segment))
+    }
+
+    /// The last entry at or before `limit` in the index of a sealed segment. A start trusts that
+    /// file unread, so whoever goes to the position checks the batch there against the offset.
+    pub(crate) fn sealed_entry(
+        &self,
+        (segment, file): (Offset, FileId),
+        limit: Position,
+    ) -> Option<(Offset, Position)> {
+        if segment == self.active.base {
+            return None;
+        }
+        let (_, loaded) =
+            self.sealed[self.sealed_floor(segment)?].readable().filter(|it| it.0 == file)?;
+        let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
+        let entry = index::floor_by_position(&loaded.offsets, limit)?;
+        Some((entry.offset(segment), Position(entry.position.into())))
+    }
+
+    /// Whether an index of a loaded segment had bytes, and none that could be used.
+    pub(crate) fn has_refused_index(&self, segment: Offset) -> bool {
+        let Some(sealed) = self.sealed_floor(segment).map(|it| &self.sealed[it]) else {
+            return false;
+        };
+        sealed.loaded.as_ref().is_some_and(|it| {
+            (0 < sealed.index_bytes && it.offsets.is_empty())
+                || (0 < sealed.time_index_bytes && it.times.is_empty())
+        })
     }
 
     /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
@@ -370,8 +400,10 @@ impl SealedSegment {
         let times = times.unwrap_or_default();
         let times = times.slice(..index::time_index_used(&times));
         let is_sound = |result: Result<(), index::IndexError>| result.is_ok();
+        let last = index::offset_entries(&offsets).next_back();
+        let is_inside = last.is_none_or(|it| u64::from(it.position) < self.size.0);
         let loaded = Loaded {
-            offsets: if is_sound(index::check_offset_index(&offsets)) {
+            offsets: if is_inside && is_sound(index::check_offset_index(&offsets)) {
                 offsets
             } else {
                 Bytes::new()
@@ -385,7 +417,7 @@ impl SealedSegment {
 /// The files that these steps leave open.
 pub(super) fn opened(steps: &[Step]) -> impl Iterator<Item = FileId> + '_ {
     steps.iter().filter_map(|step| match step {
-        Step::Open { file, .. } => {
+        Step::Open { file, .. } | Step::Create { file, .. } => {
             let is_closed = steps.iter().any(|it| *it == Step::Close { file: *file });
             (!is_closed).then_some(*file)
         }

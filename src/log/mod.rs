@@ -1,3 +1,4 @@
+//! *Internal.*
 //! The pure core: batches go in, plans come out, completions move the cursors.
 //!
 //! No clock, no file, no thread, no random number and no async in here: time is an argument.
@@ -36,17 +37,23 @@ pub mod complete;
 
 pub mod locate;
 
+pub mod flaws;
+
 pub mod search;
 
 pub mod housekeeping;
 
 pub mod cleaning;
 
+pub mod points;
+
 mod lifecycle;
 
 mod room;
 
 pub mod recovery;
+
+pub mod turn;
 
 pub use append::Appended;
 pub use complete::Completed;
@@ -57,6 +64,8 @@ pub use housekeeping::{AdvanceError, Retained};
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, Slice};
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
+pub use producers::Guard;
 pub use recovery::{OpenError, Opening, RecoveryReport};
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
+pub use turn::{Logs, SyncPolicy};

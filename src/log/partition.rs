@@ -11,8 +11,10 @@ use super::config::{Durability, LogConfig};
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::error::AppendError;
+use super::flaws::Flaw;
 use super::housekeeping::Housekeeping;
 use super::locate::Notes;
+use super::points::Pointing;
 use super::producers::{Ended, Producers};
 use super::recorded::{InRecord, Recorded};
 use super::retention::SegmentInfo;
@@ -161,7 +163,10 @@ pub struct PartitionLog {
     pub(super) housekeeping: Housekeeping,
     pub(super) cleaning: Cleaning,
     pub(super) notes: Notes,
+    /// By segment and position.
+    pub(super) flaws: Vec<Flaw>,
     pub(super) recorded: Recorded,
+    pub(super) pointing: Pointing,
     pub(super) scratch: BytesMut,
     pub(super) spare: Parts,
 }
@@ -266,11 +271,11 @@ impl PartitionLog {
         }
     }
 
-    /// Whether the log start lies inside a segment, so that no file name says it: only such logs
-    /// have a line in `log-start-offset-checkpoint`.
+    /// Whether no file name says the log start, because it lies inside a segment or deleted ones
+    /// still have their names: only such logs have a line in `log-start-offset-checkpoint`.
     pub fn needs_log_start_checkpoint(&self) -> bool {
         let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
-        self.cursors.log_start > first
+        self.cursors.log_start > first || self.housekeeping.is_renaming()
     }
 
     /// Where the log of `epoch` ended: the largest known epoch at or below it, and the offset after
@@ -297,6 +302,11 @@ impl PartitionLog {
     /// resumed.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight.is_some() || self.housekeeping.is_in_flight()
+    }
+
+    /// Whether a plan of the append lane is with the disk, or waits for its record.
+    pub fn is_planned(&self) -> bool {
+        self.in_flight.is_some() && self.retry.is_none()
     }
 
     /// Whether a plan of the append lane is due or will be: something is staged, or one that failed

@@ -37,7 +37,7 @@ pub(super) enum InRecord {
 #[derive(Debug)]
 pub(super) struct Recorded {
     /// What records call the log; `None` when its directory has no partition's name.
-    name: Option<PartitionName>,
+    pub name: Option<PartitionName>,
     /// Newest end that a durable record covers; everything before it is durable, too.
     pub end: Target,
     /// Sequence of the newest record that has data of this log.
@@ -114,11 +114,6 @@ impl PartitionLog {
     /// Whether a record makes the append plan under way durable.
     pub fn is_recorded(&self) -> bool {
         self.in_flight.is_some_and(|it| it.record.is_some())
-    }
-
-    /// Whether an append plan waits for nothing but its record.
-    pub fn awaits_record(&self) -> bool {
-        self.in_flight.is_some_and(|it| it.record == Some(InRecord::Awaited))
     }
 
     /// The record that covers the plan under way is over; with `is_durable`, it is on the device.
@@ -227,6 +222,10 @@ impl PartitionLog {
             if segment.is_settled && segment.next_base <= target.segment {
                 segment.is_log_durable = true;
             }
+        }
+        // No `.log` was made since the directory's sync was planned.
+        if target.segment == self.active.base && Position(0) < target.at {
+            self.has_unsynced_name = false;
         }
         if self.synced.next < target.next {
             self.synced = target;

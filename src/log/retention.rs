@@ -61,7 +61,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Reason::LogStart => "it lies before the log start offset",
-            Reason::Size => "the log keeps retention.bytes without it",
+            Reason::Size => "the partition is larger than retention.bytes",
             Reason::Time => "its newest record is older than retention.ms",
         })
     }
@@ -234,6 +234,8 @@ mod tests {
         RetentionView { segments, high_watermark: Offset(u64::MAX), log_start: Offset(0) }
     }
 
+    /// Pitfall B8: a log is expected to stay below `retention.bytes`, and keeps up to a segment
+    /// more.
     #[test]
     fn size_keeps_at_least_the_limit() {
         let check = |sizes: &[u64], limit: u64, expected: usize| {

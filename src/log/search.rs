@@ -48,8 +48,18 @@ impl PartitionLog {
     /// # Errors
     /// [`ReadError::Offline`].
     pub fn timestamp_search(&mut self, target: Timestamp) -> Result<TimestampSearch, ReadError> {
+        self.timestamp_search_from(target, Offset(0))
+    }
+
+    /// The same among the segments whose base is `from` or later.
+    pub(crate) fn timestamp_search_from(
+        &mut self,
+        target: Timestamp,
+        from: Offset,
+    ) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
-        let found = self.segments().position(|it| it.retention_timestamp() >= target);
+        let found =
+            self.segments().position(|it| from <= it.base && it.retention_timestamp() >= target);
         let Some(number) = found else { return Ok(TimestampSearch::Nothing) };
         Ok(self.scan(number, |offsets, times, base, log_start| {
             let floor = index::floor_by_timestamp(times, target.0);

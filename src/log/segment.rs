@@ -11,6 +11,7 @@ use super::producers::Ended;
 use crate::disk::plan::Parts;
 use crate::disk::{FileId, Place, Step};
 use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::durable_points::{BatchMark, Prefix};
 use crate::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
@@ -111,6 +112,9 @@ pub(super) struct ActiveSegment {
     pub largest: Largest,
     /// Max timestamp of the first batch; rolling by time counts from it.
     pub first_timestamp: Option<Timestamp>,
+    pub last_batch: Option<BatchMark>,
+    /// All of `.txnindex`, staged entries included.
+    pub txn_index: Prefix,
     /// When the segment was made; rolling without timestamps counts from it.
     pub created: Timestamp,
     pub modified_ms: i64,
@@ -159,6 +163,8 @@ impl ActiveSegment {
             index: IndexBytes::default(),
             largest: Largest::none(base),
             first_timestamp: None,
+            last_batch: None,
+            txn_index: Prefix::default(),
             created: now,
             modified_ms: now.0,
             jitter_ms,
@@ -193,7 +199,9 @@ impl ActiveSegment {
             time_index: Presence::Present,
             preallocated: None,
             extras: found.extras,
-            aborted_written: found.aborted_bytes,
+            last_batch: found.last_batch,
+            txn_index: found.txn_index,
+            aborted_written: found.txn_index.length.0,
             pending_at: Position(found.size.0),
             offsets_written: found.index.offsets.len(),
             times_written: found.index.times.len(),
@@ -237,6 +245,7 @@ impl ActiveSegment {
         let at = Position(self.size.0);
         self.index_batch(&header, last_offset, interval);
         self.first_timestamp.get_or_insert(header.max_timestamp);
+        self.last_batch = Some(BatchMark { at, crc: header.crc, epoch: header.leader_epoch });
         if self.pending.is_empty() {
             self.pending_at = at;
         }
@@ -259,7 +268,9 @@ impl ActiveSegment {
 
     /// Takes an aborted transaction whose marker is in this segment.
     pub fn stage_aborted(&mut self, ended: Ended) {
-        self.aborted.extend_from_slice(&ended.entry().encode());
+        let entry = ended.entry().encode();
+        self.txn_index = self.txn_index.and(&entry);
+        self.aborted.extend_from_slice(&entry);
         self.extras.txn_index = true;
     }
 
@@ -438,8 +449,9 @@ pub(super) struct Found {
     pub first_timestamp: Option<Timestamp>,
     pub modified_ms: i64,
     pub extras: Extras,
-    /// Length of `.txnindex`.
-    pub aborted_bytes: u64,
+    pub last_batch: Option<BatchMark>,
+    /// All of `.txnindex`.
+    pub txn_index: Prefix,
 }
 
 /// Producer state that a roll writes: a `.snapshot` of the offset where the next segment begins.

@@ -12,6 +12,7 @@ use super::config::{LogConfig, TimestampType};
 use super::error::{AppendError, RecordErrors};
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::format::codec::{self, CodecError, Levels};
+use crate::format::outline::outline;
 use crate::format::record::{BatchBuilder, NewRecord, RecordError, RecordsIter};
 use crate::units::{ProducerId, Timestamp};
 
@@ -179,6 +180,23 @@ struct Rules<'a> {
 
 impl Rules<'_> {
     fn walk(&self, records: &[u8]) -> Result<Walked, AppendError> {
+        self.pass_as_a_whole(records).map_or_else(|| self.walk_one_by_one(records), Ok)
+    }
+
+    /// Nearly every batch is plainly right: its earliest and latest time speak for those between.
+    fn pass_as_a_whole(&self, records: &[u8]) -> Option<Walked> {
+        let outline = outline(records, u32::try_from(self.header.record_count).ok()?)?;
+        let accepted = |delta| {
+            let timestamp = Timestamp(self.header.base_timestamp.0.checked_add(delta)?);
+            (0 <= timestamp.0 && self.timestamp_fault(timestamp).is_none()).then_some(timestamp)
+        };
+        let max_timestamp = accepted(outline.delta_min).and(accepted(outline.delta_max))?;
+        let is_right = (outline.is_keyed || !self.config.cleanup_policy.compact)
+            && !self.header.is_log_append_time();
+        is_right.then_some(Walked { max_timestamp, is_numbered: true })
+    }
+
+    fn walk_one_by_one(&self, records: &[u8]) -> Result<Walked, AppendError> {
         let mut walked = Walked { max_timestamp: Timestamp::NONE, is_numbered: true };
         let mut refused = Refused::default();
         for (index, record) in (0_u32..).zip(RecordsIter::new(self.header, records)) {

@@ -1,6 +1,7 @@
 //! Pinning threads to cores.
 
 use rustix::io::Errno;
+use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// A thread can't be pinned.
@@ -19,6 +20,27 @@ pub struct PinError {
 pub fn allowed_cores() -> Vec<usize> {
     let Ok(set) = sched_getaffinity(None) else { return vec![0] };
     (0..CpuSet::MAX_CPU).filter(|core| set.is_set(*core)).collect()
+}
+
+/// Whether threads may be pinned. A seccomp filter, as systemd's `~@resources`, may kill whoever
+/// tries, and can't be asked: under one, a child tries first.
+pub fn may_pin() -> bool {
+    let Ok(allowed) = sched_getaffinity(None) else { return false };
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+    if status.lines().any(|line| line == "Seccomp:\t0") {
+        return sched_setaffinity(None, &allowed).is_ok();
+    }
+    // SAFETY: the child makes three system calls and touches no lock or heap of the parent's.
+    let child = unsafe { libc::fork() };
+    if child == 0 {
+        let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+        let status = i32::from(sched_setaffinity(None, &allowed).is_err());
+        // SAFETY: it ends the child at once, without the parent's handlers or destructors.
+        unsafe { libc::_exit(status) };
+    }
+    let Some(child) = Pid::from_raw(child.max(0)) else { return false };
+    let ended = rustix::io::retry_on_intr(|| waitpid(Some(child), WaitOptions::empty()));
+    matches!(ended, Ok(Some((_, status))) if status.exit_status() == Some(0))
 }
 
 /// Pins the calling thread to a core. Threads that it makes later, the ring's workers among them,

@@ -182,10 +182,15 @@ fn whole_entry(
 ) -> Result<(Entry, Option<FileSlot>), Detour> {
     let paths = &mut slot.paths;
     Ok(match &slot.plan.steps[step] {
-        Step::Create { file, place } => open_entry((*file, place), libc::O_CREAT, paths, means)?,
-        Step::Open { file, place } => open_entry((*file, place), 0, paths, means)?,
+        Step::Create { file, place } => {
+            open_entry((*file, place), libc::O_RDWR | libc::O_CREAT, paths, means)?
+        }
+        Step::Open { file, place } => {
+            let access = if slot.read_only == Some(step) { libc::O_RDONLY } else { libc::O_RDWR };
+            open_entry((*file, place), access, paths, means)?
+        }
         Step::OpenDirect { file, place } => {
-            open_entry((*file, place), libc::O_DIRECT, paths, means)?
+            open_entry((*file, place), libc::O_RDWR | libc::O_DIRECT, paths, means)?
         }
         Step::Allocate { file, length } | Step::Truncate { file, length } => {
             let fixed = fixed(*file, means)?;
@@ -196,7 +201,7 @@ fn whole_entry(
             let flags = types::FsyncFlags::DATASYNC;
             (opcode::Fsync::new(types::Fixed(fixed)).flags(flags).build(), Some(fixed))
         }
-        Step::Forget { file } => {
+        Step::Forget { file, .. } => {
             let fixed = fixed(*file, means)?;
             // Length 0: to the end of the file.
             let advice = libc::POSIX_FADV_DONTNEED;
@@ -234,7 +239,7 @@ const CWD: types::Fd = types::Fd(libc::AT_FDCWD);
 
 fn open_entry(
     (file, place): (FileId, &Place),
-    more: i32,
+    flags: i32,
     paths: &mut Vec<CString>,
     means: &mut Means<'_>,
 ) -> Result<(Entry, Option<FileSlot>), Detour> {
@@ -242,7 +247,7 @@ fn open_entry(
     let path = keep(paths, &path_of(place));
     // No O_CLOEXEC: a file of the table has no descriptor that could be inherited.
     let entry = opcode::OpenAt::new(CWD, path)
-        .flags(libc::O_RDWR | more)
+        .flags(flags)
         .mode(FILE_MODE)
         .file_index(Some(destination(fixed)))
         .build();
@@ -461,6 +466,7 @@ mod tests {
         assert_eq!(judged(steps, &[10, 10, 0]), (Verdict::Over(Ok(())), 3, 0));
     }
 
+    /// Pitfall H4: the rest of a short write is submitted again, and lands after the sync.
     #[test]
     fn a_short_write_goes_on_behind_what_was_written() {
         let steps = vec![rename(), write(), Step::Sync { file: FILE }];

@@ -10,7 +10,7 @@ use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 ///
 /// # Panics
 /// When `raw` is negative. The caller keeps the open file alive across the call.
-pub fn duplicate(raw: RawFd) -> io::Result<OwnedFd> {
+pub(crate) fn duplicate(raw: RawFd) -> io::Result<OwnedFd> {
     assert!(raw >= 0);
     // SAFETY: the caller owns the descriptor and holds it until this function returns; it is
     // borrowed for the length of one system call only.

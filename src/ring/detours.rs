@@ -4,10 +4,10 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use io_uring::{opcode, types};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 
 use crate::disk::errors;
-use crate::disk::plain::{FILE_MODE, path_of, set_modified};
+use crate::disk::plain::{open_place, path_of, set_modified};
 use crate::disk::{DiskError, FileId, Place, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::setup;
@@ -126,9 +126,7 @@ impl RingDisk {
         more: OFlags,
     ) -> Result<(), DiskError> {
         let slot = self.files.reserve(file).ok_or_else(errors::table_full)?;
-        let flags = OFlags::RDWR | OFlags::CLOEXEC | more;
-        let opened = rustix::fs::open(path_of(place), flags, Mode::from(FILE_MODE));
-        let registered = classified(opened).and_then(|descriptor| {
+        let registered = open_place(place, more).and_then(|descriptor| {
             let update =
                 self.ring.submitter().register_files_update(slot, &[descriptor.as_raw_fd()]);
             update.map_err(|error| errors::classify(setup::errno_of(&error)))?;

@@ -16,6 +16,8 @@ use crate::ring::chain::{self, Means};
 use crate::ring::durable::Buffers;
 use crate::ring::error::RingError;
 use crate::ring::files::FileTable;
+use crate::ring::inline::Inline;
+use crate::ring::limits;
 use crate::ring::links::Links;
 use crate::ring::setup::{self, FileMode, Made, RingOptions, SetupFlags};
 use crate::ring::slots::{Slots, Ticket};
@@ -49,6 +51,8 @@ pub struct RingCounters {
     pub punts: u64,
     /// Plans that waited for a free slot.
     pub waited: u64,
+    /// Plans that were written by system call instead of a chain.
+    pub inline_plans: u64,
 }
 
 /// A [`Disk`] on one io_uring. It must be used on the thread that made it.
@@ -68,6 +72,9 @@ pub struct RingDisk {
     pub(super) flags: SetupFlags,
     /// Descriptors of the table's files, when system calls open and cut them.
     pub(super) descriptors: HashMap<FileId, OwnedFd>,
+    /// What the kernel has said to [`RingDisk::lend`].
+    pub(super) lent: Option<i32>,
+    pub(super) inline: Inline,
     pub(super) buffers: Buffers,
     pub(super) slots: Slots,
     /// Plans that no slot was free for, oldest first.
@@ -80,14 +87,14 @@ pub struct RingDisk {
     pub(super) held: Vec<(usize, Option<Instant>)>,
     pub(super) clock_runs: bool,
     pub(super) finished: VecDeque<Finished>,
-    /// Entries of chains in the kernel: bounded, so that completions never overflow.
+    /// Entries of chains in the kernel: at most as many as the completion queue holds.
     pub(super) in_kernel: usize,
     /// Whether [`Disk::enter`] left plans behind, which [`Disk::reap`] then pushes.
     pub(super) is_short_of_room: bool,
     pub(super) options: RingOptions,
     /// Kept to be filled again.
     pub(super) entries: Vec<Entry>,
-    pub(super) completions: Vec<(u64, i32)>,
+    pub(super) completions: VecDeque<(u64, i32)>,
     /// `SINGLE_ISSUER`: the kernel refuses other threads.
     not_send: PhantomData<*const ()>,
 }
@@ -98,6 +105,7 @@ impl RingDisk {
     /// # Errors
     /// Names what was refused, by whom as far as can be told, and the way out.
     pub fn new(options: RingOptions) -> Result<RingDisk, RingError> {
+        let options = options.fitted(limits::read().nofile);
         let made = setup::make(&options)?;
         let mode = made.mode;
         Ok(RingDisk::with(made, mode, options))
@@ -108,6 +116,7 @@ impl RingDisk {
     /// # Errors
     /// As [`RingDisk::new`].
     pub fn with_registered_files(options: RingOptions) -> Result<RingDisk, RingError> {
+        let options = options.fitted(limits::read().nofile);
         let made = setup::make(&options)?;
         Ok(RingDisk::with(made, FileMode::Registered, options))
     }
@@ -131,6 +140,8 @@ impl RingDisk {
             links,
             flags,
             descriptors: HashMap::new(),
+            lent: None,
+            inline: Inline::default(),
             buffers: Buffers::default(),
             slots: Slots::new(slots_max),
             waiting: VecDeque::new(),
@@ -143,7 +154,7 @@ impl RingDisk {
             is_short_of_room: false,
             options,
             entries: Vec::new(),
-            completions: Vec::new(),
+            completions: VecDeque::new(),
             not_send: PhantomData,
         }
     }
@@ -160,6 +171,11 @@ impl RingDisk {
     /// What the ring has done so far.
     pub fn counters(&self) -> RingCounters {
         self.counters
+    }
+
+    /// How many files its table holds.
+    pub fn files_max(&self) -> usize {
+        usize_of(u64::from(self.options.files_max))
     }
 
     /// How many files are open.
@@ -185,7 +201,7 @@ impl RingDisk {
 
     /// Plans that are not over.
     pub fn under_way(&self) -> usize {
-        self.slots.in_use() + self.waiting.len()
+        self.slots.in_use() + self.waiting.len() + self.inline.plans.len()
     }
 
     /// Whether outcomes that were come upon wait to be reaped.
@@ -200,7 +216,8 @@ impl RingDisk {
             self.hand_over(0);
         }
         // SAFETY: the entries point into memory that a slot or transfer owns and neither moves nor
-        // frees before the last completion of these entries; see `Slot`.
+        // frees before the last completion of these entries; see `Slot`. The fault clock's time
+        // lies on its caller's stack, which hands the entry over before it returns.
         unsafe { self.ring.submission().push_multiple(entries) }.expect("room was made");
         self.pushed += entries.len();
         self.counters.sqes += u64_of(entries.len());
@@ -240,16 +257,18 @@ impl RingDisk {
         self.completions.extend(completions.map(|it| (it.user_data(), it.result())));
     }
 
-    /// Acts on all completions there are.
+    /// Acts on all completions there are, one by one: a panic leaves the rest for [`Drop`].
     pub(super) fn harvest(&mut self) {
-        self.drain_completions();
-        while !self.completions.is_empty() {
-            let mut completions = std::mem::take(&mut self.completions);
-            for (user_data, result) in completions.drain(..) {
+        loop {
+            self.drain_completions();
+            while let Some((user_data, result)) = self.completions.pop_front() {
                 self.dispatch(Ticket::decode(user_data), result);
             }
-            if self.completions.is_empty() {
-                self.completions = completions;
+            // Sends aren't bounded by the queue. What found no room waits in the kernel, wakes
+            // nobody, and comes only with an enter (`IORING_FEAT_NODROP`).
+            if self.ring.submission().cq_overflow() {
+                self.hand_over(0);
+            } else if self.ring.completion().is_empty() {
                 return;
             }
         }
@@ -262,6 +281,7 @@ impl RingDisk {
             Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
                 self.complete_send(ticket, result);
             }
+            Ticket::Lend => self.lent = Some(result),
             Ticket::Cancel | Ticket::Wake => {}
         }
     }
@@ -307,6 +327,7 @@ impl RingDisk {
                 }
                 Step::Close { file } if is_done => {
                     self.files.release(*file);
+                    self.inline.forget(*file);
                 }
                 // Opened, and closed again only when the sync went well.
                 Step::SyncDirectory { .. } if is_done => is_scratch_open = !member.ends_step,
@@ -411,7 +432,9 @@ impl RingDisk {
 impl Disk for RingDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        if self.slots.has_free() {
+        if self.prepare_inline(&plan) {
+            self.inline.plans.push_back(plan);
+        } else if self.slots.has_free() {
             let index = self.slots.insert(plan);
             self.ready.push_back(index);
         } else {
@@ -428,9 +451,12 @@ impl Disk for RingDisk {
             self.push(&[opcode::Nop::new().build().user_data(Ticket::Wake.encode())]);
         }
         self.hand_over_pushed();
+        // Last, so that the device works on the journal's record meanwhile.
+        self.run_inline();
     }
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
+        self.run_inline();
         loop {
             self.harvest();
             if wait || self.is_short_of_room {
@@ -474,6 +500,7 @@ impl Drop for RingDisk {
         self.waiting.clear();
         self.is_ending = true;
         self.give_up_sends();
+        self.harvest();
         while self.in_kernel != 0 || self.sends_in_kernel() {
             self.continued.clear();
             self.hand_over(1);

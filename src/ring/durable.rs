@@ -96,7 +96,8 @@ impl RingDisk {
         // SAFETY: `buffer` owns the memory and is borrowed for this call, in which the kernel pins
         // its pages; from then on it holds them itself, until the ring ends, whoever frees the
         // buffer. It only ever reads them, and only in writes of a buffer that a slot owns until
-        // their last completion (`number_of` finds no number for any other).
+        // their last completion (`number_of` finds no number for any other). The crate asks for
+        // memory that outlives the ring because a fixed read would write to it; none is ever made.
         unsafe { submitter.register_buffers_update(u32::from(number), &[vector], None) }?;
         let identity = buffer.identity();
         self.buffers.registered.push(Registered { identity, address, bytes });

@@ -16,7 +16,7 @@ pub enum RingError {
         remedy: String,
     },
     /// An operation that plans need is not there.
-    #[error("this kernel's io_uring lacks {operation}: run Linux 5.15 or newer")]
+    #[error("this kernel's io_uring lacks {operation}: run Linux 5.19 or newer")]
     Missing {
         /// The operation's name.
         operation: &'static str,
@@ -50,7 +50,7 @@ pub enum Cause {
     Sysctl,
     /// A kernel without io_uring, or one too old.
     Kernel,
-    /// `RLIMIT_MEMLOCK`, which old kernels charge rings to.
+    /// Memory: of the cgroup, or `RLIMIT_MEMLOCK` where the kernel charges rings to it.
     Memlock,
     /// `RLIMIT_NOFILE`, or the system's table of open files.
     Files,
@@ -64,7 +64,7 @@ impl std::fmt::Display for Cause {
             Cause::Seccomp => "seccomp",
             Cause::Sysctl => "sysctl",
             Cause::Kernel => "kernel",
-            Cause::Memlock => "memlock",
+            Cause::Memlock => "memory",
             Cause::Files => "nofile",
             Cause::Unknown => "unknown cause",
         })
@@ -80,28 +80,45 @@ pub(crate) fn diagnose(errno: i32, disabled: Option<u32>) -> RingError {
         (Errno::NOSYS, Some(_)) => (Cause::Seccomp, SECCOMP_REMEDY),
         (Errno::NOSYS, None) => (Cause::Kernel, KERNEL_REMEDY),
         (Errno::INVAL, _) => (Cause::Kernel, KERNEL_REMEDY),
-        (Errno::NOMEM, _) => (Cause::Memlock, MEMLOCK_REMEDY),
+        (Errno::NOMEM, _) => (Cause::Memlock, MEMORY_REMEDY),
         (Errno::MFILE | Errno::NFILE, _) => (Cause::Files, FILES_REMEDY),
         _ => (Cause::Unknown, "run with --engine plain-file"),
     };
     RingError::Refused { errno, cause, remedy: remedy.to_owned() }
 }
 
-pub(crate) const SYSCTL_REMEDY: &str =
+/// The way out when a ring was granted, and `io_uring_register` or `io_uring_enter` is refused.
+pub(crate) fn remedy(errno: i32) -> &'static str {
+    match Errno::from_raw_os_error(errno) {
+        Errno::PERM | Errno::ACCESS | Errno::NOSYS => SECCOMP_REMEDY,
+        Errno::NOMEM => MEMORY_REMEDY,
+        Errno::MFILE | Errno::NFILE => FILES_REMEDY,
+        _ => KERNEL_REMEDY,
+    }
+}
+
+const SYSCTL_REMEDY: &str =
     "kernel.io_uring_disabled forbids it; run: sysctl -w kernel.io_uring_disabled=0";
-pub(crate) const SECCOMP_REMEDY: &str = "a seccomp filter forbids it; allow io_uring_setup, \
+const SECCOMP_REMEDY: &str = "a seccomp filter forbids it; allow io_uring_setup, \
      io_uring_enter and io_uring_register in the profile (docker: --security-opt seccomp=FILE, \
      or seccomp=unconfined)";
-pub(crate) const KERNEL_REMEDY: &str =
-    "the kernel is too old or built without CONFIG_IO_URING; run Linux 5.15 or newer";
-pub(crate) const MEMLOCK_REMEDY: &str = "locked memory is exhausted; raise it (ulimit -l \
-     unlimited, systemd: LimitMEMLOCK=infinity), or ask for fewer entries";
-pub(crate) const FILES_REMEDY: &str =
+const KERNEL_REMEDY: &str =
+    "the kernel is too old or built without CONFIG_IO_URING; run Linux 5.19 or newer";
+const MEMORY_REMEDY: &str = "memory is short; raise the limit of the process's cgroup, or that of \
+     locked memory (ulimit -l, systemd: LimitMEMLOCK=), or ask for fewer entries";
+const FILES_REMEDY: &str =
     "out of file descriptors; raise the limit (ulimit -n, systemd: LimitNOFILE=)";
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_later_refusal_has_the_remedy_of_its_errno() {
+        assert!(remedy(libc::EINVAL).contains("Linux 5.19"));
+        assert!(remedy(libc::EPERM).contains("seccomp"));
+        assert!(remedy(libc::EMFILE).contains("ulimit -n"));
+    }
 
     #[test]
     fn the_cause_follows_from_errno_and_sysctl() {

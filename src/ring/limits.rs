@@ -22,6 +22,15 @@ pub struct Limits {
     pub io_uring_disabled: Option<u32>,
 }
 
+impl Limits {
+    /// Descriptors that files may take. A quarter is left for sockets and pipes; of few, half.
+    pub fn descriptors_for_files(&self) -> usize {
+        const FEW: usize = 4096;
+        let all = self.nofile.map_or(usize::MAX, crate::units::usize_of);
+        all - (all / 4).max(all.min(FEW) / 2)
+    }
+}
+
 /// Reads all limits.
 pub fn read() -> Limits {
     let nofile = getrlimit(Resource::Nofile);
@@ -33,6 +42,11 @@ pub fn read() -> Limits {
         pipe_user_pages_soft: number("/proc/sys/fs/pipe-user-pages-soft"),
         io_uring_disabled: io_uring_disabled(),
     }
+}
+
+/// Length of a page of memory.
+pub fn page_bytes() -> u64 {
+    crate::units::u64_of(rustix::param::page_size())
 }
 
 /// The sysctl `kernel.io_uring_disabled`; `None` where there is none.
@@ -49,6 +63,15 @@ pub fn raise_nofile() -> Option<u64> {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
     }
+}
+
+/// Has the kernel make room for many descriptors, while that is free: once there are threads, each
+/// doubling of its table stops whoever opens a file for an RCU grace period, tens of milliseconds.
+pub fn widen_descriptor_table() {
+    const DESCRIPTORS: u16 = u16::MAX;
+    let limit = getrlimit(Resource::Nofile).current.and_then(|it| u16::try_from(it).ok());
+    let highest = i32::from(limit.unwrap_or(DESCRIPTORS)) - 1;
+    let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
 }
 
 fn number(path: &str) -> Option<u64> {

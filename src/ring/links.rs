@@ -7,6 +7,7 @@
 //! version.
 
 use std::ffi::CStr;
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use io_uring::squeue::{Entry, Flags};
@@ -15,7 +16,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
 
 use crate::disk::Step;
-use crate::ring::error::{KERNEL_REMEDY, RingError};
+use crate::ring::error::{RingError, remedy};
 use crate::ring::setup::errno_of;
 
 /// Operations of a plan's steps that break their link when they fail.
@@ -96,10 +97,12 @@ fn breaks(ring: &mut IoUring, entry: Entry) -> Result<bool, RingError> {
 fn short_breaks(ring: &mut IoUring, event: &OwnedFd) -> Result<bool, RingError> {
     let written = rustix::io::write(event, &1_u64.to_ne_bytes());
     written.map_err(|errno| unexpected(format!("eventfd refuses a write: {errno}")))?;
-    let mut bytes = [0_u8; 16];
+    // Not freed after a failed enter: the read may still be in the kernel then.
+    let mut bytes = ManuallyDrop::new(Box::new([0_u8; 16]));
     let length = u32::try_from(bytes.len()).expect("16");
     let read = opcode::Read::new(types::Fd(event.as_raw_fd()), bytes.as_mut_ptr(), length);
     let [first, second] = run_pair(ring, read.build())?;
+    drop(ManuallyDrop::into_inner(bytes));
     if first != 8 {
         return Err(unexpected(format!("a read of an eventfd returned {first}")));
     }
@@ -109,8 +112,8 @@ fn short_breaks(ring: &mut IoUring, event: &OwnedFd) -> Result<bool, RingError> 
 /// Runs an entry with another linked behind it, and returns both results.
 fn run_pair(ring: &mut IoUring, entry: Entry) -> Result<[i32; 2], RingError> {
     let pair = [entry.flags(Flags::IO_LINK).user_data(0), opcode::Nop::new().build().user_data(1)];
-    // SAFETY: what the entries point at belongs to the callers of this function, which outlive both
-    // completions: they are awaited below.
+    // SAFETY: what the entries point at is static, or is freed by the caller only after this
+    // function has returned both completions.
     unsafe { ring.submission().push_multiple(&pair) }.expect("the ring is idle");
     let mut results = [None; 2];
     while results.contains(&None) {
@@ -121,7 +124,7 @@ fn run_pair(ring: &mut IoUring, entry: Entry) -> Result<[i32; 2], RingError> {
                 return Err(RingError::Register {
                     what: "to run entries",
                     errno: errno_of(&error),
-                    remedy: KERNEL_REMEDY.to_owned(),
+                    remedy: remedy(errno_of(&error)).to_owned(),
                 });
             }
         }
@@ -140,6 +143,7 @@ fn unexpected(found: String) -> RingError {
 mod tests {
     use super::*;
 
+    /// Pitfall H10: a kernel's behaviour is guessed from its version.
     #[test]
     fn the_kernel_says_what_breaks_a_link() {
         let mut ring = IoUring::new(8).expect("io_uring");

@@ -1,3 +1,4 @@
+//! *Internal*, except for [`probe`].
 //! The ring layer: a disk on io_uring, and file ranges to sockets by splice.
 //!
 //! A plan becomes a *chain* of linked entries. The kernel runs them in order and cancels what
@@ -20,13 +21,16 @@
 //! - A step that runs as a system call (a kernel without `FTRUNCATE` or without direct descriptors
 //!   in chains), or that the fault hook acts on, stands between two chains.
 //!
-//! A chain is pushed only when all of it fits, so it never is split over two submissions.
+//! A chain is pushed only when all of it fits, so it never is split over two submissions. Appends
+//! without a sync may bypass the ring altogether ([`Writes`]).
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
 mod disk;
 
 mod detours;
+
+mod inline;
 
 mod slots;
 
@@ -42,6 +46,8 @@ mod pipes;
 
 mod splice;
 
+mod lend;
+
 mod links;
 
 mod setup;
@@ -56,9 +62,10 @@ pub mod probe;
 
 mod descriptor;
 
-pub use descriptor::duplicate;
+pub(crate) use descriptor::duplicate;
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
+pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
-pub use splice::{SendError, SendFinished, TRANSFERS_MAX};
+pub use splice::{SendError, SendFinished, Source, TRANSFERS_MAX};

@@ -1,5 +1,6 @@
 //! What io_uring can do here, found out by doing it. Version numbers decide nothing.
 
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::time::Duration;
@@ -73,7 +74,8 @@ pub fn probe() -> Probe {
 fn find_features() -> Result<Features, RingError> {
     let options =
         RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
-    let Made { mut ring, flags, mode, links } = setup::make(&options)?;
+    let Made { mut ring, flags, mode, links } =
+        setup::make(&options.fitted(limits::read().nofile))?;
     if !links.open || !links.short {
         let found =
             format!("a failed or short entry doesn't cancel what is linked to it: {links:?}");
@@ -122,7 +124,8 @@ fn socket_reads_wait(ring: &mut IoUring) -> Result<bool, RingError> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None);
     let (ours, theirs) = pair.map_err(|errno| failed("socket read", errno))?;
-    let mut bytes = [0_u8; 8];
+    // Not freed after a failed enter: the read may still be in the kernel then.
+    let mut bytes = ManuallyDrop::new(Box::new([0_u8; 8]));
     let read = opcode::Read::new(types::Fd(ours.as_raw_fd()), bytes.as_mut_ptr(), 8).build();
     push_and_submit(ring, read)?;
     let timespec = types::Timespec::from(STAYS);
@@ -137,12 +140,13 @@ fn socket_reads_wait(ring: &mut IoUring) -> Result<bool, RingError> {
             wait(ring)?;
         }
     }
+    drop(ManuallyDrop::into_inner(bytes));
     Ok(!is_over)
 }
 
 /// Pushes an entry whose memory the caller keeps until its completion, and submits it.
 fn push_and_submit(ring: &mut IoUring, entry: Entry) -> Result<(), RingError> {
-    // SAFETY: the callers own what the entry points at and await its completion.
+    // SAFETY: the callers own what the entry points at and free it only after its completion.
     unsafe { ring.submission().push(&entry) }.expect("the ring is idle");
     while !ring.submission().is_empty() {
         match ring.submit() {
@@ -204,7 +208,8 @@ pub fn punting(directory: &Path) -> Result<Punting, DiskError> {
         let slices = [IoSlice::new(&bytes)];
         match rustix::io::pwritev2(&file, &slices, 0, ReadWriteFlags::NOWAIT) {
             Ok(_) => inline += 1,
-            Err(Errno::AGAIN | Errno::OPNOTSUPP) => {}
+            Err(Errno::AGAIN) => {}
+            Err(Errno::OPNOTSUPP) => return Ok(Punting::Always),
             Err(errno) => return Err(classified(errno)),
         }
     }

@@ -4,7 +4,9 @@ use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
 
 use crate::disk::faults::FaultHook;
+use crate::ring::affinity::allowed_cores;
 use crate::ring::error::{self, RingError};
+use crate::ring::inline::Writes;
 use crate::ring::links::Links;
 
 /// What a ring is made with. All numbers are limits.
@@ -14,16 +16,19 @@ pub struct RingOptions {
     pub entries: u32,
     /// Entries of the completion queue, not below `entries`.
     pub cq_entries: u32,
-    /// Open files.
+    /// Open files, as far as `RLIMIT_NOFILE` allows.
     pub files_max: u32,
     /// Pipes of 1 MiB for file ranges on their way to sockets.
     pub pipes_max: usize,
-    /// Kernel workers for file reads and writes; 0 leaves the kernel's default.
+    /// Kernel workers for all work on files: reads, writes, syncs, names. Each sync holds one until
+    /// the device has answered; idle ones go away. 0 leaves the kernel's default.
     pub workers_bounded: u32,
-    /// Kernel workers for syncs, splices and names; 0 leaves the kernel's default.
+    /// Kernel workers for splices into pipes and sockets; 0 leaves the kernel's default.
     pub workers_unbounded: u32,
     /// Cores that the kernel's workers run on; `None`: where the thread that makes the ring runs.
     pub worker_affinity: Option<Vec<usize>>,
+    /// Who writes an engine's appends; `None`: as [`Writes::best_in`] its directory says.
+    pub writes: Option<Writes>,
     /// Faults on demand, for tests.
     pub faults: Option<FaultHook>,
 }
@@ -35,11 +40,27 @@ impl Default for RingOptions {
             cq_entries: 4096,
             files_max: 4096,
             pipes_max: 16,
-            workers_bounded: 4,
+            workers_bounded: 32,
             workers_unbounded: 16,
             worker_affinity: None,
+            writes: None,
             faults: None,
         }
+    }
+}
+
+impl RingOptions {
+    /// Cut down to a table that the kernel takes: its files, and a slot for each entry, may be no
+    /// more than the process's limit of descriptors, though they are none.
+    pub(crate) fn fitted(self, nofile: Option<u64>) -> RingOptions {
+        const TABLE_MAX: u32 = 1 << 20;
+        let most =
+            nofile.and_then(|it| u32::try_from(it).ok()).unwrap_or(TABLE_MAX).clamp(16, TABLE_MAX);
+        if self.files_max.saturating_add(self.entries) <= most {
+            return self;
+        }
+        let entries = self.entries.min(most / 4);
+        RingOptions { entries, files_max: self.files_max.min(most - entries), ..self }
     }
 }
 
@@ -102,13 +123,8 @@ pub(crate) fn make(options: &RingOptions) -> Result<Made, RingError> {
             return Err(RingError::Missing { operation });
         }
     }
-    ring.submitter().register_files_sparse(options.files_max + options.entries).map_err(
-        |error| {
-            let remedy =
-                format!("{} files were asked for; {}", options.files_max, error::FILES_REMEDY);
-            registering("a table of files", &error, remedy)
-        },
-    )?;
+    let table = ring.submitter().register_files_sparse(options.files_max + options.entries);
+    table.map_err(|error| registering("a table of files", &error))?;
     set_workers(&ring, options)?;
     let has_truncate = probe.is_supported(opcode::Ftruncate::CODE);
     let links = Links::find(&mut ring, has_truncate)?;
@@ -143,22 +159,26 @@ pub(crate) fn setup(entries: u32, cq_entries: u32) -> Result<(IoUring, SetupFlag
 /// Which operations the kernel knows.
 pub(crate) fn supported(ring: &IoUring) -> Result<io_uring::Probe, RingError> {
     let mut probe = io_uring::Probe::new();
-    ring.submitter().register_probe(&mut probe).map_err(|error| {
-        registering("a probe of its operations", &error, error::KERNEL_REMEDY.to_owned())
-    })?;
+    ring.submitter()
+        .register_probe(&mut probe)
+        .map_err(|error| registering("a probe of its operations", &error))?;
     Ok(probe)
 }
 
 fn set_workers(ring: &IoUring, options: &RingOptions) -> Result<(), RingError> {
     let mut workers = [options.workers_bounded, options.workers_unbounded];
-    ring.submitter().register_iowq_max_workers(&mut workers).map_err(|error| {
-        registering("limits of its workers", &error, error::KERNEL_REMEDY.to_owned())
-    })?;
-    let Some(cores) = &options.worker_affinity else { return Ok(()) };
+    ring.submitter()
+        .register_iowq_max_workers(&mut workers)
+        .map_err(|error| registering("limits of its workers", &error))?;
+    let Some(cores) = &options.worker_affinity else {
+        // Workers inherit the thread's cores only from Linux 6.2 on. A refusal costs speed only.
+        let _ = ring.submitter().register_iowq_aff(&cpu_set(&allowed_cores()));
+        return Ok(());
+    };
     let set = cpu_set(cores);
     ring.submitter().register_iowq_aff(&set).map_err(|error| {
         let remedy = format!("cores {cores:?} must exist and be allowed for this process");
-        registering("the workers' cores", &error, remedy)
+        RingError::Register { what: "the workers' cores", errno: errno_of(&error), remedy }
     })
 }
 
@@ -175,10 +195,27 @@ fn cpu_set(cores: &[usize]) -> libc::cpu_set_t {
     unsafe { std::mem::transmute::<[u64; 16], libc::cpu_set_t>(words) }
 }
 
-fn registering(what: &'static str, error: &std::io::Error, remedy: String) -> RingError {
-    RingError::Register { what, errno: errno_of(error), remedy }
+fn registering(what: &'static str, error: &std::io::Error) -> RingError {
+    let errno = errno_of(error);
+    RingError::Register { what, errno, remedy: error::remedy(errno).to_owned() }
 }
 
 pub(crate) fn errno_of(error: &std::io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_fits_the_process_and_the_kernel() {
+        let check = |files_max, nofile| {
+            let fitted = RingOptions { files_max, ..RingOptions::default() }.fitted(nofile);
+            (fitted.files_max, fitted.entries)
+        };
+        assert_eq!(check(4096, Some(5120)), (4096, 1024));
+        assert_eq!(check(4096, Some(1024)), (768, 256));
+        assert_eq!(check(1 << 20, None), ((1 << 20) - 1024, 1024));
+    }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Slot {
     pub(crate) vectors: Vec<libc::iovec>,
     /// Times that the plan was tried again after a passing failure.
     pub(crate) retries: u32,
+    /// The [`Step::Open`] that was denied for writing, and is tried for reading.
+    pub(crate) read_only: Option<usize>,
     /// The fault hook was asked about the steps before this one.
     pub(crate) asked: usize,
     /// The fault hook was asked about the bytes of durable writes before this step.
@@ -85,6 +87,7 @@ impl Slot {
             asked_bytes: 0,
             detour: None,
             cut: None,
+            read_only: None,
         }
     }
 
@@ -161,6 +164,8 @@ pub(crate) enum Ticket {
     Cancel,
     /// Only makes the ring's descriptor readable.
     Wake,
+    /// A file of the table gets a descriptor.
+    Lend,
 }
 
 const KIND_SHIFT: u32 = 56;
@@ -178,6 +183,7 @@ impl Ticket {
             Ticket::Writable { transfer } => (5, transfer, 0),
             Ticket::Cancel => (6, 0, 0),
             Ticket::Wake => (7, 0, 0),
+            Ticket::Lend => (8, 0, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -199,6 +205,7 @@ impl Ticket {
             5 => Ticket::Writable { transfer: index },
             6 => Ticket::Cancel,
             7 => Ticket::Wake,
+            8 => Ticket::Lend,
             kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }

@@ -16,7 +16,8 @@
 //! one new pipe for each that is taken away so.
 
 use std::collections::VecDeque;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::Arc;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
@@ -33,6 +34,21 @@ use crate::units::{ByteCount, Position};
 
 /// Transfers under way at a time, waiting ones included.
 pub const TRANSFERS_MAX: usize = 65_536;
+
+/// The file that a transfer reads.
+#[derive(Clone, Debug)]
+pub enum Source<File = FileId> {
+    /// One of this ring's table.
+    Own(File),
+    /// One of another disk; see [`RingDisk::lend`].
+    Lent(Arc<OwnedFd>),
+}
+
+impl From<FileId> for Source {
+    fn from(file: FileId) -> Source {
+        Source::Own(file)
+    }
+}
 
 /// A transfer that is over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,7 +89,7 @@ pub enum SendError {
 struct Transfer {
     token: u64,
     socket: RawFd,
-    fixed: FileSlot,
+    source: Source<FileSlot>,
     /// Position in the file of the next byte that goes into a pipe.
     at: u64,
     /// Bytes that are not in a pipe yet.
@@ -175,8 +191,13 @@ impl Transfer {
         let length = u32::try_from(bytes).expect("a pipe holds at most 1 MiB");
         let at = i64::try_from(self.at).expect("files are shorter than 2^63 bytes");
         let write = types::Fd(pipe.write.as_raw_fd());
-        let fill = opcode::Splice::new(types::Fixed(self.fixed), at, write, -1, length).build();
-        let fill = fill.flags(Flags::IO_LINK);
+        let fill = match &self.source {
+            Source::Own(slot) => opcode::Splice::new(types::Fixed(*slot), at, write, -1, length),
+            Source::Lent(file) => {
+                opcode::Splice::new(types::Fd(file.as_raw_fd()), at, write, -1, length)
+            }
+        };
+        let fill = fill.build().flags(Flags::IO_LINK);
         let fill = fill.user_data(Ticket::Fill { transfer: index }.encode());
         [fill, self.drain_entry(index, length, bytes < self.left)]
     }
@@ -282,7 +303,7 @@ impl Transfers {
             return Ok(true);
         }
         let mut taken = self.pipes.take();
-        if matches!(taken, Ok(None)) {
+        while matches!(taken, Ok(None)) && !self.parked.is_empty() {
             self.steal();
             taken = self.pipes.take();
         }
@@ -292,10 +313,6 @@ impl Transfers {
                 Ok(true)
             }
             // One of those that have a pipe passes it on.
-            Err(_) if 0 < self.pipes.open() => {
-                self.wanting.push_back(index);
-                Ok(false)
-            }
             Ok(None) => {
                 self.wanting.push_back(index);
                 Ok(false)
@@ -308,28 +325,24 @@ impl Transfers {
 impl RingDisk {
     /// Starts sending `length` bytes of a file, from `at` on, to a non-blocking socket. The range
     /// must exist and never change. Enters the kernel with the next [`crate::disk::Disk::enter`];
-    /// the outcome comes from [`RingDisk::reap_send`].
+    /// the outcome comes from [`RingDisk::reap_send`]. The caller keeps the socket open until then,
+    /// or whoever gets its number next gets the bytes.
     pub fn send_slice(
         &mut self,
-        file: FileId,
+        file: impl Into<Source>,
         at: Position,
         length: ByteCount,
         socket: BorrowedFd<'_>,
         token: u64,
     ) {
-        let refused = match self.files.slot_of(file) {
-            None => Err(SendError::File(errors::not_open())),
-            Some(fixed) => self.checked(socket).map(|()| fixed),
-        };
-        let fixed = match refused {
-            Ok(fixed) => fixed,
+        let source = match self.checked(socket).and_then(|()| self.pinned(file.into())) {
+            Ok(source) => source,
             Err(error) => return self.end(token, Err(error)),
         };
-        self.files.pin(fixed);
         let index = self.transfers.insert(Transfer {
             token,
             socket: socket.as_raw_fd(),
-            fixed,
+            source,
             at: at.0,
             left: length.0,
             buffered: 0,
@@ -341,6 +354,17 @@ impl RingDisk {
             retries: 0,
         });
         self.transfers.ready.push_back(index);
+    }
+
+    fn pinned(&mut self, source: Source) -> Result<Source<FileSlot>, SendError> {
+        match source {
+            Source::Own(file) => {
+                let slot = self.files.slot_of(file).ok_or(SendError::File(errors::not_open()))?;
+                self.files.pin(slot);
+                Ok(Source::Own(slot))
+            }
+            Source::Lent(file) => Ok(Source::Lent(file)),
+        }
     }
 
     fn checked(&self, socket: BorrowedFd<'_>) -> Result<(), SendError> {
@@ -369,6 +393,12 @@ impl RingDisk {
     /// Transfers that are not over.
     pub fn sends_under_way(&self) -> usize {
         self.transfers.under_way()
+    }
+
+    /// Whether a splice pays. Beyond `fs.pipe-user-pages-soft` new pipes have two pages, and a copy
+    /// is ten times as fast.
+    pub fn has_large_pipe(&mut self) -> bool {
+        self.transfers.pipes.has_large()
     }
 
     /// Pipes that are open now, idle ones included.
@@ -476,7 +506,9 @@ impl RingDisk {
         let transfer = self.transfers.all[index].take().expect("it was under way");
         assert_eq!(transfer.pending, 0, "the kernel still works on this transfer");
         self.transfers.free.push(index);
-        self.files.unpin(transfer.fixed);
+        if let Source::Own(slot) = transfer.source {
+            self.files.unpin(slot);
+        }
         self.end(transfer.token, result);
     }
 

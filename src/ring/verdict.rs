@@ -115,6 +115,10 @@ fn failed(slot: &mut Slot, errno: i32) -> Verdict {
     let (index, done) = (slot.progress.step, slot.progress.done);
     let step = &slot.plan.steps[index];
     let error = errors::classify(errno);
+    let is_denied = matches!((step, error), (Step::Open { .. }, DiskError::Denied(_)));
+    if is_denied && slot.read_only.replace(index) != Some(index) {
+        return Verdict::Again;
+    }
     if errors::is_retried(step, done, error, slot.retries) {
         slot.retries += 1;
         return Verdict::Again;

@@ -1,7 +1,7 @@
 //! What a shard does from time to time: housekeeping of its logs, retention passes, and another
 //! try for partitions that ran out of space.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::disk::DiskError;
-use crate::log::{LogState, OpenError};
+use crate::log::{Completed, OpenError};
+use crate::shard::edge;
 use crate::shard::engine::{Core, now};
+use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
 use crate::units::{Offset, Timestamp, u64_of};
 
@@ -23,14 +25,25 @@ const RESUME_EVERY: Duration = Duration::from_secs(1);
 /// How much longer than a try took it takes to the next one, at least.
 const RESUME_PAUSES: u32 = 20;
 
+/// How far a producer's clock may be ahead without a warning, as far as Kafka accepts by default.
+const SKEW_MS_MAX: i64 = 3_600_000;
+
+/// How long housekeeping gives way between two plans, at most.
+const GIVE_WAY_MAX: Duration = Duration::from_millis(20);
+
 /// The task; ends with the engine. Intervals don't follow the wall clock, which may be set back.
 pub async fn run(core: Rc<Core>) {
     let mut retention = Interval::new(core.options.first_retention_ms);
     let mut resumption = Interval { since: Instant::now(), wait: RESUME_EVERY };
+    let mut last_look = now();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if core.is_stopped() {
             return;
+        }
+        let before = std::mem::replace(&mut last_look, now());
+        if last_look < before {
+            core.cells().iter().for_each(|cell| cell.log_mut().clock_set_back(last_look));
         }
         if retention.is_over(Instant::now()) {
             retention = Interval::new(core.options.retention_check_ms);
@@ -42,7 +55,6 @@ pub async fn run(core: Rc<Core>) {
         }
         core.keep_clean(now());
         core.keep_house(now());
-        core.keep_journal();
     }
 }
 
@@ -51,6 +63,10 @@ pub async fn run(core: Rc<Core>) {
 pub struct House {
     due: RefCell<VecDeque<Rc<PartitionCell>>>,
     begun: Notify,
+    /// Whether there has been a retention pass.
+    pub has_retained: Cell<bool>,
+    /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
+    pub is_opening: Cell<bool>,
 }
 
 /// The task that starts the next housekeeping plan where one is over; ends with the engine. A turn
@@ -58,13 +74,18 @@ pub struct House {
 pub async fn keep_on(core: Rc<Core>) {
     loop {
         core.house.begun.notified().await;
-        tokio::task::yield_now().await;
+        give_way().await;
         if core.is_stopped() {
             return;
         }
         core.go_on_keeping(now());
         core.go_on_cleaning(now());
     }
+}
+
+/// For a while at most: a program that embeds the engine may have a task that never rests.
+pub async fn give_way() {
+    let _ = tokio::time::timeout(GIVE_WAY_MAX, edge::give_way()).await;
 }
 
 struct Interval {
@@ -86,8 +107,9 @@ impl Core {
     /// One retention pass over every log; the files follow through the housekeeping lane. Producers
     /// that have been silent for long go with it.
     pub fn retain(&self, now: Timestamp) {
+        self.house.has_retained.set(true);
         for cell in self.cells() {
-            cell.log.borrow_mut().expire_producers(now);
+            cell.log_mut().expire_producers(now);
             if !self.is_the_cleaners(&cell) {
                 self.retain_one(&cell, now);
             }
@@ -96,43 +118,70 @@ impl Core {
 
     /// One log's old segments go.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        let retained = cell.log.borrow_mut().retain(now);
+        let mut retained = self.change(cell, |log| log.retain(now));
+        // The active segment may be what fills the disk. Cutting its failed write off leaves too
+        // little room for producers, but as a rule enough for the roll that lets it go.
+        let is_stuck = retained.is_held_up && retained.segments == 0;
+        if is_stuck && self.in_turn(|logs| logs.may_resume(cell.number)) {
+            self.resume_one(cell, now);
+            retained = self.change(cell, |log| log.retain(now));
+        }
         self.stats.segments_deleted.add(u64_of(retained.segments));
-        if let Some(first) = cell.log.borrow().segments().next()
+        if let Some(first) = cell.log().segments().next()
             && 0 < retained.segments
         {
             self.sealed.borrow_mut().forget_before(cell.number, first.base);
         }
-        if cell.log.borrow().has_staged() {
-            // A log whose segments all went has rolled to an empty one first.
-            self.mark_dirty(cell);
+        if let Some(future) = retained.blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0)
+        {
+            self.stats.retention_blocked.add(1);
+            tracing::warn!(
+                partition = %cell.directory.display(),
+                segment = future.segment.0,
+                timestamp = future.timestamp.0,
+                "a record from the future keeps this segment and all later ones from expiring"
+            );
         }
     }
 
     /// Starts every housekeeping plan that is due.
-    pub fn keep_house(&self, now: Timestamp) {
-        for cell in self.cells() {
-            self.note_tail(&cell);
-            self.want_void(&cell);
-            let due = cell.log.borrow().next_due();
-            if due.is_none_or(|due| now < due) {
-                continue;
-            }
-            if cell.log.borrow().is_cleaning() {
-                // A look must not put a second slice before the turn that appends wait for.
-                self.want_house(&cell);
-            } else if let Some(plan) = cell.housekeeping_plan(now) {
-                self.submit(plan);
-            }
-            // A sync that flush.ms asks for goes through the append lane.
-            self.mark_dirty(&cell);
+    fn keep_house(&self, now: Timestamp) {
+        self.in_turn(|logs| logs.tick(now, nonce()));
+        // Slices of cleaning queue up: appends wait for one of them at most.
+        for cell in self.cells().iter().filter(|cell| cell.log().is_cleaning()) {
+            self.want_house(cell);
         }
+        // Plans that were submitted in passing leave, and those that a fault hook held go on.
         self.enter_and_reap();
+    }
+
+    /// A housekeeping plan is over, and may have sealed or replaced segments.
+    pub fn chore_over(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
+        self.want_house(cell);
+        if let Some(range) = completed.swapped {
+            self.sealed.borrow_mut().forget_range(cell.number, range);
+        }
+        // Readers are often right behind a roll, so files stay open and indexes in memory.
+        if !completed.sealed.is_empty() {
+            self.note_loaded(cell, |segment| completed.sealed.contains(&segment));
+        }
+    }
+
+    /// Counts loaded segments of a log against the shard's limits; beyond them those that were read
+    /// longest ago are forgotten.
+    pub fn note_loaded(&self, cell: &PartitionCell, is_new: impl Fn(Offset) -> bool) {
+        for (segment, bytes) in cell.log().loaded().filter(|(segment, _)| is_new(*segment)) {
+            self.sealed.borrow_mut().note(cell.number, segment, bytes);
+        }
+        let victims = self.sealed.borrow_mut().over_limit();
+        for (number, segment) in victims {
+            self.unload(number, segment);
+        }
     }
 
     /// A housekeeping plan of this log is over: the next one need not wait for the next look.
     pub fn want_house(&self, cell: &Rc<PartitionCell>) {
-        let is_due = cell.log.borrow().next_due().is_some_and(|due| due <= now());
+        let is_due = cell.log().next_due().is_some_and(|due| due <= now());
         if is_due {
             let mut due = self.house.due.borrow_mut();
             // Once is enough: its completion asks again.
@@ -148,9 +197,9 @@ impl Core {
     fn go_on_keeping(&self, now: Timestamp) {
         let next = self.house.due.borrow_mut().pop_front();
         if let Some(cell) = next
-            && let Some(plan) = cell.housekeeping_plan(now)
+            && let Some(plan) = self.change(&cell, |log| log.housekeeping(now))
         {
-            self.note_slice(&cell, self.is_dirty());
+            self.note_slice(&cell, self.logs.borrow().is_dirty());
             self.submit(plan);
             self.enter_and_reap();
         }
@@ -164,13 +213,8 @@ impl Core {
     pub fn resume(&self, now: Timestamp) {
         for cell in self.cells() {
             let is_early = cell.resume_not_before.get().is_some_and(|it| Instant::now() < it);
-            let is_read_only = matches!(cell.log.borrow().state(), LogState::ReadOnly(_));
-            self.note_tail(&cell);
-            // What failed must be out of the journal before its offsets are given again.
-            let awaits_void = cell.log.borrow().awaits_void();
-            if is_read_only && !is_early && !awaits_void && !cell.is_busy() {
-                let log = &cell.log;
-                match self.blocking(cell.number, |disk| log.borrow_mut().check_room(disk)) {
+            if !is_early && self.in_turn(|logs| logs.may_resume(cell.number)) {
+                match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {
                     Ok(()) => self.resume_one(&cell, now),
                     Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
                     Err(error) => {
@@ -184,15 +228,15 @@ impl Core {
 
     fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let started = Instant::now();
-        let resumed = self.blocking(cell.number, |disk| cell.log.borrow_mut().resume(disk, now));
+        let resumed = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));
         // The others of the shard wait meanwhile, and a large log takes long.
         cell.resume_not_before.set(Some(Instant::now() + RESUME_PAUSES * started.elapsed()));
         let directory = cell.directory.display();
         match resumed {
             Ok(_) => {
-                self.tell_journal(cell);
+                self.in_turn(|logs| logs.follow_up(cell.number, now));
                 // What the recovery synced may be visible now.
-                let end = cell.log.borrow().cursors().high_watermark;
+                let end = cell.log().cursors().high_watermark;
                 cell.waiting.borrow_mut().release(end);
                 tracing::warn!(partition = %directory, "there is space again: writing goes on");
             }
@@ -204,13 +248,13 @@ impl Core {
     }
 
     /// Forgets a sealed segment that is over the shard's limits, unless an answer still needs it.
-    pub fn unload(&self, number: u32, segment: Offset) {
-        let cell = self.cells_by_number(number);
+    fn unload(&self, number: u32, segment: Offset) {
+        let cell = self.cell(number);
         let Some(cell) = cell else { return };
-        if cell.pins.borrow().contains_key(&segment) {
+        if cell.pins.borrow().values().any(|pinned| pinned.segment == segment) {
             return;
         }
-        if let Some(plan) = cell.log.borrow_mut().unload(segment) {
+        if let Some(plan) = cell.log_mut().unload(segment) {
             self.submit(plan);
         }
     }
@@ -224,6 +268,7 @@ mod tests {
     use crate::format::names::TopicName;
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
+    use crate::log::LogState;
     use crate::shard::edge::{self, EdgeKind};
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
     use crate::shard::storage::EngineKind;
@@ -258,12 +303,16 @@ mod tests {
             engine.core.retain(now());
             // The active segment rolls in the turn.
             for _ in 0..10 {
-                tokio::task::yield_now().await;
+                give_way().await;
             }
             engine.core.keep_house(now());
             // A flush, a rename and an unlink each; the looks of the chores are far fewer.
             for _ in 0..50 * SEGMENTS {
-                tokio::task::yield_now().await;
+                give_way().await;
+                // Syncs and unlinks run on other threads, for any number of turns.
+                while partition.cell.log().is_in_flight() {
+                    give_way().await;
+                }
             }
             assert!(files() < 10, "{} files are left", files());
         });

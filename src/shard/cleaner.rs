@@ -95,8 +95,14 @@ pub(crate) struct Cleaner {
 }
 
 impl Cleaner {
-    /// The first append of a turn begins to wait.
-    pub fn turn_begins(&self) {
+    /// Ends its pause: there is a log that it has not seen.
+    #[cfg(feature = "server")]
+    pub fn look_soon(&self) {
+        self.not_before.set(None);
+    }
+
+    /// The appends of a turn wait no longer.
+    pub fn turn_ends(&self) {
         self.turn_slices.set(0);
     }
 }
@@ -113,7 +119,7 @@ impl Core {
             return;
         }
         if let Some(UnderWay { cell, began }) = self.cleaner.round.take() {
-            let report = cell.log.borrow_mut().take_cleaned();
+            let report = cell.log_mut().take_cleaned();
             self.stats.clean.record(began.elapsed());
             self.cleaned(&cell, report);
             self.retain_one(&cell, now);
@@ -122,7 +128,7 @@ impl Core {
             }
         }
         let is_early = self.cleaner.not_before.get().is_some_and(|it| Instant::now() < it);
-        if is_early {
+        if is_early || self.house.is_opening.get() {
             return;
         }
         match self.filthiest(now) {
@@ -142,7 +148,7 @@ impl Core {
     /// A plan of the housekeeping lane begins. If it is a slice of a round and appends are waiting,
     /// it is counted: they wait for one slice at most.
     pub fn note_slice(&self, cell: &PartitionCell, do_appends_wait: bool) {
-        if !do_appends_wait || !cell.log.borrow().is_cleaning() {
+        if !do_appends_wait || !cell.log().is_cleaning() {
             return;
         }
         let slices = self.cleaner.turn_slices.get() + 1;
@@ -161,10 +167,11 @@ impl Core {
     fn is_cleaning(&self) -> bool {
         let round = self.cleaner.round.borrow();
         let Some(UnderWay { cell, .. }) = round.as_ref() else { return false };
-        let log = cell.log.borrow();
-        if let Some(record) = log.awaited_record() {
-            self.pass_record(record);
+        let awaited = cell.log().awaited_record();
+        if let Some(record) = awaited {
+            self.in_turn(|logs| logs.journal_mut().map(|journal| journal.pass(record)));
         }
+        let log = cell.log();
         // What can't go on any more is dropped with its log.
         log.is_cleaning() && !matches!(log.state(), LogState::Offline(_))
     }
@@ -174,13 +181,14 @@ impl Core {
         let (mut best, mut most_dirty) = (None::<(Rc<PartitionCell>, Cleanable)>, 0);
         let mut uncleanable = 0;
         for cell in self.cells() {
-            uncleanable += u64::from(cell.is_uncleanable.get());
+            let is_flawed = cell.log().has_flaws() && self.is_the_cleaners(&cell);
+            uncleanable += u64::from(cell.is_uncleanable.get() || is_flawed);
             if cell.is_uncleanable.get() {
                 continue;
             }
             let Some(cleanable) = self.cleanable(&cell, now) else { continue };
             most_dirty = most_dirty.max(cleanable.ratio_millionths());
-            let ratio = cell.log.borrow().config().cleanable_ratio_millionths;
+            let ratio = cell.log().config().cleanable_ratio_millionths;
             let is_worse =
                 |it: &(_, Cleanable)| cleanable.ratio_millionths() <= it.1.ratio_millionths();
             if cleanable.is_due(ratio) && !best.as_ref().is_some_and(is_worse) {
@@ -193,9 +201,9 @@ impl Core {
     }
 
     fn cleanable(&self, cell: &PartitionCell, now: Timestamp) -> Option<Cleanable> {
-        let cleanable = cell.log.borrow().cleanable(now)?;
+        let cleanable = cell.log().cleanable(now)?;
         if cleanable.resets_checkpoint {
-            let mut log = cell.log.borrow_mut();
+            let mut log = cell.log_mut();
             let policy = log.config().cleanup_policy;
             let known = log.first_dirty().unwrap_or_default();
             log.set_first_dirty(Some(cleanable.first_dirty));
@@ -213,7 +221,7 @@ impl Core {
 
     fn begin_cleaning(&self, cell: &Rc<PartitionCell>, cleanable: &Cleanable, now: Timestamp) {
         let options = self.options.cleaner.round(cleanable);
-        cell.log.borrow_mut().begin_cleaning(cleanable, options, now);
+        cell.log_mut().begin_cleaning(cleanable, options, now);
         let under_way = UnderWay { cell: cell.clone(), began: Instant::now() };
         self.cleaner.round.replace(Some(under_way));
         self.want_house(cell);
@@ -269,13 +277,13 @@ impl Core {
 
     /// Whether the cleaner looks after a log's old segments.
     pub fn is_the_cleaners(&self, cell: &PartitionCell) -> bool {
-        self.options.cleaner.is_enabled && cell.log.borrow().config().cleanup_policy.compact
+        self.options.cleaner.is_enabled && cell.log().config().cleanup_policy.compact
     }
 
     /// A round may be over: then the next need not wait for the next look.
     pub fn go_on_cleaning(&self, now: Timestamp) {
         let round = self.cleaner.round.borrow();
-        let is_over = round.as_ref().is_some_and(|it| !it.cell.log.borrow().is_cleaning());
+        let is_over = round.as_ref().is_some_and(|it| !it.cell.log().is_cleaning());
         drop(round);
         if is_over {
             self.keep_clean(now);

@@ -1,12 +1,15 @@
 //! Making a partition: all of it, or nothing is left open.
 
+use std::io;
 use std::rc::Rc;
 
 use tokio::sync::oneshot;
 
+use crate::disk::plain::list_directory;
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, Plan, Step};
 use crate::log::PartitionLog;
+use crate::log::recovery::has_records;
 use crate::shard::edge;
 use crate::shard::engine::{Core, Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
@@ -18,13 +21,18 @@ impl Engine {
     /// could never be closed.
     ///
     /// # Errors
-    /// [`EngineError::Disk`], [`EngineError::Stopped`].
+    /// [`EngineError::Disk`], [`EngineError::Stopped`]; [`EngineError::Directory`] where records
+    /// lie in its place.
     pub async fn create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
         // Nobody would close it.
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
         let (number, spec, directory) = self.core.name(spec);
+        if list_directory(&directory).is_ok_and(|listed| has_records(&listed)) {
+            let error = io::Error::new(io::ErrorKind::AlreadyExists, "it has records: open it");
+            return Err(EngineError::Directory { path: directory.to_path_buf(), error });
+        }
         let (log, plan) = PartitionLog::create(spec, now());
         let cell = self.core.add(number, log, directory);
         let (core, making) = (self.core.clone(), cell.clone());
@@ -50,12 +58,12 @@ impl Core {
         loop {
             let finished = self.run(plan).await;
             let Err(failure) = finished.result else {
-                self.complete(cell, finished);
+                self.complete(finished);
                 return Ok(());
             };
             let (tag, open) = (finished.plan.tag, left_open(&finished.plan.steps[..failure.step]));
-            self.complete(cell, finished);
-            let again = cell.log.borrow_mut().plan(now());
+            self.complete(finished);
+            let again = cell.log_mut().plan(now());
             match again {
                 Some(again) => plan = again,
                 None => {
@@ -70,7 +78,7 @@ impl Core {
 }
 
 /// Closes what these steps have opened and not closed.
-fn left_open(steps: &[Step]) -> Steps {
+pub fn left_open(steps: &[Step]) -> Steps {
     let opened = steps.iter().filter_map(|step| match step {
         Step::Create { file, .. } | Step::Open { file, .. } => Some(Step::Close { file: *file }),
         _ => None,

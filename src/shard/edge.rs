@@ -8,13 +8,14 @@
 //! callers: a dropped receive may swallow bytes, so none is ever raced in a `select`; and a
 //! connection is ended by `shutdown(2)`, which completes whatever waits on it.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::unix::AsyncFd;
@@ -34,6 +35,15 @@ pub enum EdgeKind {
 const EDGE_ENTRIES: u32 = 1024;
 const EDGE_CQ_ENTRIES: u32 = 8 * EDGE_ENTRIES;
 
+/// Answers up to this size leave at once: an entry of the ring would wait until the thread has
+/// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
+const SEND_NOW_BYTES_MAX: usize = 32 << 10;
+
+thread_local! {
+    /// The face of the runtime that this thread is in.
+    static RUNNING: Cell<EdgeKind> = const { Cell::new(EdgeKind::Tokio) };
+}
+
 /// Runs `main` to its end on a single-threaded runtime of the given kind.
 ///
 /// # Errors
@@ -45,7 +55,11 @@ pub fn run<F: Future>(kind: EdgeKind, main: F) -> io::Result<F::Output> {
             ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(EDGE_CQ_ENTRIES);
             let mut builder = tokio_uring::builder();
             builder.entries(EDGE_ENTRIES).uring_builder(&ring);
-            Ok(tokio_uring::Runtime::new(&builder)?.block_on(main))
+            let runtime = tokio_uring::Runtime::new(&builder)?;
+            RUNNING.set(EdgeKind::Uring);
+            let outcome = runtime.block_on(main);
+            RUNNING.set(EdgeKind::Tokio);
+            Ok(outcome)
         }
         EdgeKind::Tokio => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -57,6 +71,17 @@ pub fn run<F: Future>(kind: EdgeKind, main: F) -> io::Result<F::Output> {
 /// Starts a task on the thread's runtime.
 pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
     tokio::task::spawn_local(task);
+}
+
+/// Lets every other task and the network have their turn; long work does so between its pieces.
+///
+/// tokio-uring enters the kernel only when the thread has nothing left to do, and `yield_now` never
+/// lets it come to that: receives and sends would wait until all the work is over. An empty
+/// operation of its ring comes back only after the others were submitted.
+pub async fn give_way() {
+    if RUNNING.get() == EdgeKind::Tokio || tokio_uring::no_op().await.is_err() {
+        tokio::task::yield_now().await;
+    }
 }
 
 /// A listening socket.
@@ -128,6 +153,19 @@ pub struct Socket {
 }
 
 impl Socket {
+    /// Takes a connection over that another thread has accepted or served, on this thread's
+    /// runtime.
+    ///
+    /// # Errors
+    /// When the socket can't be registered, or no descriptor is left.
+    pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
+        stream.set_nonblocking(true)?;
+        Socket::new(match RUNNING.get() {
+            EdgeKind::Uring => Stream::Uring(tokio_uring::net::TcpStream::from_std(stream)),
+            EdgeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
+        })
+    }
+
     fn new(stream: Stream) -> io::Result<Socket> {
         let descriptor = duplicate(&stream)?;
         // Non-blocking from here on: a splice to a full socket then says EAGAIN instead of parking
@@ -171,6 +209,9 @@ impl Socket {
     /// # Errors
     /// As send(2); the connection is of no more use then.
     pub async fn send(&self, mut bytes: Bytes) -> io::Result<()> {
+        if bytes.len() <= SEND_NOW_BYTES_MAX {
+            self.send_now(&mut bytes, SendFlags::empty())?;
+        }
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
                 Stream::Uring(stream) => stream.write(bytes).submit().await,
@@ -194,13 +235,22 @@ impl Socket {
     /// # Errors
     /// As [`Socket::send`].
     pub async fn send_before_splice(&self, mut bytes: Bytes) -> io::Result<()> {
-        let flags = SendFlags::MORE | SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        match rustix::net::send(&self.descriptor, &bytes, flags) {
-            Ok(count) => drop(bytes.split_to(count)),
+        self.send_now(&mut bytes, SendFlags::MORE)?;
+        self.send(bytes).await
+    }
+
+    /// Takes off `bytes` what the socket has room for.
+    fn send_now(&self, bytes: &mut Bytes, flags: SendFlags) -> io::Result<()> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let flags = flags | SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        match rustix::net::send(&self.descriptor, bytes, flags) {
+            Ok(count) => bytes.advance(count),
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
-        self.send(bytes).await
+        Ok(())
     }
 
     /// Ends the connection in both directions; a receive that waits completes with zero bytes.

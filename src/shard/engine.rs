@@ -1,9 +1,5 @@
-//! One shard's engine: the loop that joins logs and disk.
-//!
-//! Append during the turn, plan at its end: the first append of a turn wakes the flusher, which
-//! yields once (so that every connection that is ready has appended too), plans all dirty
-//! partitions and enters the kernel once. Completions come back through one task that drains the
-//! ring. Everything here runs on one thread; nothing mutable is held across a wait.
+//! One shard's engine: its partitions and the disk under them. The loop is in [`super::turn`].
+//! Everything here runs on one thread; nothing mutable is held across a wait.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,22 +15,25 @@ use tokio::sync::{Notify, oneshot};
 use crate::disk::faults::FaultHook;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
-use crate::disk::{Disk, Finished, Plan, PlanTag};
+use crate::disk::reopening::Reopening;
+use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
 use crate::format::names::TopicName;
 use crate::format::partition_metadata;
+use crate::log::recovery::Evidence;
 use crate::log::{
-    Cause, Durability, LogConfig, LogSpec, LogState, Opening, PartitionLog, RecoveryReport,
+    Cause, Durability, LogConfig, LogSpec, LogState, Logs, Opening, PartitionLog, RecoveryReport,
 };
-use crate::ring::{RingDisk, RingOptions, SendError};
+use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::edge;
 use crate::shard::error::EngineError;
-use crate::shard::journal::JournalDesk;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
-use crate::shard::partition::{Partition, PartitionCell, ReadSlice};
+use crate::shard::losses::LossReport;
+use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::slice::{Loans, ReadSlice};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
-use crate::shard::turns;
+use crate::shard::turn;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Timestamp, TopicId};
 
 /// How one shard's engine is set up.
@@ -56,7 +55,8 @@ pub struct EngineOptions {
     pub sealed_index_bytes_max: ByteCount,
     /// Sealed segments whose files may be open at a time.
     pub sealed_files_max: usize,
-    /// Files that plain files may keep open; the ring's table has its size in `ring`.
+    /// Descriptors that files may take; the ring's table has its size in `ring`. Both are cut down
+    /// to what the process may have, and further files are closed and opened again.
     pub files_max: usize,
     /// How compacted logs are cleaned.
     pub cleaner: CleanerOptions,
@@ -126,13 +126,13 @@ pub struct Engine {
 
 pub(crate) struct Core {
     pub options: EngineOptions,
-    storage: RefCell<Storage>,
+    storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
     partitions: RefCell<HashMap<u32, Rc<PartitionCell>>>,
     numbers: Cell<u32>,
-    /// Partitions with something staged, each once.
-    dirty: RefCell<Vec<Rc<PartitionCell>>>,
-    turn: Notify,
+    /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
+    pub logs: Rc<RefCell<Logs>>,
+    pub turn_begun: Notify,
     /// Plans that somebody waits for.
     runs: RefCell<HashMap<PlanTag, oneshot::Sender<Finished>>>,
     /// Splices that somebody waits for, by token.
@@ -140,10 +140,14 @@ pub(crate) struct Core {
     next_token: Cell<u64>,
     pub stats: Stats,
     pub sealed: RefCell<crate::shard::sealed::SealedFiles>,
+    pub loans: RefCell<Loans>,
     stopped: Cell<bool>,
-    pub desk: JournalDesk,
+    /// Whether it was said that the journal is out of use.
+    pub is_journal_frozen: Cell<bool>,
     pub house: crate::shard::chores::House,
     pub cleaner: Cleaner,
+    #[cfg(feature = "server")]
+    pub workers: crate::disk::workers::Workers,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
@@ -151,6 +155,8 @@ pub(crate) struct Core {
 /// A splice under way: its socket stays open until the ring is done with it.
 struct Sending {
     _socket: Rc<OwnedFd>,
+    /// The file, if it is this shard's: it is not parked meanwhile.
+    held: Option<FileId>,
     outcome: oneshot::Sender<Result<(), SendError>>,
 }
 
@@ -160,8 +166,8 @@ impl Engine {
     /// # Errors
     /// [`EngineError::Ring`] and [`EngineError::Runtime`].
     pub fn start(options: EngineOptions) -> Result<Engine, EngineError> {
-        let storage = storage(&options)?;
-        let completions = storage.completions().map_err(EngineError::Runtime)?;
+        let mut storage = storage(&options)?;
+        let completions = storage.below().completions().map_err(EngineError::Runtime)?;
         let sealed = crate::shard::sealed::SealedFiles::new(
             options.sealed_index_bytes_max,
             options.sealed_files_max,
@@ -171,27 +177,29 @@ impl Engine {
             storage: RefCell::new(storage),
             partitions: RefCell::default(),
             numbers: Cell::new(0),
-            dirty: RefCell::default(),
-            turn: Notify::new(),
+            logs: Rc::default(),
+            turn_begun: Notify::new(),
             runs: RefCell::default(),
             sends: RefCell::default(),
             next_token: Cell::new(0),
             stats: Stats::default(),
             sealed: RefCell::new(sealed),
+            loans: RefCell::default(),
             stopped: Cell::new(false),
-            desk: JournalDesk::default(),
+            is_journal_frozen: Cell::new(false),
             house: crate::shard::chores::House::default(),
             cleaner: Cleaner::default(),
+            // Two more for the files of the root.
+            #[cfg(feature = "server")]
+            workers: crate::disk::workers::Workers::new("opening", super::OPENINGS_MAX + 2),
             lock: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {
-            core.open_journal(journal)?;
+            core.use_journal(journal)?;
         }
-        edge::spawn(turns::flusher(core.clone()));
-        if let Some(descriptor) = completions {
-            let watched = edge::watch(descriptor).map_err(EngineError::Runtime)?;
-            edge::spawn(turns::reaper(core.clone(), watched));
-        }
+        edge::spawn(turn::flusher(core.clone()));
+        let watched = edge::watch(completions).map_err(EngineError::Runtime)?;
+        edge::spawn(turn::reaper(core.clone(), watched));
         edge::spawn(crate::shard::chores::run(core.clone()));
         edge::spawn(crate::shard::chores::keep_on(core.clone()));
         Ok(Engine { core })
@@ -205,13 +213,12 @@ impl Engine {
     /// [`Engine::start`].
     pub fn open_directory(options: EngineOptions) -> Result<Engine, EngineError> {
         let path = options.directory.clone();
-        std::fs::create_dir_all(&path)
+        crate::disk::plain::create_directories(&path)
             .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
         let lock = DirectoryLock::acquire(&path)?;
-        journals::check_directory(&path)?;
+        let journal = journals::of_directory(&path, options.journals)?;
         lock.take_clean_marker()
             .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
-        let journal = journals::of_directory(&path, options.journals)?;
         let options = EngineOptions { journal, ..options };
         let engine = Engine::start(options)?;
         engine.core.lock.replace(Some(lock));
@@ -271,11 +278,19 @@ impl Engine {
             log_start: None,
             leader_epoch_bump: true,
         };
+        let epoch = Some(spec.leader_epoch);
+        let tears_unacknowledged = spec.config.durability() == Durability::Device;
         let (partition, report) = self.open(PartitionSpec { topic_id, ..spec }, opening)?;
         if report.is_lossy() {
             tracing::error!(partition = %partition.directory().display(), "{report}");
         }
-        partition.become_leader(partition.leader_epoch());
+        let evidence = Evidence { tears_unacknowledged, ..Evidence::default() };
+        let losses =
+            LossReport::after_recovery(&mut partition.cell.log_mut(), &report, evidence, epoch);
+        losses.tally().count(&self.core.stats);
+        partition.become_leader(
+            partition.leader_epoch().max(losses.epoch().unwrap_or(LeaderEpoch::NONE)),
+        );
         Ok(partition)
     }
 
@@ -287,7 +302,7 @@ impl Engine {
 
     /// Counters and stage histograms as of now.
     pub fn stats(&self) -> ShardStats {
-        let ring = self.core.storage.borrow_mut().ring().map(|ring| ring.counters());
+        let ring = self.core.storage.borrow_mut().below().ring().map(|ring| ring.counters());
         self.core.stats.snapshot(ring, self.core.journal_stats())
     }
 
@@ -297,14 +312,14 @@ impl Engine {
     /// Returns the partitions that could not be closed, with the reason.
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
         self.core.stopped.set(true);
+        self.core.in_turn(Logs::stop_pace);
         let cells = self.core.all_drained().await;
         let (mut closing, mut failed) = (Vec::new(), Vec::new());
         for cell in &cells {
-            if let LogState::ReadOnly(cause) | LogState::Offline(cause) = cell.log.borrow().state()
-            {
+            if let LogState::ReadOnly(cause) | LogState::Offline(cause) = cell.log().state() {
                 failed.push((cell.directory.to_path_buf(), cause.to_string()));
             }
-            let plan = cell.log.borrow_mut().close(now());
+            let plan = cell.log_mut().close(now());
             closing.push((cell.clone(), self.core.start(plan)));
         }
         self.core.enter_and_reap();
@@ -314,8 +329,8 @@ impl Engine {
                 failed.push((cell.directory.to_path_buf(), failure.error.to_string()));
             }
             let was_closed = finished.result.is_ok();
-            cell.log.borrow_mut().complete(finished, now());
-            let is_synced = cell.log.borrow().state() == LogState::Offline(Cause::Closed);
+            cell.log_mut().complete(finished, now());
+            let is_synced = cell.log().state() == LogState::Offline(Cause::Closed);
             if was_closed && is_synced {
                 self.core.forget(&cell);
             }
@@ -323,7 +338,7 @@ impl Engine {
         // Last: until here it is what holds the newest records.
         let directory = &self.core.options.directory;
         let is_alone = self.core.lock.borrow().is_some() && self.core.options.journal.is_some();
-        let left = match self.core.close_journal() {
+        let left = match self.core.close_journal().await {
             None if is_alone => journals::retire_journals(directory).err().map(|it| it.to_string()),
             other => other,
         };
@@ -333,15 +348,26 @@ impl Engine {
     }
 }
 
-fn storage(options: &EngineOptions) -> Result<Storage, EngineError> {
+fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
+    let descriptors = options.files_max.min(limits::read().descriptors_for_files());
     Ok(match options.kind {
         EngineKind::Ring => {
-            let mut ring = options.ring.clone();
-            ring.faults.clone_from(&options.faults);
-            Storage::Ring(Box::new(RingDisk::new(ring)?))
+            let mut ring = RingDisk::new(RingOptions {
+                faults: options.faults.clone(),
+                ..options.ring.clone()
+            })?;
+            let writes = options.ring.writes.unwrap_or_else(|| Writes::best_in(&options.directory));
+            if writes == Writes::Inline {
+                ring.write_inline(descriptors);
+            }
+            // Before Linux 6.9 each file of the table has a descriptor beside it.
+            let most = if ring.is_all_in_chains() { usize::MAX } else { descriptors };
+            let files_max = ring.files_max().min(most);
+            Reopening::new(Storage::Ring(Box::new(ring)), files_max)
         }
         EngineKind::PlainFile => {
-            Storage::Plain(Box::new(PlainDisk::new(options.files_max, options.faults.clone())))
+            let plain = PlainDisk::new(descriptors, options.faults.clone());
+            Reopening::new(Storage::Plain(Box::new(plain)), descriptors)
         }
     })
 }
@@ -376,7 +402,8 @@ impl Core {
 
     /// The engine has the partition from here on.
     pub fn add(&self, number: u32, log: PartitionLog, directory: Arc<Path>) -> Rc<PartitionCell> {
-        let cell = Rc::new(PartitionCell::new(number, log, directory));
+        self.in_turn(|logs| logs.insert(log));
+        let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
         self.partitions.borrow_mut().insert(number, cell.clone());
         cell
     }
@@ -385,7 +412,9 @@ impl Core {
     pub fn forget(&self, cell: &PartitionCell) {
         self.partitions.borrow_mut().remove(&cell.number);
         self.sealed.borrow_mut().forget(cell.number);
-        self.journal_forgets(cell.number);
+        if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
+            cell.keep_removed(log);
+        }
     }
 
     /// The partitions, for the chores.
@@ -394,7 +423,7 @@ impl Core {
     }
 
     /// One partition, by the number of its log.
-    pub fn cells_by_number(&self, number: u32) -> Option<Rc<PartitionCell>> {
+    pub fn cell(&self, number: u32) -> Option<Rc<PartitionCell>> {
         self.partitions.borrow().get(&number).cloned()
     }
 
@@ -403,46 +432,16 @@ impl Core {
         self.stopped.get()
     }
 
-    /// The partition has something staged: its plan is made at the end of this turn.
-    pub fn mark_dirty(&self, cell: &Rc<PartitionCell>) {
-        // While a plan is under way its completion is what makes the next one possible.
-        if cell.is_planned() || cell.dirty.replace(true) {
-            return;
+    /// [`Logs::change`] for a partition that may have been taken out.
+    pub fn change<T>(
+        &self,
+        cell: &PartitionCell,
+        change: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> T {
+        if cell.is_removed() {
+            return change(&mut cell.log_mut());
         }
-        let mut dirty = self.dirty.borrow_mut();
-        dirty.push(cell.clone());
-        if dirty.len() == 1 {
-            self.cleaner.turn_begins();
-            self.turn.notify_one();
-        }
-    }
-
-    /// Whether appends wait for the end of this turn.
-    pub fn is_dirty(&self) -> bool {
-        !self.dirty.borrow().is_empty()
-    }
-
-    /// The flusher has something to do at the end of this turn.
-    pub fn turn_begins(&self) {
-        self.turn.notify_one();
-    }
-
-    /// Waits for the first append of a turn.
-    pub async fn turn(&self) {
-        self.turn.notified().await;
-    }
-
-    /// The partitions to plan at the end of this turn.
-    pub fn take_dirty(&self) -> Vec<Rc<PartitionCell>> {
-        std::mem::take(&mut *self.dirty.borrow_mut())
-    }
-
-    /// The list's memory serves the next turn, unless that has begun with one of its own.
-    pub fn reuse(&self, list: Vec<Rc<PartitionCell>>) {
-        let mut next = self.dirty.borrow_mut();
-        if next.capacity() == 0 {
-            *next = list;
-        }
+        self.in_turn(|logs| logs.change(cell.number, change))
     }
 
     /// Starts a plan whose outcome the caller waits for; it enters the kernel with the next
@@ -451,13 +450,18 @@ impl Core {
         let (sender, receiver) = oneshot::channel();
         let former = self.runs.borrow_mut().insert(plan.tag, sender);
         assert!(former.is_none(), "two plans with one tag are under way");
-        self.storage.borrow_mut().submit(plan);
+        self.submit(plan);
         receiver
     }
 
-    /// Who waits for a plan, if somebody does.
-    pub fn take_waiter(&self, tag: PlanTag) -> Option<oneshot::Sender<Finished>> {
-        self.runs.borrow_mut().remove(&tag)
+    /// Brings an outcome to whoever waits for it, or else to the logs.
+    fn finish(&self, finished: Finished) {
+        let waits = self.runs.borrow_mut().remove(&finished.plan.tag);
+        match waits {
+            // Whoever waited may have given up; the plan is over all the same.
+            Some(waits) => drop(waits.send(finished)),
+            None => self.complete(finished),
+        }
     }
 
     /// Runs a plan on behalf of the caller.
@@ -470,7 +474,7 @@ impl Core {
     /// Runs plans to their end on this thread, for straight-line code over the disk.
     pub fn blocking<T>(&self, owner: u32, code: impl FnOnce(&mut dyn Disk) -> T) -> T {
         let mut others = Vec::new();
-        let outcome = code(&mut Aside::new(&mut self.storage.borrow_mut(), &mut others, owner));
+        let outcome = code(&mut Aside::new(&mut *self.storage.borrow_mut(), &mut others, owner));
         for finished in others {
             self.finish(finished);
         }
@@ -478,12 +482,13 @@ impl Core {
     }
 
     /// Submits a plan whose outcome goes to its log.
-    pub fn submit(&self, plan: Plan) {
+    pub fn submit(&self, mut plan: Plan) {
+        self.spare_pinned(&mut plan);
         self.storage.borrow_mut().submit(plan);
     }
 
     /// Everything submitted enters the kernel; what is over already is completed at once, which
-    /// with plain files is everything.
+    /// with plain files is all but housekeeping.
     pub fn enter_and_reap(&self) {
         self.storage.borrow_mut().enter();
         self.reap();
@@ -496,7 +501,7 @@ impl Core {
     }
 
     fn has_outcomes(&self) -> bool {
-        self.storage.borrow_mut().ring().is_some_and(|ring| ring.has_outcomes())
+        self.storage.borrow_mut().below().ring().is_some_and(|ring| ring.has_outcomes())
     }
 
     fn reap_plan(&self) -> bool {
@@ -507,33 +512,48 @@ impl Core {
     }
 
     fn reap_send(&self) -> bool {
-        let sent = self.storage.borrow_mut().ring().and_then(RingDisk::reap_send);
+        let sent = self.storage.borrow_mut().below().ring().and_then(RingDisk::reap_send);
         let Some(sent) = sent else { return false };
         let waits = self.sends.borrow_mut().remove(&sent.token);
         let waits = waits.expect("every splice was started here");
+        if let Some(file) = waits.held {
+            self.storage.borrow_mut().release(file);
+        }
         // The connection may be gone; the splice is over all the same.
         let _ = waits.outcome.send(sent.result);
         true
     }
 
-    /// Starts a splice of a file's bytes to a socket.
+    /// A descriptor of an open file, for another shard.
+    pub fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
+        let lent = match self.storage.borrow_mut().below() {
+            Storage::Ring(ring) => ring.lend(file),
+            Storage::Plain(plain) => plain.lend(file),
+        };
+        self.reap();
+        lent
+    }
+
+    /// Starts a splice of a file's bytes to a socket; `None` when they have to be copied, for want
+    /// of a large pipe or of room for open files.
     pub fn send_slice(
         &self,
         slice: &ReadSlice,
         socket: &Rc<OwnedFd>,
-    ) -> oneshot::Receiver<Result<(), SendError>> {
-        let token = self.next_token.get();
-        self.next_token.set(token + 1);
-        let (outcome, receiver) = oneshot::channel();
-        let sending = Sending { _socket: socket.clone(), outcome };
-        self.sends.borrow_mut().insert(token, sending);
-        {
-            let mut storage = self.storage.borrow_mut();
-            let ring = storage.ring().expect("only the ring engine splices");
-            ring.send_slice(slice.file, slice.at, slice.length, socket.as_fd(), token);
+    ) -> Option<oneshot::Receiver<Result<(), SendError>>> {
+        let mut storage = self.storage.borrow_mut();
+        let held = slice.pin().map(|pin| pin.file);
+        if !storage.below().ring()?.has_large_pipe() || held.is_some_and(|it| !storage.hold(it)) {
+            return None;
         }
+        let token = self.read_number();
+        let (outcome, receiver) = oneshot::channel();
+        self.sends.borrow_mut().insert(token, Sending { _socket: socket.clone(), held, outcome });
+        let ring = storage.below().ring().expect("it has pipes");
+        ring.send_slice(slice.source(), slice.at, slice.length, socket.as_fd(), token);
+        drop(storage);
         self.enter_and_reap();
-        receiver
+        Some(receiver)
     }
 
     /// The number of a read that is told apart from all others.
@@ -560,7 +580,7 @@ impl Core {
     /// Waits until nothing of the partition is staged or under way.
     pub async fn drained(&self, cell: &Rc<PartitionCell>) {
         while cell.is_busy() {
-            self.mark_dirty(cell);
+            self.change(cell, |_| ());
             cell.idle.notified().await;
         }
     }

@@ -2,10 +2,11 @@
 
 use bytes::BytesMut;
 
-use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::batch::RecordBatch;
+use crate::format::stored;
 use crate::shard::partition::Partition;
 use crate::shard::reader::ReadError;
-use crate::units::{ByteCount, Offset, Position, usize_of};
+use crate::units::{ByteCount, Offset, Position};
 
 /// How much is read at a time, but for a batch that is larger.
 const READ_BYTES: ByteCount = ByteCount(1 << 20);
@@ -42,7 +43,12 @@ impl Follow {
             beyond = beyond.max(self.partition.cursors().high_watermark);
             self.read = self.partition.read(self.next, READ_BYTES).await?.into();
         }
-        let batch = take_batch(&mut self.read)?;
+        let limit = self.partition.config().decompressed_bytes_max;
+        let Ok(batch) = stored::take(&mut self.read, limit) else {
+            // So that the next call reads anew.
+            self.read.clear();
+            return Err(UNREADABLE);
+        };
         let last = batch.header().last_offset().ok_or(UNREADABLE)?;
         self.next = Offset(last.0 + 1);
         Ok(batch)
@@ -55,16 +61,3 @@ impl Follow {
 }
 
 const UNREADABLE: ReadError = ReadError::Corrupt { at: Position(0) };
-
-/// Splits the first batch off. What can't be read is dropped, so that the next call reads anew.
-fn take_batch(read: &mut BytesMut) -> Result<RecordBatch, ReadError> {
-    let size = BatchHeader::decode(read).map(|header| usize_of(header.size.0));
-    let bytes = match size {
-        Ok(size) if size <= read.len() => read.split_to(size),
-        _ => std::mem::take(read),
-    };
-    RecordBatch::decode(bytes).map_err(|_| {
-        read.clear();
-        UNREADABLE
-    })
-}

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::io::Errno;
-
-use crate::disk::plain::PlainDisk;
+use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
+use crate::disk::reopening::Reopening;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
 };
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
-use crate::log::journal::{self, Wanted, make, replay, retire};
+use crate::log::journal::{Wanted, are_retired, make, replay, retire};
 use crate::log::{JournalError, JournalReplay};
+use crate::ring::limits;
 use crate::shard::error::EngineError;
 use crate::units::{ByteCount, Position, TopicId, u64_of};
 
@@ -62,7 +62,20 @@ pub struct JournalFile {
     pub plan_bytes_max: ByteCount,
 }
 
-/// What the probe measured: medians.
+/// What the shards start with.
+#[derive(Default)]
+pub struct Journals {
+    /// Whether the last run has left nothing to replay.
+    pub were_empty: bool,
+    /// What came of the replay.
+    pub replayed: JournalReplay,
+    /// One for each shard; none where journals aren't used.
+    pub files: Vec<JournalFile>,
+    /// How the device tier's acknowledgements are made durable here, in a line.
+    pub line: String,
+}
+
+/// What the probe measured: the fastest try of each way, since a disturbance only ever adds time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalProbe {
     /// A block written in place, durably.
@@ -72,10 +85,17 @@ pub struct JournalProbe {
 }
 
 impl JournalProbe {
-    /// Nine tries each are a coarse measure, and one write in place stands for the syncs of many
-    /// files: near a tie the journal is taken.
-    fn is_in_place_slower(&self) -> bool {
-        self.appended * 5 / 4 < self.in_place
+    /// One write in place stands for the syncs of many files: near a tie the journal is taken. A
+    /// directory that has journals keeps them unless they lose by far, so that the choice doesn't
+    /// change from start to start with what else the disk has to do.
+    fn is_in_place_slower(&self, has_journals: bool) -> bool {
+        let limit = if has_journals { self.appended * 5 } else { self.appended * 5 / 4 };
+        limit < self.in_place
+    }
+
+    fn best(self, other: JournalProbe) -> JournalProbe {
+        let in_place = self.in_place.min(other.in_place);
+        JournalProbe { in_place, appended: self.appended.min(other.appended) }
     }
 }
 
@@ -109,11 +129,46 @@ pub enum NoJournal {
 /// Numbers of a disk's users that no log has: these disks are used for nothing else.
 const OWNER: u32 = 0;
 const PROBE: u32 = 1;
-/// How often each way is tried.
+/// How often each way is tried in a round.
 const PROBES: usize = 9;
+const PROBE_ROUNDS_MAX: usize = 5;
+const UNMEASURED: JournalProbe = JournalProbe { in_place: Duration::MAX, appended: Duration::MAX };
 const FILES_MAX: usize = 1 << 16;
 
-/// Replays all journals in a directory, whoever wrote them, and leaves them empty.
+/// Replays the journals that are there, whatever the options say now, and makes one ready for each
+/// shard. The caller holds the directory's lock.
+///
+/// # Errors
+/// [`JournalError`]: records may be in a journal and nowhere else, so nothing may be served.
+pub fn start(
+    root: &Path,
+    (directory, shards): (DirectoryId, u32),
+    options: JournalOptions,
+) -> Result<Journals, JournalError> {
+    let replayed = replay_journals(root, directory, shards)?;
+    let (files, line) = match prepare_journals(root, (directory, shards), options) {
+        Ok((files, probed)) => {
+            let mib = options.bytes.0 >> 20;
+            let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
+            let line = format!(
+                "one journal write a turn, {mib} MiB per shard (a direct write takes {direct} us \
+                 here, an append with fdatasync {append} us)"
+            );
+            (files, line)
+        }
+        Err(reason) => {
+            // A replay for no shard removes them all.
+            if let Err(error) = replay_journals(root, directory, 0) {
+                tracing::warn!("{}: empty journals can't be removed: {error}", root.display());
+            }
+            (Vec::new(), format!("each file is synced by itself; no journal: {reason}"))
+        }
+    };
+    Ok(Journals { were_empty: replayed.is_uneventful(), replayed, files, line })
+}
+
+/// Replays all journals in a directory, whoever wrote them, leaves them empty, and logs what came
+/// of it.
 ///
 /// # Errors
 /// [`JournalError`]: what is in the journals could not be put in place, and they are as they were.
@@ -122,26 +177,26 @@ pub fn replay_journals(
     directory: DirectoryId,
     shards: u32,
 ) -> Result<JournalReplay, JournalError> {
-    let mut disk = PlainDisk::new(FILES_MAX, None);
-    replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce())
+    let mut disk =
+        Reopening::new(PlainDisk::new(FILES_MAX, None), limits::read().descriptors_for_files());
+    // Without, the files are synced one after the other.
+    let _ = disk.below().work_in_background();
+    let replayed = replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce())?;
+    if replayed.is_lossy() {
+        tracing::error!("{replayed}");
+    } else if !replayed.is_uneventful() {
+        tracing::info!("{replayed}");
+    }
+    Ok(replayed)
 }
 
-/// Whether the journals in a directory can be replayed, as far as can be told before.
+/// Whether the journals are as a stop in order leaves them. Changes nothing.
 ///
 /// # Errors
-/// [`JournalError`]: one is missing, or another's. Nothing was changed.
-pub fn check_journals(root: &Path, directory: DirectoryId) -> Result<(), JournalError> {
+/// [`JournalError`]: one is missing, or another's.
+pub fn are_journals_retired(root: &Path, directory: DirectoryId) -> Result<bool, JournalError> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    journal::check(&mut disk, (OWNER, &root.into()), directory)
-}
-
-/// Whether a replay would find nothing. Reads all journals and changes nothing.
-///
-/// # Errors
-/// As [`check_journals`], and when one can't be read.
-pub fn are_journals_empty(root: &Path, directory: DirectoryId) -> Result<bool, JournalError> {
-    let mut disk = PlainDisk::new(FILES_MAX, None);
-    journal::is_empty(&mut disk, (OWNER, &root.into()), directory)
+    are_retired(&mut disk, (OWNER, &root.into()), directory)
 }
 
 /// Every journal was emptied in a stop in order: none of them will be missed.
@@ -187,26 +242,28 @@ pub fn try_journal(root: &Path, mode: JournalMode) -> Result<JournalProbe, NoJou
     if let Some(name) = copy_on_write(root) {
         return Err(NoJournal::CopyOnWrite(name));
     }
-    let probed = probe_journal(root)?;
-    if mode == JournalMode::Auto && probed.is_in_place_slower() {
-        return Err(NoJournal::Slower(probed));
+    if mode == JournalMode::Always {
+        return probe_journal(root);
     }
-    Ok(probed)
+    choose(root.join(file_name(0)).is_file(), || probe_journal(root))
 }
 
-/// How acknowledgements are made durable with these journals, in a few words.
-pub fn probe_line(files: &[JournalFile], probed: JournalProbe) -> String {
-    let bytes = files.first().map_or(0, |file| file.superblock.length.0);
-    let mib = bytes >> 20;
-    let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
-    format!(
-        "one journal write a turn, {mib} MiB per shard (a direct write takes {direct} \
-         us here, an append with fdatasync {append} us)"
-    )
+/// Measures again before it says no.
+fn choose(
+    has_journals: bool,
+    mut probe: impl FnMut() -> Result<JournalProbe, NoJournal>,
+) -> Result<JournalProbe, NoJournal> {
+    let mut best = UNMEASURED;
+    for _ in 0..PROBE_ROUNDS_MAX {
+        best = best.best(probe()?);
+        if !best.is_in_place_slower(has_journals) {
+            return Ok(best);
+        }
+    }
+    Err(NoJournal::Slower(best))
 }
 
-/// Replays the journals of a directory that one engine works on, and makes its own ready; `None`
-/// where it does without.
+/// [`start`] for a directory that one engine works on; `None` where it does without a journal.
 ///
 /// # Errors
 /// [`EngineError::Journal`]: what was left can't be put in place; [`EngineError::Directory`] and
@@ -215,32 +272,9 @@ pub fn of_directory(
     root: &Path,
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
-    let id = directory_id(root)?;
-    let replayed = replay_journals(root, id, 1)?;
-    if replayed.is_lossy() {
-        tracing::error!("{replayed}");
-    } else if !replayed.is_uneventful() {
-        tracing::info!("{replayed}");
-    }
-    match prepare_journals(root, (id, 1), options) {
-        Ok((files, _)) => Ok(files.into_iter().next()),
-        Err(reason) => {
-            tracing::debug!("plans sync their own files; no journal: {reason}");
-            if let Err(error) = remove_journals(root, id) {
-                tracing::warn!("{}: empty journals can't be removed: {error}", root.display());
-            }
-            Ok(None)
-        }
-    }
-}
-
-/// Whether [`of_directory`] can replay what was left, as far as can be told before anything is
-/// changed.
-///
-/// # Errors
-/// As [`of_directory`]'s.
-pub fn check_directory(root: &Path) -> Result<(), EngineError> {
-    Ok(check_journals(root, directory_id(root)?)?)
+    let mut journals = start(root, (directory_id(root)?, 1), options)?;
+    tracing::debug!("{}", journals.line);
+    Ok(journals.files.pop())
 }
 
 /// All zeros where there is no `meta.properties`: only a server makes one.
@@ -257,14 +291,6 @@ fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
     }
 }
 
-/// Removes the journals, which are empty, when they aren't used.
-///
-/// # Errors
-/// As [`replay_journals`].
-pub fn remove_journals(root: &Path, directory: DirectoryId) -> Result<(), JournalError> {
-    replay_journals(root, directory, 0).map(drop)
-}
-
 /// Measures with two small files in a directory what a durable write in place costs, and what it is
 /// compared with.
 ///
@@ -277,19 +303,17 @@ pub fn probe_journal(root: &Path) -> Result<JournalProbe, NoJournal> {
     let measured = measure(&mut disk, &in_place, &appended);
     // What failed may have made neither.
     let removed = [in_place, appended].map(|place| run(&mut disk, Step::Remove { place }));
-    let (mut in_place, mut appended) = measured?;
+    let measured = measured?;
     removed.into_iter().collect::<Result<(), _>>().map_err(NoJournal::Untried)?;
-    Ok(JournalProbe { in_place: median(&mut in_place), appended: median(&mut appended) })
+    Ok(measured)
 }
-
-type Times = [Duration; PROBES];
 
 /// Turn and turn about, so that a disturbance hits both.
 fn measure(
     disk: &mut PlainDisk,
     in_place: &Place,
     appended: &Place,
-) -> Result<(Times, Times), NoJournal> {
+) -> Result<JournalProbe, NoJournal> {
     let mut run = |step| run(disk, step).map_err(NoJournal::Untried);
     let refused = |error| match error {
         NoJournal::Untried(error) => NoJournal::Refused(error),
@@ -302,7 +326,7 @@ fn measure(
     run(Step::Sync { file: written })?;
     run(Step::OpenDirect { file: direct, place: in_place.clone() }).map_err(refused)?;
     run(Step::Create { file: by_append, place: appended.clone() })?;
-    let (mut in_place, mut by_sync) = (Times::default(), Times::default());
+    let mut best = UNMEASURED;
     let block = bytes::Bytes::from(vec![0; BLOCK_BYTES]);
     for number in 0..PROBES {
         let mut buffer = Box::new(Aligned::new(BLOCK_BYTES));
@@ -310,19 +334,14 @@ fn measure(
         let at = Position(u64_of(number * BLOCK_BYTES));
         let started = Instant::now();
         run(Step::WriteDurable { file: direct, at, buffer }).map_err(refused)?;
-        in_place[number] = started.elapsed();
+        let in_place = started.elapsed();
         let parts = Parts::from_iter([block.clone()]);
         let started = Instant::now();
         run(Step::Write { file: by_append, at, parts })?;
         run(Step::Sync { file: by_append })?;
-        by_sync[number] = started.elapsed();
+        best = best.best(JournalProbe { in_place, appended: started.elapsed() });
     }
-    Ok((in_place, by_sync))
-}
-
-fn median(times: &mut Times) -> Duration {
-    times.sort_unstable();
-    times[PROBES / 2]
+    Ok(best)
 }
 
 fn run(disk: &mut PlainDisk, step: Step) -> Result<(), DiskError> {
@@ -344,23 +363,40 @@ fn copy_on_write(root: &Path) -> Option<&'static str> {
         (0xf2f5_2010, "F2FS"),
         (0x3434, "NILFS2"),
     ];
-    let found = statfs_type(root)?;
+    let found = file_system_type(root)?;
     kinds.into_iter().find(|(kind, _)| *kind == found).map(|(_, name)| name)
-}
-
-fn statfs_type(root: &Path) -> Option<u32> {
-    let found = loop {
-        match rustix::fs::statfs(root) {
-            Err(Errno::INTR) => {}
-            other => break other.ok()?,
-        }
-    };
-    // A magic number has 32 bits, whatever type the platform gives it.
-    u32::try_from(found.f_type & 0xffff_ffff).ok()
 }
 
 /// A random number; see [`crate::format::journal::Generation`].
 pub fn nonce() -> u64 {
     let random = TopicId::random();
     u64::from_be_bytes(*random.0.first_chunk().expect("16 bytes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the journal is used when rounds measure these microseconds, the last one for good.
+    fn check(has_journals: bool, rounds: &[(u64, u64)]) -> bool {
+        let mut rounds = rounds.iter().chain(rounds.last().into_iter().cycle());
+        let probe = || {
+            let round = <[u64; 2]>::from(*rounds.next().expect("it cycles"));
+            let [in_place, appended] = round.map(Duration::from_micros);
+            Ok(JournalProbe { in_place, appended })
+        };
+        choose(has_journals, probe).is_ok()
+    }
+
+    #[test]
+    fn a_disturbance_does_not_decide_against_the_journal() {
+        assert!(check(false, &[(4_000, 1_200), (3_200, 1_300), (200, 2_800)]));
+        assert!(!check(false, &[(4_000, 1_200), (4_000, 9_000)]));
+    }
+
+    #[test]
+    fn a_directory_keeps_its_journals_unless_they_lose_by_far() {
+        assert!(check(true, &[(4_000, 1_200)]));
+        assert!(!check(true, &[(40_000, 1_200)]));
+    }
 }

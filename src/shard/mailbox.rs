@@ -1,7 +1,5 @@
-//! Messages between shards, and from the control thread to a shard.
-//!
-//! Nothing on the data path travels here: a client's Produce and Fetch arrive on the thread that
-//! owns the file. What does travel is the control plane: new topics, scrapes, the order to stop.
+//! The control plane's messages to a shard: new topics, scrapes, the order to stop. Requests travel
+//! by [`super::post`].
 
 use tokio::sync::mpsc;
 
@@ -37,6 +35,11 @@ impl<M> Mailbox<M> {
     /// [`ShardStopped`].
     pub async fn send(&self, message: M) -> Result<(), ShardStopped> {
         self.sender.send(message).await.map_err(|_| ShardStopped)
+    }
+
+    /// Puts a message in, or drops it when the mailbox is full or its shard has stopped.
+    pub fn offer(&self, message: M) {
+        drop(self.sender.try_send(message));
     }
 
     /// Puts a message in from a thread that may block.

@@ -1,6 +1,6 @@
 //! One partition as its users see it: append and acknowledgement, reads, cursors.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell, RefMut};
 use std::future::{Future, poll_fn};
 use std::path::Path;
 use std::pin::Pin;
@@ -11,22 +11,22 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step};
+use crate::disk::{DiskError, FileId, Place, Plan, Step};
 use crate::format::batch::RecordBatch;
 use crate::format::control;
 use crate::format::producer_snapshot::ProducerEntry;
-use crate::log::journal::Turn;
 use crate::log::producers::{Marker, Standing};
 use crate::log::{
-    AdvanceError, AppendError, Appended, Completed, Cursors, Journal, LogConfig, LogState,
+    AdvanceError, AppendError, Appended, Completed, Cursors, Guard, LogConfig, LogState, Logs,
     PartitionLog,
 };
 use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::error::EngineError;
-use crate::shard::stats::Stats;
+use crate::shard::slice::Pinned;
+use crate::shard::stats::{Meter, Stats};
 use crate::shard::waiting::Waiting;
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, Timestamp, TopicId};
+use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, TopicId};
 
 /// How the log stopped serving: what had been reached by then, and the reason.
 struct Stop {
@@ -42,40 +42,42 @@ type Term = Rc<OnceCell<Stop>>;
 pub(crate) struct PartitionCell {
     pub number: u32,
     pub directory: Arc<Path>,
-    pub log: RefCell<PartitionLog>,
+    logs: Rc<RefCell<Logs>>,
+    removed: OnceCell<Box<RefCell<PartitionLog>>>,
     pub waiting: RefCell<Waiting>,
-    /// Whether it stands in the engine's list for the end of this turn.
-    pub dirty: Cell<bool>,
+    pub meter: Meter,
     /// When the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
     /// When the append plan under way was submitted, and whether it ends in a sync.
     submitted: Cell<Option<(Instant, bool)>>,
-    housekeeping: Cell<bool>,
     /// While it is read-only: when it may be tried again whether there is space.
     pub resume_not_before: Cell<Option<Instant>>,
     /// Whether a round over it has failed for good: it is left alone until the next start.
     pub is_uncleanable: Cell<bool>,
+    /// Whether the log has been told that one of its indexes is wrong.
+    pub has_wrong_index: Cell<bool>,
     /// Told when a load of a sealed segment's index is over.
     pub loaded: Notify,
     /// The time of serving that is not over yet.
     term: RefCell<Term>,
     /// Told when no plan of the append lane is under way and nothing is staged.
     pub idle: Notify,
-    /// Slices of this partition's files that an answer still needs.
-    pub pins: RefCell<std::collections::HashMap<Offset, u32>>,
+    /// Files that an answer still needs.
+    pub pins: RefCell<std::collections::HashMap<FileId, Pinned>>,
 }
 
 impl PartitionCell {
-    pub fn new(number: u32, log: PartitionLog, directory: Arc<Path>) -> PartitionCell {
+    pub fn new(number: u32, logs: Rc<RefCell<Logs>>, directory: Arc<Path>) -> PartitionCell {
         PartitionCell {
             number,
             directory,
-            log: RefCell::new(log),
+            logs,
+            removed: OnceCell::new(),
             waiting: RefCell::default(),
-            dirty: Cell::new(false),
+            has_wrong_index: Cell::new(false),
+            meter: Meter::default(),
             staged_at: Cell::new(None),
             submitted: Cell::new(None),
-            housekeeping: Cell::new(false),
             resume_not_before: Cell::new(None),
             is_uncleanable: Cell::new(false),
             loaded: Notify::new(),
@@ -85,107 +87,74 @@ impl PartitionCell {
         }
     }
 
-    /// The plan of everything staged, unless one is under way; with a journal, which may be what
-    /// makes it durable.
-    pub fn plan(&self, now: Timestamp, stats: &Stats, journal: Option<&mut Journal>) -> Turn {
-        if self.submitted.get().is_some() {
-            return Turn::Nothing;
+    /// The log. All logs of the shard are borrowed meanwhile.
+    pub fn log(&self) -> Ref<'_, PartitionLog> {
+        match self.removed.get() {
+            Some(log) => log.borrow(),
+            None => Ref::map(self.logs.borrow(), |logs| logs.log(self.number)),
         }
-        let mut log = self.log.borrow_mut();
-        let turn = match journal {
-            Some(journal) => journal.plan(&mut log, now),
-            None => log.plan(now).map_or(Turn::Nothing, Turn::Plan),
-        };
-        if let Turn::Plan(plan) = &turn {
-            let started = Instant::now();
-            let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-            self.submitted.set(Some((started, syncs || log.is_recorded())));
-            if let Some(staged) = self.staged_at.take() {
-                stats.wait_for_turn.record(started - staged);
-            }
-            stats.plans.add(1);
-        }
-        turn
     }
 
-    /// Whether a plan of the append lane is under way.
-    pub fn is_planned(&self) -> bool {
-        self.submitted.get().is_some()
+    /// The same for what stages nothing; else see [`Core::change`].
+    pub fn log_mut(&self) -> RefMut<'_, PartitionLog> {
+        match self.removed.get() {
+            Some(log) => log.borrow_mut(),
+            None => RefMut::map(self.logs.borrow_mut(), |logs| logs.log_mut(self.number)),
+        }
     }
 
-    /// The plan of the housekeeping lane that is due, unless one is under way.
-    pub fn housekeeping_plan(&self, now: Timestamp) -> Option<Plan> {
-        if self.housekeeping.get() {
-            return None;
-        }
-        let plan = self.log.borrow_mut().housekeeping(now)?;
-        self.housekeeping.set(true);
-        Some(plan)
+    /// The log has left the shard's; handles that remain still learn how it ended.
+    pub fn keep_removed(&self, log: PartitionLog) {
+        assert!(self.removed.set(Box::new(RefCell::new(log))).is_ok(), "a log is removed once");
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.removed.get().is_some()
     }
 
     /// Whether something is staged or under way in the lanes that change files.
     pub fn is_busy(&self) -> bool {
-        // The plans that make, retire and close a log are under way without being the flusher's.
-        self.submitted.get().is_some()
-            || self.log.borrow().is_in_flight()
-            || (self.log.borrow().has_staged()
-                && matches!(self.log.borrow().state(), LogState::Serving))
+        let log = self.log();
+        log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
     }
 
-    /// Takes in the outcome of one of the log's plans.
-    pub fn complete(&self, finished: Finished, stats: &Stats) -> Completed {
-        let lane = finished.plan.tag.lane;
-        if lane == Lane::Housekeeping {
-            self.housekeeping.set(false);
+    /// A plan of the append lane leaves.
+    pub fn planned(&self, plan: &Plan, stats: &Stats) {
+        let started = Instant::now();
+        let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
+        self.submitted.set(Some((started, syncs || self.log().is_recorded())));
+        if let Some(staged) = self.staged_at.take() {
+            stats.wait_for_turn.record(started - staged);
         }
-        let completed = self.log.borrow_mut().complete(finished, now());
-        if lane == Lane::Append {
-            self.append_over(stats);
-        }
-        self.settle_waits(&completed);
-        if completed.swapped.is_some() || completed.stopped.is_some() {
-            // They wait until the segments have their names again.
-            self.loaded.notify_waiters();
-        }
-        completed
+        stats.plans.add(1);
     }
 
-    /// The record that covers the plan under way is over.
-    pub fn record_over(&self, is_durable: bool, stats: &Stats) {
-        let was_awaited = self.log.borrow().awaits_record();
-        let completed = self.log.borrow_mut().record_over(is_durable);
-        if was_awaited {
-            self.append_over(stats);
-        }
-        self.settle_waits(&completed);
-    }
-
-    /// The append plan is over, unless its record is not.
-    fn append_over(&self, stats: &Stats) {
-        if self.log.borrow().awaits_record() {
-            return;
-        }
-        if let Some((started, syncs)) = self.submitted.take() {
+    /// A plan of the log, or the record that covers one, is over.
+    pub fn moved(&self, completed: &Completed, stats: &Stats) {
+        if !self.log().is_planned()
+            && let Some((started, syncs)) = self.submitted.take()
+        {
             let stage = if syncs { &stats.sync } else { &stats.write };
             stage.record(started.elapsed());
         }
-    }
-
-    fn settle_waits(&self, completed: &Completed) {
         self.release(completed);
         if !self.is_busy() {
             self.told_idle();
         }
+        if completed.swapped.is_some() || completed.stopped.is_some() {
+            // They wait until the segments have their names again.
+            self.loaded.notify_waiters();
+        }
     }
 
     /// Wakes whoever waits for what just moved.
-    pub fn release(&self, completed: &Completed) {
+    fn release(&self, completed: &Completed) {
         if let Some(end) = completed.high_watermark {
             self.waiting.borrow_mut().release(end);
         }
         if let Some(LogState::ReadOnly(cause) | LogState::Offline(cause)) = completed.stopped {
             tracing::error!(partition = %self.directory.display(), %cause, "no longer serving");
-            let log = self.log.borrow();
+            let log = self.log();
             let error = log.append_refusal().expect("it has just stopped");
             let high_watermark = log.cursors().high_watermark;
             let over = std::mem::take(&mut *self.term.borrow_mut());
@@ -218,28 +187,30 @@ impl Partition {
     /// # Errors
     /// As Kafka's append, see [`AppendError`].
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        let bytes = batch.size();
-        self.append_with(bytes, |log| log.append(batch, now()))
+        self.append_guarded(batch, Guard::Unverified)
     }
 
-    /// The same for a batch of a transaction that the coordinator has vouched for, which may be
-    /// the first of it here.
+    /// The same for a batch of a transaction, with who vouches for it.
     ///
     /// # Errors
     /// As [`Partition::append`].
+    pub fn append_guarded(
+        &self,
+        batch: RecordBatch,
+        guard: Guard,
+    ) -> Result<Appended, AppendError> {
+        self.append_with(batch.size(), |logs, number| logs.append(number, batch, guard, now()))
+    }
+
+    // These two are names of release 0.1.0.
+    #[doc(hidden)]
     pub fn append_verified(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        let bytes = batch.size();
-        self.append_with(bytes, |log| log.append_verified(batch, now()))
+        self.append_guarded(batch, Guard::Verified)
     }
 
-    /// The same for a batch that a coordinator writes on behalf of a producer: sequences don't
-    /// count.
-    ///
-    /// # Errors
-    /// As [`Partition::append`].
+    #[doc(hidden)]
     pub fn append_coordinated(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        let bytes = batch.size();
-        self.append_with(bytes, |log| log.append_coordinated(batch, now()))
+        self.append_guarded(batch, Guard::Coordinator)
     }
 
     /// Appends the marker that ends a producer's transaction here.
@@ -248,25 +219,31 @@ impl Partition {
     /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
     /// log that doesn't serve.
     pub fn append_marker(&self, marker: &Marker) -> Result<Appended, AppendError> {
-        self.append_with(control::MARKER_BATCH_BYTES, |log| log.append_marker(marker, now()))
+        self.append_with(control::MARKER_BATCH_BYTES, |logs, number| {
+            logs.change(number, |log| log.append_marker(marker, now()))
+        })
     }
 
     fn append_with(
         &self,
         bytes: ByteCount,
-        append: impl FnOnce(&mut PartitionLog) -> Result<Appended, AppendError>,
+        append: impl FnOnce(&mut Logs, u32) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
         if self.core.is_stopped() {
             return Err(AppendError::Offline { reason: "the server is being stopped".to_owned() });
         }
-        let appended = append(&mut self.cell.log.borrow_mut())?;
+        if self.cell.is_removed() {
+            return Err(self.cell.log().append_refusal().expect("a log is removed after its end"));
+        }
+        let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
         if !appended.duplicate {
             self.core.stats.batches.add(1);
             self.core.stats.bytes_in.add(bytes.0);
+            self.cell.meter.bytes_in.add(bytes.0);
+            self.cell.meter.records_in.add(appended.last_offset.0 - appended.base_offset.0 + 1);
             if self.cell.staged_at.get().is_none() {
                 self.cell.staged_at.set(Some(Instant::now()));
             }
-            self.core.mark_dirty(&self.cell);
         }
         Ok(appended)
     }
@@ -288,7 +265,7 @@ impl Partition {
         let place = self.cell.waiting.borrow_mut().place();
         let waiting = Waits { cell: &self.cell, place };
         poll_fn(|context| {
-            let log = waiting.cell.log.borrow();
+            let log = waiting.cell.log();
             let serving = matches!(log.state(), LogState::Serving | LogState::ReadOnly(_));
             if beyond < log.cursors().high_watermark || !serving {
                 return Poll::Ready(());
@@ -305,7 +282,7 @@ impl Partition {
         let place = self.cell.waiting.borrow_mut().place();
         let waiting = Waits { cell: &self.cell, place };
         poll_fn(|context| {
-            let log = waiting.cell.log.borrow();
+            let log = waiting.cell.log();
             let serving = matches!(log.state(), LogState::Serving | LogState::ReadOnly(_));
             if beyond < log.last_stable() || !serving {
                 return Poll::Ready(());
@@ -321,32 +298,38 @@ impl Partition {
 
     /// Where a producer stands; `None` when the partition doesn't know it.
     pub fn standing(&self, producer_id: ProducerId) -> Option<Standing> {
-        self.cell.log.borrow().producers().standing(producer_id)
+        self.cell.log().producers().standing(producer_id)
     }
 
     /// The producers that the partition knows, as a snapshot would list them.
     pub fn producers(&self) -> Vec<ProducerEntry> {
-        self.cell.log.borrow().producers().entries()
+        self.cell.log().producers().entries()
     }
 
     /// Where readers of committed records stop.
     pub fn last_stable(&self) -> Offset {
-        self.cell.log.borrow().last_stable()
+        self.cell.log().last_stable()
     }
 
     /// Where the partition's offsets stand.
     pub fn cursors(&self) -> Cursors {
-        self.cell.log.borrow().cursors()
+        self.cell.log().cursors()
     }
 
     /// Whether it serves, and why not.
     pub fn state(&self) -> LogState {
-        self.cell.log.borrow().state()
+        self.cell.log().state()
+    }
+
+    /// Whether a sync that gives the journal its space back is wanted or under way.
+    #[doc(hidden)]
+    pub fn is_settling(&self) -> bool {
+        self.cell.log().is_settling()
     }
 
     /// The topic's id.
     pub fn topic_id(&self) -> TopicId {
-        self.cell.log.borrow().topic_id()
+        self.cell.log().topic_id()
     }
 
     /// The directory that holds the partition's files.
@@ -356,55 +339,54 @@ impl Partition {
 
     /// Bytes of all `.log` files.
     pub fn size(&self) -> ByteCount {
-        self.cell.log.borrow().size()
+        self.cell.log().size()
     }
 
     /// The epoch that batches are stamped with.
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        self.cell.log.borrow().leader_epoch()
+        self.cell.log().leader_epoch()
     }
 
     /// The settings.
     pub fn config(&self) -> LogConfig {
-        self.cell.log.borrow().config().clone()
+        self.cell.log().config().clone()
     }
 
     /// First offset that no cleaning has gone over, if one has gone over any.
     pub fn first_dirty(&self) -> Option<Offset> {
-        self.cell.log.borrow().first_dirty()
+        self.cell.log().first_dirty()
     }
 
     /// Takes what `cleaner-offset-checkpoint` says.
     pub fn set_first_dirty(&self, first_dirty: Option<Offset>) {
-        self.cell.log.borrow_mut().set_first_dirty(first_dirty);
+        self.cell.log_mut().set_first_dirty(first_dirty);
         self.core.check_first_dirty(&self.cell, now());
     }
 
     /// New settings from now on.
     pub fn reconfigure(&self, config: LogConfig) {
-        self.cell.log.borrow_mut().reconfigure(config);
         // What was written in the page-cache tier is synced as soon as the device tier goes.
-        self.core.mark_dirty(&self.cell);
+        self.core.change(&self.cell, |log| log.reconfigure(config));
     }
 
     /// The partition gets its leader: batches carry `epoch` from now on.
     pub fn become_leader(&self, epoch: LeaderEpoch) {
-        self.cell.log.borrow_mut().become_leader(epoch, now());
+        self.cell.log_mut().become_leader(epoch, now());
     }
 
     /// Kafka's answer to OffsetForLeaderEpoch: the epoch found, and where it ends.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
-        self.cell.log.borrow().end_offset_for_epoch(epoch)
+        self.cell.log().end_offset_for_epoch(epoch)
     }
 
     /// The leader epoch that `offset` was written in.
     pub fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
-        self.cell.log.borrow().epoch_of(offset).unwrap_or(LeaderEpoch::NONE)
+        self.cell.log().epoch_of(offset).unwrap_or(LeaderEpoch::NONE)
     }
 
     /// Whether the log start has to be kept in the checkpoint file.
     pub fn needs_log_start_checkpoint(&self) -> bool {
-        self.cell.log.borrow().needs_log_start_checkpoint()
+        self.cell.log().needs_log_start_checkpoint()
     }
 
     /// Records below `to` are no longer readable; whole segments go with the next retention pass.
@@ -412,7 +394,7 @@ impl Partition {
     /// # Errors
     /// [`AdvanceError`] beyond the high watermark.
     pub fn advance_log_start(&self, to: Offset) -> Result<(), AdvanceError> {
-        self.cell.log.borrow_mut().advance_log_start(to)
+        self.cell.log_mut().advance_log_start(to)
     }
 
     /// The topic is deleted: the directory takes Kafka's `-delete` name, waiters are told. The
@@ -423,14 +405,14 @@ impl Partition {
     /// [`EngineError::Disk`] when the renaming fails.
     pub async fn retire(&self, renamed: Place) -> Result<(), EngineError> {
         self.core.drained(&self.cell).await;
-        let plan = self.cell.log.borrow_mut().retire(renamed);
+        let plan = self.cell.log_mut().retire(renamed);
         self.cell.waiting.borrow_mut().release_all();
         let (running, partition) = (self.core.run(plan), self.clone());
         let (outcome, retired) = oneshot::channel();
         edge::spawn(async move {
             let finished = running.await;
             let result = finished.result;
-            partition.cell.log.borrow_mut().complete(finished, now());
+            partition.cell.log_mut().complete(finished, now());
             partition.core.forget(&partition.cell);
             partition.cell.told_idle();
             // Whoever waited may have given up.
@@ -470,7 +452,7 @@ pub struct Reached {
 impl Reached {
     /// The outcome, if it is decided.
     pub fn outcome(&self) -> Option<Result<(), AppendError>> {
-        let log = self.cell.log.borrow();
+        let log = self.cell.log();
         if let Some(stop) = self.term.get() {
             let was_reached = self.due <= stop.high_watermark;
             return Some(if was_reached { Ok(()) } else { Err(stop.error.clone()) });
@@ -496,61 +478,6 @@ impl Future for Reached {
                 }
                 Poll::Pending
             }
-        }
-    }
-}
-
-/// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
-pub struct ReadSlice {
-    pub(crate) file: FileId,
-    pub(crate) at: Position,
-    /// How many bytes.
-    pub length: ByteCount,
-    pub(crate) segment: Offset,
-    pub(crate) core: Rc<Core>,
-    cell: Rc<PartitionCell>,
-}
-
-impl ReadSlice {
-    pub(crate) fn new(
-        partition: &Partition,
-        (segment, file): (Offset, FileId),
-        at: Position,
-        length: ByteCount,
-    ) -> ReadSlice {
-        *partition.cell.pins.borrow_mut().entry(segment).or_default() += 1;
-        let (core, cell) = (partition.core.clone(), partition.cell.clone());
-        ReadSlice { file, at, length, segment, core, cell }
-    }
-}
-
-impl ReadSlice {
-    /// Whether its segment will never have more: a reader behind it has no reason to wait.
-    pub fn is_of_complete_segment(&self) -> bool {
-        self.cell.log.borrow().is_complete(self.segment)
-    }
-
-    /// Takes the first `length` bytes off, to be read on their own.
-    ///
-    /// # Panics
-    /// When there are fewer.
-    pub(crate) fn split_to(&mut self, length: ByteCount) -> ReadSlice {
-        let rest = self.length.0.checked_sub(length.0).expect("no more than there is");
-        let partition = Partition::new(self.core.clone(), self.cell.clone());
-        let first = ReadSlice::new(&partition, (self.segment, self.file), self.at, length);
-        self.at += length;
-        self.length = ByteCount(rest);
-        first
-    }
-}
-
-impl Drop for ReadSlice {
-    fn drop(&mut self) {
-        let mut pins = self.cell.pins.borrow_mut();
-        let count = pins.get_mut(&self.segment).expect("pinned when it was made");
-        *count -= 1;
-        if *count == 0 {
-            pins.remove(&self.segment);
         }
     }
 }

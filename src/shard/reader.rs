@@ -4,20 +4,23 @@
 //! headers in between, read in small windows, give the very batch. Bytes are read or spliced
 //! afterwards, from exactly there.
 
+mod entries;
+
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
-use crate::format::batch::{self, BatchHeader, RecordBatch};
-use crate::format::codec;
+use crate::format::batch::{BatchHeader, RecordBatch};
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, Window};
+use crate::format::stored;
 use crate::log::producers::Ended;
 use crate::log::{Located, Slice, TimestampScan, TimestampSearch};
 use crate::shard::edge;
 use crate::shard::engine::{Core, now};
-use crate::shard::partition::{Partition, ReadSlice};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of, usize_of};
+use crate::shard::partition::Partition;
+use crate::shard::slice::{FilePin, ReadSlice};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, usize_of};
 
 /// How much of a file is read at a time while only headers matter.
 const WINDOW_BYTES: u64 = 8 << 10;
@@ -94,9 +97,10 @@ impl Partition {
     /// The aborted transactions that a reader of committed records has to leave out of what it
     /// reads from `offset` on in `slice`.
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
-        let log = self.cell.log.borrow();
-        let end = log.offset_bound((slice.segment, slice.file), slice.at + slice.length);
-        log.aborted(offset, end).copied().collect()
+        let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
+        let end = log.offset_bound((pin.segment, pin.file), slice.at + slice.length);
+        // A transaction whose marker is passed over would hide its producer's later ones.
+        log.aborted(log.offset_past_flaws(offset), end).copied().collect()
     }
 
     /// What of a segment's readable range, from `start` on, is within the limits.
@@ -115,7 +119,7 @@ impl Partition {
         if length.0 == 0 {
             return Ok(None);
         }
-        Ok(Some(ReadSlice::new(self, (slice.segment, slice.file), start, length)))
+        Ok(Some(ReadSlice::new(FilePin::new(self, slice.segment, slice.file), start, length)))
     }
 
     /// The bytes that [`Partition::locate`] names; empty when there are none yet.
@@ -137,10 +141,14 @@ impl Partition {
         &self,
         target: Timestamp,
     ) -> Result<Option<FoundRecord>, ReadError> {
+        let mut from = Offset(0);
         loop {
-            let search = self.cell.log.borrow_mut().timestamp_search(target)?;
-            if let Some(range) = self.searched(search).await? {
-                return self.first_at(range, false).await;
+            let search = self.cell.log_mut().timestamp_search_from(target, from)?;
+            let Some(range) = self.searched(search).await? else { continue };
+            match (self.first_at(range, false).await?, range) {
+                // The segment's newest records may be among the lost.
+                (None, Some(range)) if self.cell.log().has_flaws() => from = range.segment + 1,
+                (found, _) => return Ok(found),
             }
         }
     }
@@ -151,7 +159,7 @@ impl Partition {
     /// [`ReadError::Disk`], [`ReadError::Corrupt`].
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
         loop {
-            let search = self.cell.log.borrow_mut().max_timestamp_search()?;
+            let search = self.cell.log_mut().max_timestamp_search()?;
             if let Some(range) = self.searched(search).await? {
                 return self.first_at(range, true).await;
             }
@@ -178,11 +186,11 @@ impl Partition {
     async fn start(
         &self,
         mut offset: Offset,
-    ) -> Result<Option<(Slice, Position, ReadSlice)>, ReadError> {
+    ) -> Result<Option<(Slice, Position, FilePin)>, ReadError> {
         loop {
             let Some(slice) = self.slice(offset).await? else { return Ok(None) };
-            let pin = self.pin((slice.segment, slice.file));
-            if slice.exact {
+            let pin = FilePin::new(self, slice.segment, slice.file);
+            if slice.exact && self.entry_at((slice.segment, slice.file), slice.at).is_none() {
                 return Ok(Some((slice, slice.at, pin)));
             }
             if let Some(start) = self.exact_start(&slice, offset).await? {
@@ -193,15 +201,9 @@ impl Partition {
         }
     }
 
-    /// Keeps a segment's file open while it is read: others may load segments meanwhile, and this
-    /// one may be the next to go.
-    fn pin(&self, (segment, file): (Offset, FileId)) -> ReadSlice {
-        ReadSlice::new(self, (segment, file), Position(0), ByteCount(0))
-    }
-
     async fn slice(&self, offset: Offset) -> Result<Option<Slice>, ReadError> {
         loop {
-            let located = self.cell.log.borrow_mut().locate(offset)?;
+            let located = self.cell.log_mut().locate(offset)?;
             match located {
                 Located::Empty => return Ok(None),
                 Located::Load(plan) => self.load(plan).await?,
@@ -221,30 +223,19 @@ impl Partition {
         let (outcome, loaded) = oneshot::channel();
         edge::spawn(async move {
             let finished = running.await;
-            let result = finished.result;
-            partition.cell.log.borrow_mut().complete(finished, now());
+            let (result, segment) = (finished.result, Offset(finished.plan.tag.number));
+            partition.cell.log_mut().complete(finished, now());
+            if partition.cell.log().has_refused_index(segment) {
+                partition.note_wrong_index(segment);
+            }
             partition.cell.loaded.notify_waiters();
-            partition.unload_beyond_limits();
+            partition.core.note_loaded(&partition.cell, |_| true);
+            partition.core.enter_and_reap();
             // Whoever waited may have given up.
             let _ = outcome.send(result);
         });
         let result = loaded.await.expect("the task lives as long as its runtime");
         result.map_err(|failure| ReadError::Disk(failure.error))
-    }
-
-    /// Forgets the least recently read sealed segments of the shard that are over its limits.
-    fn unload_beyond_limits(&self) {
-        let loaded: Vec<_> = self.cell.log.borrow().loaded().collect();
-        let mut sealed = self.core.sealed.borrow_mut();
-        for (segment, bytes) in loaded {
-            sealed.note(self.cell.number, segment, bytes);
-        }
-        let victims = sealed.over_limit();
-        drop(sealed);
-        for (number, segment) in victims {
-            self.core.unload(number, segment);
-        }
-        self.core.enter_and_reap();
     }
 
     /// Walks headers from the index's floor to the batch that holds `offset`.
@@ -253,11 +244,12 @@ impl Partition {
         slice: &Slice,
         offset: Offset,
     ) -> Result<Option<Position>, ReadError> {
-        let mut walk = HeaderWalk::new(&self.core, slice.file, slice.at, slice.end);
+        let mut walk =
+            self.walk((slice.segment, slice.file), slice.at..slice.end, Position(0)).await?;
         while let Some((header, at)) = walk.next().await? {
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
             if offset <= last {
-                self.cell.log.borrow_mut().note(offset, slice.file, at);
+                self.cell.log_mut().note(offset, slice.file, at);
                 return Ok(Some(at));
             }
         }
@@ -272,12 +264,12 @@ impl Partition {
         (bytes_max, at_least_one): (ByteCount, bool),
     ) -> Result<ByteCount, ReadError> {
         let limit = start + bytes_max;
-        let floor = self.cell.log.borrow().align_end(slice, start, limit);
+        let floor = self.cell.log().align_end(slice, start, limit);
         // Behind the last index entry lie a few more whole batches; none is when the index has an
         // entry a batch, so the walk costs one small read.
         let from = floor.max(start);
-        let mut walk = HeaderWalk::new(&self.core, slice.file, from, slice.end);
-        let mut end = from;
+        let mut walk = self.walk((slice.segment, slice.file), from..slice.end, start).await?;
+        let mut end = walk.at;
         while let Some((header, at)) = walk.next().await? {
             let next = at + header.size;
             let first = at == start;
@@ -300,9 +292,12 @@ impl Partition {
     ) -> Result<Option<FoundRecord>, ReadError> {
         let Some(range) = range else { return Ok(None) };
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
-        let _pin = self.pin((range.segment, range.file));
-        let mut walk = HeaderWalk::new(&self.core, range.file, range.from, range.to);
-        while let Some((header, at)) = walk.next().await? {
+        let _pin = FilePin::new(self, range.segment, range.file);
+        let from = self.cell.log().position_past_flaws(range.segment, range.from);
+        let mut walk = self.walk((range.segment, range.file), from..range.to, Position(0)).await?;
+        loop {
+            walk.at = self.cell.log().position_past_flaws(range.segment, walk.at);
+            let Some((header, at)) = walk.next().await? else { break };
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
             if header.max_timestamp < range.timestamp || last < range.offset_min {
                 continue;
@@ -311,7 +306,7 @@ impl Partition {
                 continue;
             }
             let bytes = self.core.bytes_of(range.file, at, header.size).await?;
-            let limit = self.cell.log.borrow().config().decompressed_bytes_max;
+            let limit = self.cell.log().config().decompressed_bytes_max;
             if let Some(found) = first_record(&header, &bytes, &range, (limit, at))? {
                 return Ok(Some(found));
             }
@@ -340,42 +335,19 @@ impl Partition {
             if bytes.is_empty() {
                 return Ok(offset);
             }
+            let limit = self.config().decompressed_bytes_max;
             let mut rest = BytesMut::from(bytes);
             while !rest.is_empty() {
                 let corrupt = ReadError::Corrupt { at: Position(0) };
-                let header = BatchHeader::decode(&rest).map_err(|_| corrupt)?;
-                let size = usize_of(header.size.0);
-                if rest.len() < size {
-                    return Err(corrupt);
-                }
-                let batch = RecordBatch::decode(rest.split_to(size)).map_err(|_| corrupt)?;
-                offset = header.last_offset().ok_or(corrupt)? + 1;
+                let batch = stored::take(&mut rest, limit).map_err(|_| corrupt)?;
+                // Offsets that fall back would have the same batches read for ever.
+                offset =
+                    batch.header().last_offset().filter(|last| offset <= *last).ok_or(corrupt)? + 1;
                 take(batch);
             }
+            // With plain files no read ever waits.
+            crate::shard::chores::give_way().await;
         }
-    }
-}
-
-impl ReadSlice {
-    /// Reads the slice into memory.
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`].
-    pub async fn bytes(&self) -> Result<Bytes, ReadError> {
-        let bytes = self.core.bytes_of(self.file, self.at, self.length).await?;
-        Ok(bytes.freeze())
-    }
-
-    /// Reads the slice into `buffer`, whose length is the slice's.
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`].
-    ///
-    /// # Panics
-    /// When the lengths differ.
-    pub async fn read_into(&self, buffer: BytesMut) -> Result<BytesMut, ReadError> {
-        assert!(u64_of(buffer.len()) == self.length.0);
-        self.core.fill(self.file, self.at, buffer).await
     }
 }
 
@@ -389,16 +361,19 @@ impl Core {
         self.fill(file, at, BytesMut::zeroed(usize_of(length.0))).await
     }
 
-    async fn fill(
+    /// A plan that belongs to no log.
+    pub fn reader_plan(&self, step: Step) -> Plan {
+        let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
+        Plan { tag, steps: [step].into_iter().collect() }
+    }
+
+    pub async fn fill(
         &self,
         file: FileId,
         at: Position,
         bytes: BytesMut,
     ) -> Result<BytesMut, ReadError> {
-        let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
-        let mut steps = crate::disk::plan::Steps::new();
-        steps.push(Step::Read { file, at, bytes });
-        let mut finished = self.run(Plan { tag, steps }).await;
+        let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
         finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
         match finished.plan.steps.pop() {
             Some(Step::Read { bytes, .. }) => Ok(bytes),
@@ -415,14 +390,12 @@ fn first_record(
     (limit, at): (ByteCount, Position),
 ) -> Result<Option<FoundRecord>, ReadError> {
     let corrupt = ReadError::Corrupt { at };
-    let kind = header.codec().map_err(|_| corrupt)?;
-    let packed = &bytes[batch::HEADER_BYTES..];
-    let payload = codec::decompress(kind, packed, limit).map_err(|_| corrupt)?;
+    let (header, payload) = stored::unpack(header, bytes, limit).map_err(|_| corrupt)?;
     let base = header.base().ok_or(corrupt)?;
-    for record in RecordsIter::new(header, &payload) {
+    for record in RecordsIter::new(&header, &payload) {
         let record = record.map_err(|_| corrupt)?;
         let delta = u64::try_from(record.offset_delta).map_err(|_| corrupt)?;
-        let offset = base + delta;
+        let offset = Some(base + delta).filter(|it| *it <= Offset::MAX).ok_or(corrupt)?;
         if range.timestamp <= record.timestamp && range.offset_min <= offset {
             return Ok(Some((record.timestamp, offset, header.leader_epoch)));
         }

@@ -2,6 +2,8 @@
 //! them asks by mailbox and gets a copy.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -9,6 +11,7 @@ use hdrhistogram::Histogram;
 use crate::log::journal::JournalCounters;
 use crate::ring::RingCounters;
 use crate::shard::journal::JournalStats;
+use crate::shard::post::Post;
 
 /// Latencies are kept from 1 us to this, with two significant digits; longer ones count as this.
 const LATENCY_MAX_US: u64 = 60_000_000;
@@ -26,6 +29,30 @@ impl Count {
     /// As it stands.
     pub fn get(&self) -> u64 {
         self.0.get()
+    }
+}
+
+/// What passes through one partition.
+#[derive(Default)]
+pub(crate) struct Meter {
+    pub records_in: Count,
+    pub bytes_in: Count,
+    /// Shared: a slice that is lent is counted by the shard that sends it.
+    pub bytes_out: Arc<AtomicU64>,
+}
+
+/// A reading of a [`Meter`].
+#[derive(Clone, Copy)]
+pub(crate) struct Traffic {
+    pub records_in: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+}
+
+impl Meter {
+    pub fn read(&self) -> Traffic {
+        let bytes_out = self.bytes_out.load(Ordering::Relaxed);
+        Traffic { records_in: self.records_in.get(), bytes_in: self.bytes_in.get(), bytes_out }
     }
 }
 
@@ -96,6 +123,11 @@ macro_rules! stats {
             pub journal: Option<JournalStats>,
         }
 
+        impl ShardStats {
+            /// What each of `stages` measures.
+            pub(crate) const STAGE_HELP: &[&str] = &[$(concat!($($doc),*),)*];
+        }
+
         impl Stats {
             /// A copy.
             pub fn snapshot(
@@ -137,6 +169,10 @@ stats! {
         turns,
         #[doc = "Segments deleted by retention."]
         segments_deleted,
+        #[doc = "Times that retention stopped at a timestamp over an hour in the future."]
+        retention_blocked,
+        #[doc = "Wrong indexes, or entries of them, that reads have met and done without."]
+        index_faults,
         #[doc = "Requests received."]
         requests,
         #[doc = "Connections accepted."]
@@ -145,6 +181,8 @@ stats! {
         connections_closed,
         #[doc = "Connections ended because of what the client sent."]
         connections_refused,
+        #[doc = "Connections that went to the shard that has their partitions."]
+        connections_moved,
         #[doc = "Slices of answers that travelled by splice."]
         slices_spliced,
         #[doc = "Slices of answers that were read and sent."]
@@ -161,8 +199,22 @@ stats! {
         cleaner_bytes_written,
         #[doc = "Records that cleaning left out."]
         cleaner_records_dropped,
+        #[doc = "Losses that recovery and the scrubber have reported in lost.jsonl."]
+        losses,
+        #[doc = "Offsets that those losses are known to span."]
+        lost_offsets,
+        #[doc = "Bytes of sealed segments that the scrubber has read."]
+        scrub_bytes,
+        #[doc = "Passes of the scrubber over all partitions; counted by shard 0."]
+        scrub_passes,
     }
     levels {
+        #[doc = "Partitions that have yet to be opened or recovered."]
+        partitions_unopened,
+        #[doc = "Bytes behind the durable points: what a start after a kill would read."]
+        recovery_tail_bytes,
+        #[doc = "When the newest loss in a lost.jsonl was found, also by an earlier run; or 0."]
+        last_loss_timestamp_seconds,
         #[doc = "Partitions that can't be cleaned."]
         cleaner_uncleanable_partitions,
         #[doc = "Dirty part of the filthiest compacted log when the cleaner last looked."]
@@ -206,6 +258,11 @@ impl ShardStats {
                 ring.short_writes,
             ),
             ("ring_punts", "Entries seen to be handed to a kernel worker.", ring.punts),
+            (
+                "ring_inline_plans",
+                "Plans written by system call, not as a chain.",
+                ring.inline_plans,
+            ),
             ("ring_waited", "Plans that waited for a free slot.", ring.waited),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
@@ -233,6 +290,16 @@ impl ShardStats {
         ];
         gauges.extend(self.levels.iter().copied());
         gauges
+    }
+
+    /// With what the shard has sent to the others.
+    pub(crate) fn with_post<L>(mut self, post: &Post<L>) -> ShardStats {
+        self.counts.extend([
+            ("handovers", "Errands and outcomes sent to other shards.", post.letters.get()),
+            ("handover_messages", "Messages that they left in.", post.bundles.get()),
+            ("handover_wakeups", "Messages that had to wake their shard.", post.bells.get()),
+        ]);
+        self
     }
 
     /// One counter by its name.

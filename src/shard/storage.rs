@@ -1,7 +1,7 @@
 //! The disk under a shard: the ring, or plain files.
 
 use std::io;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -37,17 +37,14 @@ pub enum Storage {
 }
 
 impl Storage {
-    /// What becomes readable when the ring has completions; plain files are done when submitted.
+    /// What becomes readable when plans that were not over at once can be reaped.
     ///
     /// # Errors
     /// When no descriptor is left.
-    pub fn completions(&self) -> io::Result<Option<OwnedFd>> {
+    pub fn completions(&mut self) -> io::Result<OwnedFd> {
         match self {
-            Storage::Ring(ring) => {
-                let descriptor: BorrowedFd<'_> = ring.descriptor();
-                Ok(Some(descriptor.try_clone_to_owned()?))
-            }
-            Storage::Plain(_) => Ok(None),
+            Storage::Ring(ring) => ring.descriptor().try_clone_to_owned(),
+            Storage::Plain(plain) => plain.work_in_background(),
         }
     }
 
@@ -101,7 +98,7 @@ impl Disk for Storage {
 /// logs, and reads of the same one, are under way: those are kept aside when they finish, for the
 /// engine to complete.
 pub struct Aside<'a> {
-    storage: &'a mut Storage,
+    storage: &'a mut dyn Disk,
     aside: &'a mut Vec<Finished>,
     owner: u32,
     _not_send: std::marker::PhantomData<Rc<()>>,
@@ -109,7 +106,7 @@ pub struct Aside<'a> {
 
 impl<'a> Aside<'a> {
     /// Lends `storage` to the log numbered `owner`; whatever else finishes goes to `aside`.
-    pub fn new(storage: &'a mut Storage, aside: &'a mut Vec<Finished>, owner: u32) -> Aside<'a> {
+    pub fn new(storage: &'a mut dyn Disk, aside: &'a mut Vec<Finished>, owner: u32) -> Aside<'a> {
         Aside { storage, aside, owner, _not_send: std::marker::PhantomData }
     }
 }

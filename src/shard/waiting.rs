@@ -1,7 +1,7 @@
 //! Requests that are not due yet: acknowledgements that wait for their offset, and fetches that
 //! wait for more.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
 use crate::units::Offset;
@@ -12,13 +12,12 @@ pub struct Waiting {
     /// Acknowledgements; their offsets rise, since appends are waited for in their order, so the
     /// front is due first. A late-comer with a lower offset is put where it belongs.
     acks: VecDeque<(Offset, Waker)>,
-    /// Fetches; whatever moves the watermark wakes those that it passes.
-    readers: Vec<Reader>,
+    /// Fetches by place; whatever moves the watermark wakes those that it passes.
+    readers: BTreeMap<u64, Reader>,
     places: u64,
 }
 
 struct Reader {
-    place: u64,
     beyond: Offset,
     waker: Waker,
 }
@@ -38,13 +37,12 @@ impl Waiting {
 
     /// Wakes `waker` once the high watermark is beyond `offset`; a place holds one waker.
     pub fn for_more(&mut self, place: u64, beyond: Offset, waker: &Waker) {
-        self.forget(place);
-        self.readers.push(Reader { place, beyond, waker: waker.clone() });
+        self.readers.insert(place, Reader { beyond, waker: waker.clone() });
     }
 
     /// The reader of this place waits no longer: a long poll may have timed out.
     pub fn forget(&mut self, place: u64) {
-        self.readers.retain(|reader| reader.place != place);
+        self.readers.remove(&place);
     }
 
     /// The high watermark is now `end`: wakes everything that is due.
@@ -54,7 +52,7 @@ impl Waiting {
                 waker.wake();
             }
         }
-        self.readers.retain(|reader| {
+        self.readers.retain(|_, reader| {
             let waits = end <= reader.beyond;
             if !waits {
                 reader.waker.wake_by_ref();
@@ -66,7 +64,7 @@ impl Waiting {
     /// Wakes everything: the partition went offline, and each must look for itself.
     pub fn release_all(&mut self) {
         self.acks.drain(..).for_each(|(_, waker)| waker.wake());
-        self.readers.drain(..).for_each(|reader| reader.waker.wake());
+        std::mem::take(&mut self.readers).into_values().for_each(|reader| reader.waker.wake());
     }
 }
 

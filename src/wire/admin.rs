@@ -8,17 +8,20 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse,
-    CreatePartitionsRequest, CreatePartitionsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DeleteRecordsRequest, DeleteRecordsResponse, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, CreatePartitionsRequest,
+    CreatePartitionsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteRecordsRequest,
+    DeleteRecordsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
-    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest, SaslHandshakeResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use uuid::Uuid;
 
@@ -76,6 +79,14 @@ requests! {
     DescribeLogDirs(DescribeLogDirsRequest) = DESCRIBE_LOG_DIRS,
     /// More partitions.
     CreatePartitions(CreatePartitionsRequest) = CREATE_PARTITIONS,
+    /// Creates delegation tokens.
+    CreateDelegationToken(CreateDelegationTokenRequest) = CREATE_DELEGATION_TOKEN,
+    /// Renews delegation tokens.
+    RenewDelegationToken(RenewDelegationTokenRequest) = RENEW_DELEGATION_TOKEN,
+    /// Expires delegation tokens.
+    ExpireDelegationToken(ExpireDelegationTokenRequest) = EXPIRE_DELEGATION_TOKEN,
+    /// Describes delegation tokens.
+    DescribeDelegationToken(DescribeDelegationTokenRequest) = DESCRIBE_DELEGATION_TOKEN,
     /// Leaders to be elected.
     ElectLeaders(ElectLeadersRequest) = ELECT_LEADERS,
     /// Replicas to be moved to other brokers.
@@ -114,6 +125,10 @@ macro_rules! answers {
 answers! {
     SaslHandshakeResponse = SASL_HANDSHAKE,
     SaslAuthenticateResponse = SASL_AUTHENTICATE,
+    CreateDelegationTokenResponse = CREATE_DELEGATION_TOKEN,
+    RenewDelegationTokenResponse = RENEW_DELEGATION_TOKEN,
+    ExpireDelegationTokenResponse = EXPIRE_DELEGATION_TOKEN,
+    DescribeDelegationTokenResponse = DESCRIBE_DELEGATION_TOKEN,
     DeleteRecordsResponse = DELETE_RECORDS,
     DescribeAclsResponse = DESCRIBE_ACLS,
     CreateAclsResponse = CREATE_ACLS,

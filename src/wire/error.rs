@@ -157,8 +157,14 @@ error_codes! {
     KafkaStorageError = 56 "KAFKA_STORAGE_ERROR",
     /// The broker has no such log directory.
     LogDirNotFound = 57 "LOG_DIR_NOT_FOUND",
+    /// The login is refused.
+    SaslAuthenticationFailed = 58 "SASL_AUTHENTICATION_FAILED",
     /// Nothing is known of the producer id.
     UnknownProducerId = 59 "UNKNOWN_PRODUCER_ID",
+    /// The broker issues no delegation tokens.
+    DelegationTokenAuthDisabled = 61 "DELEGATION_TOKEN_AUTH_DISABLED",
+    /// Delegation tokens are for clients that have proved a name.
+    DelegationTokenRequestNotAllowed = 64 "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED",
     /// The group has members.
     NonEmptyGroup = 68 "NON_EMPTY_GROUP",
     /// There is no such group.

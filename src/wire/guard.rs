@@ -33,7 +33,7 @@ pub const ANSWER_ELEMENTS_MAX: u64 = 10_000_000;
 
 /// The shape of a field.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// So many bytes.
     Bytes(usize),
     /// A text, possibly null.
@@ -50,11 +50,15 @@ pub(crate) enum Kind {
 
 /// A field and the versions that have it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Field {
-    name: &'static str,
-    kind: Kind,
-    since: i16,
-    until: i16,
+pub struct Field {
+    /// What errors call it.
+    pub name: &'static str,
+    /// Its shape.
+    pub kind: Kind,
+    /// The first version with it.
+    pub since: i16,
+    /// The last one.
+    pub until: i16,
 }
 
 pub(crate) const INT8: Kind = Kind::Bytes(size_of::<i8>());
@@ -167,6 +171,11 @@ impl Walk {
             Kind::Bytes(count) => reader.skip(count, name),
             Kind::Text => {
                 let length = reader.text_length(name)?.unwrap_or(0);
+                // Its record has two bytes for the length, whatever the request's encoding allows.
+                if name == "transactional id" && i16::try_from(length).is_err() {
+                    let length = i64::try_from(length).expect("no frame is that long");
+                    return Err(WireError::Length { what: name, length });
+                }
                 reader.skip(length, name)
             }
             Kind::Blob => {
@@ -194,7 +203,8 @@ impl Walk {
     }
 }
 
-fn request_fields(api_key: i16) -> Option<&'static [Field]> {
+/// The schema of a request; Produce and Fetch have none.
+pub fn request_fields(api_key: i16) -> Option<&'static [Field]> {
     Some(match api_key {
         api::LIST_OFFSETS => LIST_OFFSETS_REQUEST,
         api::METADATA => METADATA_REQUEST,

@@ -1,3 +1,4 @@
+//! *Internal.*
 //! Kafka's wire protocol: bytes off a socket to requests, answers to bytes. No I/O, no clock.
 //!
 //! A frame is a 4-byte size, a request header and a body ([`frame`]). Produce and Fetch, which

@@ -82,6 +82,14 @@ pub mod api {
     pub const SASL_AUTHENTICATE: i16 = 36;
     /// Adds partitions to topics.
     pub const CREATE_PARTITIONS: i16 = 37;
+    /// Creates delegation tokens.
+    pub const CREATE_DELEGATION_TOKEN: i16 = 38;
+    /// Renews delegation tokens.
+    pub const RENEW_DELEGATION_TOKEN: i16 = 39;
+    /// Expires delegation tokens.
+    pub const EXPIRE_DELEGATION_TOKEN: i16 = 40;
+    /// Describes delegation tokens.
+    pub const DESCRIBE_DELEGATION_TOKEN: i16 = 41;
     /// Deletes groups.
     pub const DELETE_GROUPS: i16 = 42;
     /// Elects leaders.
@@ -187,6 +195,10 @@ pub const ADVERTISED: &[ApiRange] = &[
     range(api::DESCRIBE_LOG_DIRS, "DescribeLogDirs", (1, 5), 2),
     range(api::SASL_AUTHENTICATE, "SaslAuthenticate", (0, 2), 2),
     range(api::CREATE_PARTITIONS, "CreatePartitions", (0, 3), 2),
+    range(api::CREATE_DELEGATION_TOKEN, "CreateDelegationToken", (1, 3), 2),
+    range(api::RENEW_DELEGATION_TOKEN, "RenewDelegationToken", (1, 2), 2),
+    range(api::EXPIRE_DELEGATION_TOKEN, "ExpireDelegationToken", (1, 2), 2),
+    range(api::DESCRIBE_DELEGATION_TOKEN, "DescribeDelegationToken", (1, 3), 2),
     range(api::DELETE_GROUPS, "DeleteGroups", (0, 2), 2),
     range(api::ELECT_LEADERS, "ElectLeaders", (0, 2), 2),
     range(api::INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", (0, 1), 1),

@@ -10,6 +10,7 @@ import uuid
 from itertools import count
 
 import lib
+import locked
 import raw
 from raw import Connection
 
@@ -139,6 +140,9 @@ def many_members(steps):
     for one in sockets:
         named.append(raw.Joined(one.receive()))
     steps.note("told their ids", codes([it.error for it in named]))
+    # A group's first round ends by the clock; only later ones wait for all who have an id.
+    alone = raw.join_body(group, member=named[0].member, metadata=b"alone", session=10_000)
+    sockets[0].ask(raw.JOIN, 5, alone)
     for one, it in zip(sockets, named):
         one.send(raw.JOIN, 5, raw.join_body(group, member=it.member, session=10_000))
     joined = [raw.Joined(one.receive()) for one in sockets]
@@ -291,7 +295,7 @@ def consumer_members(steps):
 
 def giant(steps):
     """The group's record of 64 KB fits, that of 1 MB does not. A member with 8 MB to say of itself
-    is refused when it joins, since no record could ever hold it (README, limits); Kafka lets it join
+    is refused when it joins, since no record could ever hold it (docs/limits.md); Kafka lets it join
     and refuses each sync."""
     for what, size in (("64 KB", 64 << 10), ("512 KB", 512 << 10), ("8 MB", 8 << 20)):
         group = steps.group(f"giant-{size}")
@@ -582,7 +586,7 @@ def body(arguments):
     found = []
     for bootstrap in filter(None, (arguments.bootstrap, arguments.beside)):
         made = lib.run([lib.KAFKA, "topics", "--bootstrap-server", bootstrap, "--create",
-                        "--if-not-exists", "--topic", "plain", "--partitions", "3"])
+                        "--if-not-exists", "--topic", "plain", "--partitions", "3", *locked.java()])
         assert made.returncode == 0, made
         steps = Steps(bootstrap)
         for step in STEPS:

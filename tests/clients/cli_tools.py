@@ -72,8 +72,8 @@ CREATED_WITH_THREE = r"^topics --create .*--replication-factor 3"
 EXPLAINED = [
     (
         r"^api-versions",
-        r"^.\w+\((?:38|39|4[01]|7[6-9]|8[013-9]|9[0-2])\): .*",
-        "delegation tokens, share groups, streams groups and changes of voters are not served",
+        r"^.\w+\((?:7[6-9]|8[013-9]|9[0-2])\): .*",
+        "share groups, streams groups and changes of voters are not served",
     ),
     (
         r"^features describe",
@@ -118,6 +118,12 @@ EXPLAINED = [
         ALL_OF_A_BROKER,
         rf"^-(?:{NOT_SERVED})(?:\.\S*)?=.*",
         "settings that mean nothing here are unknown",
+    ),
+    (
+        ALL_OF_A_BROKER,
+        r"^\+(?:listeners|listener\.security\.protocol\.map|ssl\.key\.location|"
+        r"sasl\.enabled\.mechanisms|sasl\.oauthbearer\.expected\.audience)=.*",
+        "no controller listener and no GSSAPI; a key may have a file of its own",
     ),
     (
         ALL_OF_A_BROKER,
@@ -444,8 +450,8 @@ def write_table():
         f"`scripts/cli-tools`: the same commands, in this order, with the tools of each version "
         f"against Apache Kafka {BROKER_VERSION} and against uringlog. A cell tells the exit status "
         "and how many lines were printed; texts are compared without ids, addresses, times and "
-        "rates, and whatever the order of their lines. Everything that was printed is in "
-        "[cli-tools/](cli-tools/), with the differences in `differences.txt` of each version."
+        "rates, and whatever the order of their lines. [cli-tools/](cli-tools/) has the "
+        "`differences.txt` of each version; a run leaves the full transcripts there, too."
     )
     out = ["# Kafka's command line", "", wrapped(head), ""]
     out += ["| tools | date | commands | the same | differ for a named reason | differ |"]
@@ -493,7 +499,7 @@ def run_version(tools, commands, options):
     with tempfile.TemporaryDirectory(prefix="cli-tools-") as work:
         files = write_files(work)
         ours = Uringlog(
-            Path(work) / "uringlog", options.binary, options.engine, "page-cache", 1
+            Path(work) / "uringlog", options.binary, options.engine, "page-cache", options.shards
         )
         sides = [
             Side("kafka", StockKafka(Path(work) / "kafka", 1, DEFAULTS), files, tools),
@@ -516,6 +522,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", type=Path, default=lib.ROOT / "target/release/uringlog")
     parser.add_argument("--engine", default="auto")
+    parser.add_argument("--shards", type=int, default=4)
     parser.add_argument("--tools", metavar="VERSION,...", default=",".join(TOOLS_VERSIONS),
                         help=f"versions of Kafka's tools ({','.join(TOOLS_VERSIONS)})")
     parser.add_argument("--only", metavar="GROUP,...", help="these groups of commands alone")

@@ -12,6 +12,7 @@ import subprocess
 import time
 
 import lib
+import locked
 from lib import CODECS, PARTITIONS
 
 GROUPS = {"OffsetCommit", "OffsetFetch", "JoinGroup", "ListGroups", "DescribeGroups"}
@@ -234,7 +235,7 @@ def check_isolation(cli, report, bootstrap):
 
     topic = lib.topic_name("cli-isolation")
     cli.out(f"topic create {topic} --partitions 1")
-    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": topic})
+    producer = Producer({"bootstrap.servers": bootstrap, **locked.rdkafka(), "transactional.id": topic})
     producer.init_transactions(lib.DEADLINE_S)
     for value, end_it in (
         ("a", producer.commit_transaction),

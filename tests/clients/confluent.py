@@ -10,6 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec, ResourceType
 
 import lib
+import locked
 import suite
 from lib import Record, Refused
 
@@ -27,6 +28,7 @@ class Confluent:
     def __init__(self, bootstrap):
         self.common = {
             "bootstrap.servers": bootstrap,
+            **locked.rdkafka(),
             "log_level": 2,
             "topic.metadata.refresh.interval.ms": 5000,
         }
@@ -291,9 +293,10 @@ def record_of(message):
 # A process of its own: librdkafka 2.16 crashes when a coordinator is named and has no OffsetFetch.
 STORED = """
 import sys
+import locked
 from confluent_kafka import OFFSET_STORED, Consumer, TopicPartition
 consumer = Consumer({"bootstrap.servers": sys.argv[1], "group.id": "stored",
-                     "enable.auto.commit": False, "log_level": 2})
+                     "enable.auto.commit": False, "log_level": 2, **locked.rdkafka()})
 consumer.assign([TopicPartition(sys.argv[2], 0, OFFSET_STORED)])
 consumer.poll(2)
 consumer.close()
@@ -305,7 +308,10 @@ def check_stored_offset(adapter, report, bootstrap):
     topic = lib.topic_name("confluent", "stored")
     suite.ready_topic(adapter, topic, 1)
     ended = subprocess.run(
-        [sys.executable, "-c", STORED, bootstrap, topic], timeout=lib.DEADLINE_S, check=False
+        [sys.executable, "-c", STORED, bootstrap, topic],
+        cwd=lib.ROOT / "tests" / "clients",
+        timeout=lib.DEADLINE_S,
+        check=False,
     )
     report.equal("exit status of a consumer of stored offsets", ended.returncode, 0)
 

@@ -23,6 +23,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import lib
+import locked
 from lib import Refused
 from java import Tools
 
@@ -52,6 +53,7 @@ class Member:
         self.consumer = Consumer(
             {
                 "bootstrap.servers": bootstrap,
+                **locked.rdkafka(),
                 "group.id": group,
                 "auto.offset.reset": "earliest",
                 "enable.auto.commit": False,
@@ -113,7 +115,7 @@ def wait_for_shares(report, what, members, wanted):
 
 
 def produce(bootstrap, topic, count, start=0):
-    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 5, "log_level": 0})
+    producer = Producer({"bootstrap.servers": bootstrap, **locked.rdkafka(), "linger.ms": 5, "log_level": 0})
     for number in range(start, start + count):
         while True:
             try:
@@ -135,7 +137,7 @@ class Checks:
     def admin(self):
         """A new one each time: one that has seen its broker die may never send again what asks
         for a group's coordinator, with Kafka, too."""
-        self.client = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        self.client = AdminClient({"bootstrap.servers": self.bootstrap, **locked.rdkafka(), "log_level": 0})
         return self.client
 
     def topic(self, label):
@@ -209,7 +211,7 @@ class Checks:
     def refuse_while_running(self, way, group, topic):
         """Strangers' commits, deletions of what is in use."""
         report = self.report
-        stranger = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group})
+        stranger = Consumer({"bootstrap.servers": self.bootstrap, **locked.rdkafka(), "group.id": group})
         offsets = [TopicPartition(topic, 0, 0)]
         self.refused(
             f"{way}: a stranger's commit",
@@ -303,6 +305,7 @@ class Checks:
             KafkaConsumer(
                 topic,
                 bootstrap_servers=self.bootstrap,
+                **locked.kafka_python(),
                 group_id=group,
                 auto_offset_reset="earliest",
                 session_timeout_ms=SESSION_MS,
@@ -432,7 +435,8 @@ class Checks:
             "__consumer_offsets",
             "--from-beginning",
             "--timeout-ms",
-            "5000",
+            # It runs while a cold JVM logs in three times.
+            "15000" if locked.is_on() else "5000",
             "--formatter",
         ]
         package = "org.apache.kafka.tools.consumer."

@@ -11,6 +11,7 @@ import time
 from collections import Counter
 
 import lib
+import locked
 
 PARTITIONS = 2
 HEADERS = "source:console,part:two"
@@ -35,7 +36,8 @@ class Tools:
 
     def run(self, tool, *arguments, stdin=b""):
         answer = lib.run(
-            [lib.KAFKA, tool, "--bootstrap-server", self.bootstrap, *arguments], stdin=stdin
+            [lib.KAFKA, tool, "--bootstrap-server", self.bootstrap, *locked.java(), *arguments],
+            stdin=stdin,
         )
         return answer.returncode, answer.stdout.decode(), answer.stderr.decode()
 

@@ -12,6 +12,7 @@ import subprocess
 import time
 
 import lib
+import locked
 import suite
 from confluent import Confluent
 from java import Tools
@@ -53,7 +54,7 @@ def check_copier(report, client, arguments):
     client.produce(source, records, "all", "none", True)
     started = time.monotonic()
     restarts = Restarts(arguments.midway, arguments.kills if arguments.midway else 0)
-    command = copy_command(bootstrap, source, target, lib.topic_name("copier"))
+    command = copy_command(locked.open_address() or bootstrap, source, target, lib.topic_name("copier"))
     process = subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, stdin=subprocess.DEVNULL
     )
@@ -82,7 +83,7 @@ def check_perf(report, client, tools):
         [
             lib.KAFKA,
             "producer-perf",
-            *("--bootstrap-server", tools.bootstrap, "--topic", topic),
+            *("--bootstrap-server", tools.bootstrap, "--topic", topic, *locked.java()),
             *("--num-records", str(PERF_RECORDS), "--record-size", "100", "--throughput", "-1"),
             *("--transactional-id", name, "--transaction-duration-ms", "50"),
         ]

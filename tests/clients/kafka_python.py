@@ -10,6 +10,7 @@ from kafka.admin import ConfigResource, ConfigResourceType, OffsetSpec
 from kafka.errors import KafkaError, KafkaTimeoutError, UnknownTopicOrPartitionError
 
 import lib
+import locked
 import suite
 from lib import Record, Refused
 
@@ -32,7 +33,7 @@ class KafkaPython:
 
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
-        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap)
+        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap, **locked.kafka_python())
         self.asking = self.consumer()
 
     def versions(self):
@@ -42,6 +43,7 @@ class KafkaPython:
     def consumer(self, fetch_bytes=1 << 20):
         return KafkaConsumer(
             bootstrap_servers=self.bootstrap,
+            **locked.kafka_python(),
             group_id=None,
             enable_auto_commit=False,
             auto_offset_reset="none",
@@ -109,7 +111,7 @@ class KafkaPython:
     # Producing.
 
     def producer(self, **more):
-        return KafkaProducer(bootstrap_servers=self.bootstrap, linger_ms=5, **more)
+        return KafkaProducer(bootstrap_servers=self.bootstrap, **locked.kafka_python(), linger_ms=5, **more)
 
     def produce(self, topic, records, acks, codec, idempotent):
         producer = self.producer(

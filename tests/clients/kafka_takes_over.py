@@ -26,6 +26,7 @@ from pathlib import Path
 
 import dump
 import lib
+import locked
 import server
 import suite
 from confluent import Confluent
@@ -237,6 +238,7 @@ def body(arguments):
         report.step(f"written and stopped in {seconds:.1f} s")
         if arguments.stock:
             merge_brokers(source.dirs[0] / "data", source.dirs[1] / "data")
+        locked.turn_off()
         take_over(report, source.data, work, written)
     finally:
         source.kill()

@@ -9,6 +9,7 @@ import json
 import time
 
 import lib
+import locked
 import suite
 from confluent import Confluent
 from lib import CODECS, PARTITIONS, Record
@@ -28,7 +29,7 @@ class Kcat:
         self.bootstrap = bootstrap
 
     def run(self, *arguments, stdin=b""):
-        return lib.run(["kcat", "-b", self.bootstrap, *arguments], stdin=stdin)
+        return lib.run(["kcat", "-b", self.bootstrap, *locked.kcat(), *arguments], stdin=stdin)
 
     def lines(self, *arguments):
         answer = self.run(*arguments)

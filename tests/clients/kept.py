@@ -1,6 +1,6 @@
 """The histories of tests/golden as uringlog has repeated them, put into a data directory of its.
 
-`cargo test --test golden` with GOLDEN_KEEP leaves a folder for each partition: what the log wrote,
+`cargo test --test log golden::` with GOLDEN_KEEP leaves a folder for each partition: what the log wrote,
 with transactions, deleted records, expired segments, restarts, recovery from damage. Each becomes
 partition 0 of a topic of its own: uringlog makes the topics, stops, and the files of the partition
 are replaced, all but the one that has the topic's id.

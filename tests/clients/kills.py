@@ -13,6 +13,7 @@ import time
 from confluent_kafka import Producer
 
 import lib
+import locked
 import suite
 from confluent import Confluent
 
@@ -53,6 +54,7 @@ def produce(bootstrap, topic, restarts):
     producer = Producer(
         {
             "bootstrap.servers": bootstrap,
+            **locked.rdkafka(),
             "log_level": 0,
             "acks": "all",
             "enable.idempotence": True,

@@ -212,9 +212,24 @@ def free_port(neighbours=2):
     low = int(re.match(r"\d+", Path("/proc/sys/net/ipv4/ip_local_port_range").read_text())[0])
     for _ in range(1000):
         port = random.SystemRandom().randrange(max(1025, low - 12_000), low - neighbours)
-        if all(can_bind(port + i) for i in range(neighbours)):
+        if all(can_bind(port + i) and claim(port + i) for i in range(neighbours)):
             return port
     raise RuntimeError("no free ports found")
+
+
+CLAIMS = []
+
+
+def claim(port):
+    """Keeps other scripts from choosing the port while its server is down, until this one ends."""
+    name = socket.socket(socket.AF_UNIX)
+    try:
+        name.bind(f"\0uringlog-test-port-{port}")
+    except OSError:
+        name.close()
+        return False
+    CLAIMS.append(name)
+    return True
 
 
 def can_bind(port):

@@ -4,13 +4,19 @@
 Each cell starts a server of its own on a new directory, runs one client script against it, stops
 the server with SIGTERM (exit status 0 is required), and lets kafka-dump-log read every segment
 and index of the directory. Auto-creation of topics is off in the cells with the plain-file
-engine, so both answers are checked.
+engine, so both answers are checked. Cells mostly wait for timeouts and rebalances, so several run
+side by side; each prints its lines when it is over.
 """
 
 import argparse
+import contextlib
+import functools
+import io
 import itertools
+import multiprocessing
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -20,10 +26,11 @@ from pathlib import Path
 
 import dump
 import lib
+import locked
 import server
 
 HERE = Path(__file__).resolve().parent
-ENGINES, TIERS, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2)
+ENGINES, TIERS, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2, 4)
 # What a cell runs: script and arguments.
 CLIENTS = {
     "confluent": ["confluent.py"],
@@ -40,7 +47,10 @@ CLIENTS = {
     "command-line": ["command_line.py"],
     "bad-input": ["bad_input.py"],
     "topic-changes": ["topic_changes.py"],
+    "doors": ["doors.py"],
 }
+# These start their servers themselves.
+OWN_SERVER = ("takeover", "doors")
 # Ten thousand groups, each of which would wait for more members; transactions of the dead.
 SETTINGS = {
     "bad-input": [
@@ -48,35 +58,38 @@ SETTINGS = {
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
     ]
 }
-Cell = namedtuple("Cell", "client engine tier shards")
+Cell = namedtuple("Cell", "client engine tier shards is_locked", defaults=[False])
 # Every client, engine, tier and shard count, and every pair of the last three, at least once.
 QUICK = (
     Cell("confluent", "uring", "device", 2),
     Cell("kafka-python", "plain-file", "page-cache", 2),
     Cell("kcat", "uring", "page-cache", 1),
     Cell("java", "plain-file", "device", 1),
-    Cell("flights", "uring", "device", 2),
+    Cell("flights", "uring", "device", 2, is_locked=True),
     Cell("flights-back", "plain-file", "page-cache", 1),
-    Cell("kills", "uring", "device", 2),
+    Cell("kills", "uring", "device", 4),
     Cell("groups", "uring", "device", 2),
-    Cell("transactions", "uring", "device", 2),
+    Cell("transactions", "uring", "device", 4),
     Cell("java-transactions", "plain-file", "page-cache", 2),
     Cell("takeover", "uring", "device", 2),
-    Cell("command-line", "uring", "device", 2),
+    Cell("command-line", "uring", "device", 2, is_locked=True),
     Cell("bad-input", "uring", "page-cache", 2),
     Cell("topic-changes", "uring", "device", 2),
+    Cell("doors", "uring", "page-cache", 2),
 )
 CELL_S = 1200
+# These begin first, so that none of them is left to run alone at the end.
+LONG = ("groups", "transactions", "bad-input", "java", "command-line")
 
 
 def full():
     cells = [Cell(*cell) for cell in itertools.product(CLIENTS, ENGINES, TIERS, SHARDS)]
-    return [cell for cell in cells if cell.client != "takeover" or cell.shards == 2]
+    return [cell for cell in cells if cell.client not in OWN_SERVER or cell.shards == 2]
 
 
 def name_of(cell):
     shards = "1 shard" if cell.shards == 1 else f"{cell.shards} shards"
-    return f"{cell.client} {cell.engine} {cell.tier} {shards}"
+    return f"{cell.client}{' locked' * cell.is_locked} {cell.engine} {cell.tier} {shards}"
 
 
 def build_server(cell, work, arguments):
@@ -98,9 +111,9 @@ def build_server(cell, work, arguments):
 def client_command(cell, arguments, under_test):
     script, *more = CLIENTS[cell.client]
     command = [sys.executable, str(HERE / script), *more, "--records", str(arguments.records)]
-    if cell.client == "takeover":
+    if cell.client in OWN_SERVER:
         origin = (
-            ["--stock"]
+            ["--stock", "--binary", str(arguments.binary)]
             if cell.engine == "stock"
             else [
                 "--binary",
@@ -148,7 +161,11 @@ def run_cell(cell, work, arguments):
     work.mkdir(parents=True)
     report = lib.Report(name_of(cell))
     log = work / "client.log"
-    if cell.client == "takeover":
+    locked.turn_off()
+    if cell.is_locked:
+        beside = f"127.0.0.1:{lib.free_port(1)}" if cell.client == "java-transactions" else ""
+        locked.turn_on(work / "lock", beside)
+    if cell.client in OWN_SERVER:
         command = client_command(cell, arguments, None) + ["--work", str(work)]
         report.equal("the client's exit status", run_client(command, log), 0)
         return conclude(report, log, None)
@@ -172,6 +189,22 @@ def run_cell(cell, work, arguments):
     return conclude(report, log, getattr(under_test, "log", None))
 
 
+def run_captured(cell, work, arguments):
+    """In a process of the pool: the cell's row of the summary, and what it printed."""
+    # After Ctrl-C the pool sends SIGTERM, which must run the `finally` that ends the server.
+    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    folder = work / name_of(cell).replace(" ", "-")
+    started = time.monotonic()
+    with contextlib.redirect_stdout(io.StringIO()) as printed:
+        print(f"== {name_of(cell)}")
+        passed = run_cell(cell, folder, arguments)
+    minutes = (time.monotonic() - started) / 60
+    if passed and not arguments.keep:
+        shutil.rmtree(folder)
+    return (cell, passed, minutes), printed.getvalue()
+
+
 def conclude(report, log, server_log):
     if report.failed:
         for path in filter(None, (log, server_log)):
@@ -188,6 +221,8 @@ def choose(arguments):
         others = [client for client in CLIENTS if client != "kills"]
         return [Cell(client, "stock", "page-cache", 2) for client in arguments.clients or others]
     cells = full() if arguments.full else list(QUICK)
+    if arguments.locked:
+        cells = [cell._replace(is_locked=True) for cell in cells if cell.client != "doors"]
     for field, wanted in (
         ("client", arguments.clients),
         ("engine", arguments.engines),
@@ -213,6 +248,10 @@ def parse():
     parser.add_argument(
         "--stock", action="store_true", help="two stock Kafka brokers instead of uringlog"
     )
+    parser.add_argument(
+        "--locked", action="store_true", help="all over SASL_SSL, with SCRAM and the authorizer"
+    )
+    parser.add_argument("--jobs", type=int, default=3, help="cells side by side (3)")
     parser.add_argument("--list", action="store_true", help="print the cells and end")
     parser.add_argument("--binary", type=Path, default=default_binary(), help="uringlog's binary")
     parser.add_argument("--records", type=int, default=100_000, help="records per cell at least")
@@ -237,7 +276,7 @@ def main():
     if arguments.list:
         print("\n".join(map(name_of, cells)))
         return 0
-    needs_binary = any(it.engine != "stock" or it.client == "command-line" for it in cells)
+    needs_binary = any(it.engine != "stock" or it.client in ("command-line", "doors") for it in cells)
     if needs_binary and not os.access(arguments.binary, os.X_OK):
         print(
             f"{arguments.binary} is missing: run `cargo build --release`, or name one with --binary"
@@ -245,14 +284,12 @@ def main():
         return 2
     work = Path(tempfile.mkdtemp(prefix="uringlog-matrix-", dir=arguments.work))
     results = []
-    for cell in cells:
-        print(f"== {name_of(cell)}", flush=True)
-        folder = work / name_of(cell).replace(" ", "-")
-        started = time.monotonic()
-        passed = run_cell(cell, folder, arguments)
-        results.append((cell, passed, (time.monotonic() - started) / 60))
-        if passed and not arguments.keep:
-            shutil.rmtree(folder)
+    run = functools.partial(run_captured, work=work, arguments=arguments)
+    cells.sort(key=lambda cell: cell.client not in LONG)
+    with multiprocessing.Pool(arguments.jobs) as pool:
+        for result, printed in pool.imap_unordered(run, cells):
+            print(printed, end="", flush=True)
+            results.append(result)
     return summary(results, work)
 
 

@@ -6,6 +6,8 @@ Only the fixed (not flexible) versions, but for ConsumerGroupHeartbeat, which ha
 import socket
 import struct
 
+import lib
+import locked
 from archives import crc32c
 
 PRODUCE, METADATA, CREATE_TOPICS, DELETE_RECORDS, INIT_PRODUCER_ID = 0, 3, 19, 21, 22
@@ -13,6 +15,7 @@ ADD_PARTITIONS_TO_TXN, END_TXN, CREATE_PARTITIONS = 24, 26, 37
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
 JOIN, HEARTBEAT, LEAVE, SYNC, LIST_GROUPS = 11, 12, 13, 14, 16
 CONSUMER_HEARTBEAT = 68
+SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 
 
 def i8(value):
@@ -111,6 +114,23 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.number = 0
         self.is_flexible = False
+        if locked.is_on():
+            self.socket = locked.encrypted(self.socket)
+            self.handshake(locked.MECHANISM)
+            locked.scram(self.authenticate)
+
+    def handshake(self, mechanism, version=1):
+        """The error, and the mechanisms that there are."""
+        answer = self.ask(SASL_HANDSHAKE, version, text(mechanism))
+        return answer.i16(), sorted(answer.text() for _ in range(answer.i32()))
+
+    def authenticate(self, token):
+        answer = self.ask(SASL_AUTHENTICATE, 1, blob(token))
+        code, message, reply = answer.i16(), answer.text(), answer.blob()
+        self.lifetime_ms = answer.i64()
+        if code:
+            raise lib.Refused(code, message)
+        return reply
 
     def send(self, key, version, body, is_flexible=False, client="raw"):
         self.number += 1

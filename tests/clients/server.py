@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 import lib
+import locked
 
 START_S = 30
 # The issue asks for an orderly stop below one second; a loaded test machine gets more, and the
@@ -46,6 +47,8 @@ class Uringlog:
             "--shards",
             str(shards),
         ]
+        if locked.is_on():
+            settings = [*locked.server_settings(self.bootstrap), *settings]
         for setting in settings:
             self.command += ["--set", setting]
         self.restart_command = shlex.join(
@@ -54,7 +57,10 @@ class Uringlog:
 
     def start(self):
         self.work.mkdir(parents=True, exist_ok=True)
-        return start_process(self.work, self.command, self.port, self.shards)
+        seconds = start_process(self.work, self.command, self.port, self.shards)
+        if locked.is_on():
+            locked.let_in(self.command[0], self.bootstrap)
+        return seconds
 
     def stop(self):
         """Orderly stop of the process that runs now (a script may have restarted it). Returns
@@ -96,7 +102,9 @@ def start_process(work, command, port, shards):
     lib.wait_until(pid_file.exists, "the server's process", START_S, 0.005)
     pid = int(pid_file.read_text())
     began = time.monotonic()
-    while not all(lib.accepts(port + shard) for shard in range(shards)):
+    # Several listeners have no further ports for the shards.
+    ports = 1 if locked.open_address() else shards
+    while not all(lib.accepts(port + shard) for shard in range(ports)):
         if not alive(pid) or time.monotonic() > began + START_S:
             raise RuntimeError(
                 f"the server did not start: {(work / 'server.log').read_text()[-3000:]}"

@@ -6,6 +6,7 @@ real Kafka) first, whose answers are the expected ones.
 import time
 
 import lib
+import locked
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
@@ -15,7 +16,7 @@ PROTOCOLS = ("classic", "consumer")
 class Broker:
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
-        self.admin = AdminClient({"bootstrap.servers": bootstrap})
+        self.admin = AdminClient({"bootstrap.servers": bootstrap, **locked.rdkafka()})
         self.found = {}
 
     def note(self, what, answer):
@@ -33,8 +34,11 @@ class Broker:
     def delete(self, topic):
         self.admin.delete_topics([topic])[topic].result()
 
+    def topics(self):
+        return self.admin.list_topics(timeout=30).topics
+
     def producer(self, **more):
-        return Producer({"bootstrap.servers": self.bootstrap, "linger.ms": 0, **more})
+        return Producer({"bootstrap.servers": self.bootstrap, **locked.rdkafka(), "linger.ms": 0, **more})
 
     def send(self, topic, *values, partitions=2):
         producer, failed = self.producer(), []
@@ -44,7 +48,7 @@ class Broker:
         assert producer.flush(60) == 0 and not failed, failed
 
     def consumer(self, group, protocol):
-        settings = {"bootstrap.servers": self.bootstrap, "group.id": group,
+        settings = {"bootstrap.servers": self.bootstrap, **locked.rdkafka(), "group.id": group,
                     "group.protocol": protocol, "auto.offset.reset": "earliest",
                     "enable.auto.commit": False, "topic.metadata.refresh.interval.ms": 1000,
                     "isolation.level": "read_committed"}
@@ -139,7 +143,7 @@ def deleted_under_a_transaction(broker):
             producer.produce(topic, round_, partition=0)
         producer.flush(60)
         broker.delete(gone)
-        time.sleep(1)
+        lib.wait_until(lambda: gone not in broker.topics(), f"{gone} to be gone")
         broker.note(f"{round_} without one of the topics", attempt(lambda: end(60)))
         broker.create(gone)
     producer.begin_transaction()
@@ -167,7 +171,7 @@ def made_anew_under_a_producer(broker):
     send("b")
     broker.delete(topic)
     broker.create(topic)
-    time.sleep(2)
+    lib.wait_until(lambda: topic in broker.topics(), f"{topic} to be known")
     send("c")
     broker.note("offsets over a topic that was made anew", said)
 

@@ -14,6 +14,7 @@ import time
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Producer, TopicPartition
 
 import lib
+import locked
 import suite
 from confluent import Confluent
 from kills import Restarts
@@ -32,6 +33,7 @@ def producer(bootstrap, name, **more):
     made = Producer(
         {
             "bootstrap.servers": bootstrap,
+            **locked.rdkafka(),
             "log_level": 0,
             "transactional.id": name,
             "linger.ms": 5,
@@ -62,6 +64,7 @@ def values_of(bootstrap, topic, level, until):
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
+            **locked.rdkafka(),
             "log_level": 0,
             "group.id": "reading",
             "enable.auto.commit": False,
@@ -89,6 +92,7 @@ def ends(bootstrap, topic, level="read_uncommitted"):
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
+            **locked.rdkafka(),
             "log_level": 0,
             "group.id": "asking",
             "isolation.level": level,
@@ -155,7 +159,7 @@ def check_open(report, where, state):
     making.begin_transaction()
     making.produce(topic, b"open", partition=0)
     making.flush(60)
-    outside = Producer({"bootstrap.servers": bootstrap, "log_level": 0})
+    outside = Producer({"bootstrap.servers": bootstrap, **locked.rdkafka(), "log_level": 0})
     outside.produce(topic, b"outside", partition=0)
     outside.flush(60)
     report.equal("the stable end while it is open", stable_ends(bootstrap, topic)[0], before[0])
@@ -201,7 +205,7 @@ def check_dead_client(report, client, bootstrap):
     dead.begin_transaction()
     dead.produce(topic, b"of the dead", partition=2)
     dead.flush(60)
-    outside = Producer({"bootstrap.servers": bootstrap, "log_level": 0})
+    outside = Producer({"bootstrap.servers": bootstrap, **locked.rdkafka(), "log_level": 0})
     outside.produce(topic, b"of the living", partition=2)
     outside.flush(60)
     started = time.monotonic()
@@ -235,6 +239,7 @@ class Copier:
         self.consumer = Consumer(
             {
                 "bootstrap.servers": bootstrap,
+                **locked.rdkafka(),
                 "log_level": 0,
                 "group.id": self.group,
                 "enable.auto.commit": False,

@@ -22,7 +22,7 @@ fn five_records(server: &Serving) -> i64 {
     while now_ms() <= midway {
         std::thread::yield_now();
     }
-    server.feed("produce t -K : -H x=1 -H y=2", b"d:3\n4\n");
+    server.feed("produce t -K : --allow-missing-key -H x=1 -H y=2", b"d:3\n4\n");
     midway
 }
 

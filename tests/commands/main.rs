@@ -1,15 +1,23 @@
-//! The commands against a server of their own, as a user runs them.
+//! The commands as a user runs them: against a server of their own, or on directories.
 //!
 //! What needs groups is checked by `tests/clients/command_line.py`, against a stock Kafka too.
 
+mod acls;
+#[path = "../support/archives.rs"]
+mod archives;
+mod configuration;
 mod consuming;
-
+mod doctor;
+mod dump;
 mod errors;
-
+mod examples;
+mod explain;
+mod groups;
 mod manual;
-
 mod producing;
-
+mod repair;
 mod serving;
-
+mod starting;
+mod terminal;
 mod topics;
+mod verify;

@@ -46,7 +46,8 @@ fn pages_name_what_the_commands_take() {
     assert_eq!(written.fine(), "");
     let page = |name: &str| std::fs::read_to_string(path.join(name)).expect("it was written");
     let consume = page("uringlog-consume.1");
-    for option in ["\\-\\-follow", "\\-\\-group", "\\-\\-until", "URINGLOG_BOOTSTRAP"] {
+    for option in ["\\-\\-follow", "\\-\\-group", "\\-\\-until", "URINGLOG_BOOTSTRAP", "Examples:"]
+    {
         assert!(consume.contains(option), "{option}");
     }
     assert!(page("uringlog.1").contains("uringlog\\-consume(1)"));

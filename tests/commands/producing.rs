@@ -1,6 +1,6 @@
 //! `uringlog produce` and `uringlog bench`.
 
-use crate::serving::Serving;
+use crate::serving::{Serving, said};
 
 /// The process once ended before its batches had left.
 #[test]
@@ -65,4 +65,42 @@ fn bench_sends_and_reads_what_it_is_told() {
     assert_eq!(server.json("bench consume t")["records"], 500);
     let shown = server.fine("bench consume t");
     assert!(shown.starts_with("consumed 500 records, ") && shown.contains("LATENCY"), "{shown}");
+}
+
+#[test]
+fn a_line_without_its_key_ends_the_run_behind_the_lines_before() {
+    let server = Serving::with_topic("t");
+    let input = "\u{feff}a\t1\r\n\r\nb\t\r\nno key\r\nc\t3\r\n";
+    let error = said(server.command(r"produce t -Z -K \t"), input.as_bytes()).failed();
+    assert!(
+        error.starts_with("2 records") && error.contains("line 4: no key separator"),
+        "{error}"
+    );
+    let error = said(server.command("produce t"), b"\xff\xfea\0\r\0\n\0").failed();
+    assert!(error.contains("UTF-16"), "{error}");
+    assert_eq!(server.fine("consume t --format %k=%s/%S;"), "a=1/1;b=/-1;");
+}
+
+#[test]
+fn a_file_can_be_one_record() {
+    let server = Serving::with_topic("t");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let (path, text) = (file.path().display(), "\0binary\r\n".repeat(40_000));
+    std::fs::write(&file, &text).expect("written");
+    server.fine(&format!("produce t --whole --key k {path} {path}"));
+    assert!(server.fine("consume t --format %k%s") == format!("k{text}k{text}"));
+    assert!(server.say(&format!("produce t {path}")).err.contains("looks binary"));
+}
+
+/// By chance this fails once in 4^19 runs.
+#[test]
+fn short_runs_without_keys_spread() {
+    let server = Serving::start();
+    server.fine("topic create t --partitions 4");
+    let has_spread = |_| {
+        server.feed("produce t", b"x\n");
+        let used = server.fine("consume t --format %p").into_bytes();
+        used.iter().any(|partition| *partition != used[0])
+    };
+    assert!((0..20).any(has_spread));
 }

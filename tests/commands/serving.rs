@@ -39,14 +39,29 @@ impl Said {
 
 impl Serving {
     pub fn start() -> Serving {
+        Serving::with_options(&[])
+    }
+
+    /// With ACLs, which don't bind the commands of the tests.
+    pub fn with_authorizer() -> Serving {
+        let class = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        Serving::with_options(&["--set", class, "--set", "super.users=User:ANONYMOUS"])
+    }
+
+    fn with_options(options: &[&str]) -> Serving {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut child = Command::new(PROGRAM)
             .args(["serve", "--listen", "127.0.0.1:0", "--shards", "1"])
             .args(["--set", "journal.bytes=4194304", "--dir"])
             .arg(directory.path())
+            .args(options)
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("the program is built");
+        // By way of eprintln, so that it is shown only when the test fails.
+        let log = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+        std::thread::spawn(|| log.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
         let out = child.stdout.take().expect("it is piped");
         let lines = BufReader::new(out).lines().map(|line| line.expect("text"));
         let ready = lines.take(2).find(|line| line.starts_with("ready: ")).expect("a line");

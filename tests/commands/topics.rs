@@ -106,3 +106,18 @@ fn colours_are_for_terminals() {
     assert!(!on_a_terminal(&server, "topic describe t --color never", "").contains(ESCAPE));
     assert!(!on_a_terminal(&server, "topic list --json", "").contains(ESCAPE));
 }
+
+#[test]
+fn a_dry_run_shows_the_outcome_and_deletes_nothing() {
+    let server = Serving::with_topic("t");
+    server.feed("produce t", b"1\n2\n3\n");
+    assert_eq!(server.fine("topic delete t --dry-run"), "would delete topic t\n");
+    server.say("topic trim t --before 4 --dry-run").failed();
+    for (before, left, count) in [("1", "1\n2\n3\n", "1 offset"), ("latest", "2\n3\n", "2 offsets")]
+    {
+        let dry = server.say(&format!("topic trim t --before {before} --dry-run"));
+        assert_eq!(dry.err, format!("would delete the records at {count}\n"));
+        assert_eq!(server.fine("consume t"), left);
+        assert_eq!(server.fine(&format!("topic trim t --before {before}")), dry.out);
+    }
+}

@@ -43,9 +43,9 @@ SETTINGS = (
 )
 
 
-# Shards of uringlog: two are two brokers to a client.
-SHARDS = {"uringlog": 1, "uringlog-2": 2}
-TITLES = {"kafka": "Kafka", "uringlog": "uringlog", "uringlog-2": "uringlog, 2 shards"}
+SHARDS = {"uringlog": 1, "uringlog-2": 2, "uringlog-4": 4}
+TITLES = {"kafka": "Kafka", "uringlog": "uringlog", "uringlog-2": "uringlog, 2 shards",
+          "uringlog-4": "uringlog, 4 shards"}
 
 
 def broker(suite, name, work, binary):
@@ -123,15 +123,10 @@ def counts(cases, name):
 
 # Why a case fails where Kafka with one node passes, when it is no fault to be mended there.
 EXPLAINED = {
-    ("0081-admin", "uringlog-2"):
-        "it names the broker of each new partition; which shard a partition belongs to is decided "
-        "by uringlog",
     ("0118-commit_rebalance", "uringlog-2"):
         "a race of the test, which Kafka loses too: with no delay before a group's first "
         "generation the consumer that is closed may be alone in it, and commits while the other "
         "joins; with the delay (full mode) it passes",
-    ("test_admin_integration.py::test_alter_partition_reassignments", "uringlog-2"):
-        "it asks for a replica on every broker; shards are brokers of one replica",
 }
 
 

@@ -398,7 +398,7 @@ class JavaCheckers:
                   "--topic", topic], work, 60)
         command = [lib.KAFKA, "java", "org.apache.kafka.tools.ClientCompatibilityTest",
                    "--topic", topic, "--bootstrap-server", broker.bootstrap, "--num-cluster-nodes",
-                   str(getattr(broker, "shards", 1)), "--expect-record-too-large-exception", "False", *flags]
+                   "1", "--expect-record-too-large-exception", "False", *flags]
         status, text = captured(command, work, 120)
         if status != 0:
             keep(out, "ClientCompatibilityTest", text)

@@ -26,6 +26,7 @@ import java.io.EOFException;
 import java.io.File;
 import java.io.IOException;
 import java.io.PrintStream;
+import java.net.InetAddress;
 import java.net.Socket;
 import java.net.SocketTimeoutException;
 import java.nio.ByteBuffer;
@@ -50,15 +51,17 @@ import java.util.TreeSet;
  * step {"api", "request", "save": {variable: pointer}, "version"?}. The test is sent at all versions,
  * each time after its own "before" at the highest ones. In requests "$name" stands for a saved value
  * and "{n}" for the number of the run. Beside the program each key is asked with an empty request at
- * each version, and at one version too many.
+ * each version, and at one version too many. A case with "sources": {name: loopback address} sends
+ * its test from each of them in turn, and a program with such cases has no empty requests.
  */
 public class Differ {
     static final ObjectMapper JSON = new ObjectMapper();
+    static final String HOME = "127.0.0.1";
     static final int ANSWER_MS = 12_000;
     /** Some empty requests have no answer: Produce asks for none, with acks=0. */
     static final int ANSWER_TO_NOTHING_MS = 4_000;
     /** What passes by itself: metadata, coordinators and endings that are still under way. */
-    static final Set<Integer> PASSING = Set.of(3, 5, 6, 14, 15, 51, 100);
+    static final Set<Integer> PASSING = Set.of(3, 5, 6, 14, 15, 16, 51, 100);
     /** How often is asked again, and how often for a topic, which may really not be there. */
     static final int TRIES = 40;
     static final int TRIES_OF_TOPICS = 5;
@@ -66,7 +69,7 @@ public class Differ {
     /** How often is Kafka asked again for what it may not have heard of yet, and the pause before. */
     static final int LATER = 3;
     static final int LATER_MS = 400;
-    /** Keys that are not offered on purpose: share groups, delegation tokens, telemetry. */
+    /** Keys that are not offered on purpose: share groups, telemetry. */
     static final Set<Integer> LEFT_OUT = new TreeSet<>();
     /** What differs between any two clusters, or between two moments. */
     static final Set<String> VOLATILE = Set.of("throttleTimeMs", "clusterId", "topicId", "host", "port",
@@ -76,7 +79,6 @@ public class Differ {
         "clientHost", "finalizedFeaturesEpoch");
 
     static {
-        for (int key = 38; key <= 41; key++) LEFT_OUT.add(key);
         for (int key = 76; key <= 81; key++) LEFT_OUT.add(key);
         for (int key = 83; key <= 92; key++) LEFT_OUT.add(key);
     }
@@ -88,6 +90,8 @@ public class Differ {
         final Map<String, JsonNode> saved = new HashMap<>();
         Socket socket;
         int correlation;
+        /** The loopback address that it connects from. */
+        String source = HOME;
 
         Side(String name, int port) {
             this.name = name;
@@ -96,7 +100,7 @@ public class Differ {
 
         void connect() throws IOException {
             close();
-            socket = new Socket("127.0.0.1", port);
+            socket = new Socket(HOME, port, InetAddress.getByName(source), 0);
             socket.setTcpNoDelay(true);
             socket.setSoTimeout(ANSWER_MS);
         }
@@ -211,6 +215,7 @@ public class Differ {
     final Side uringlog;
     final PrintStream out;
     int runs;
+    boolean waitsForTopics = true;
 
     Differ(Side kafka, Side uringlog, PrintStream out) {
         this.kafka = kafka;
@@ -284,10 +289,10 @@ public class Differ {
         return answer;
     }
 
-    static boolean isPassing(JsonNode answer, int tries) {
+    boolean isPassing(JsonNode answer, int tries) {
         for (JsonNode code : answer.findValues("errorCode")) {
             boolean isOfTopics = code.asInt() == 3 || code.asInt() == 100;
-            if (PASSING.contains(code.asInt()) && (!isOfTopics || tries < TRIES_OF_TOPICS)) return true;
+            if (PASSING.contains(code.asInt()) && (!isOfTopics || waitsForTopics && tries < TRIES_OF_TOPICS)) return true;
         }
         return false;
     }
@@ -315,6 +320,10 @@ public class Differ {
         for (int version = lowest; version <= highest; version++) {
             if (!api.isVersionEnabled((short) version, true)) continue;
             runs++;
+            if (test.has("sources")) {
+                runFromSources(test, api, (short) version);
+                continue;
+            }
             JsonNode[] answers = new JsonNode[2];
             for (int side = 0; side < 2; side++) {
                 Side of = side == 0 ? kafka : uringlog;
@@ -331,6 +340,39 @@ public class Differ {
                 of.close();
             }
             report(api, version, test.get("case").asText(), answers);
+        }
+    }
+
+    void runFromSources(JsonNode test, ApiKeys api, short version) throws IOException {
+        ObjectNode asked = test.get("test").deepCopy();
+        // A refusal has nothing that the next source could use.
+        asked.remove("save");
+        connectFrom(HOME);
+        for (Side of : List.of(kafka, uringlog)) {
+            for (JsonNode before : test.path("before")) step(before, versionOf(before), of);
+        }
+        int later = 0;
+        for (Map.Entry<String, JsonNode> source : test.get("sources").properties()) {
+            connectFrom(source.getValue().asText());
+            // Ours first: where it knows no such topic, Kafka need not be given time to hear of it.
+            waitsForTopics = false;
+            JsonNode ours = step(asked, version, uringlog);
+            waitsForTopics = ours.findValues("errorCode").stream().noneMatch(it -> PASSING.contains(it.asInt()));
+            JsonNode[] answers = {step(asked, version, kafka), ours};
+            for (; later < LATER && isRead(asked) && differ(answers); later++) {
+                pause(LATER_MS);
+                answers[0] = step(asked, version, kafka);
+            }
+            report(api, version, test.get("case").asText() + ", with " + source.getKey(), answers);
+        }
+        waitsForTopics = true;
+        connectFrom(HOME);
+    }
+
+    void connectFrom(String source) throws IOException {
+        for (Side of : List.of(kafka, uringlog)) {
+            of.source = source;
+            of.connect();
         }
     }
 
@@ -435,10 +477,12 @@ public class Differ {
         if (element.isTextual()) return element.asText();
         List<String> words = new ArrayList<>();
         for (String key : List.of("name", "topic", "topicName", "apiKey", "partitionIndex", "partition", "groupId",
-            "resourceName", "resourceType", "configName", "transactionalId", "nodeId", "source")) {
+            "resourceName", "resourceType", "configName", "transactionalId", "nodeId", "source", "patternType",
+                "principal", "operation", "permissionType")) {
             JsonNode value = element.path(key);
             if (value.isIntegralNumber() || value.isTextual()) words.add(value.asText());
         }
+        if (element.has("principal")) words.add(element.get("host").asText());
         return String.join(",", words);
     }
 
@@ -462,8 +506,11 @@ public class Differ {
                 if (LEFT_OUT.contains(key)) continue;
                 advertised.put(key, new short[] {(short) api.get("minVersion").asInt(), (short) api.get("maxVersion").asInt()});
             }
-            for (int key : new TreeSet<>(advertised.keySet())) differ.runEmpty(ApiKeys.forId(key), advertised.get(key));
-            for (JsonNode test : JSON.readTree(new File(arguments[2]))) differ.runCase(test, advertised);
+            JsonNode program = JSON.readTree(new File(arguments[2]));
+            if (program.findValue("sources") == null) {
+                for (int key : new TreeSet<>(advertised.keySet())) differ.runEmpty(ApiKeys.forId(key), advertised.get(key));
+            }
+            for (JsonNode test : program) differ.runCase(test, advertised);
         }
     }
 }

@@ -3,6 +3,7 @@
 
   differ.py --binary PATH [--out DIR]    asks both and writes results/differ.md
   differ.py --table DIR                  writes it from the answers that a run has left there
+  differ.py --acls ...                   the same with an authorizer: results/differ-acls.md
 
 Leaves DIR/differ.jsonl (every answer of both). Differences that explained.json gives a reason for
 are counted; any other is listed and makes the exit status 1. A rule there is a reason, the path of
@@ -23,16 +24,23 @@ sys.path.insert(0, str(HERE.parent / "clients"))
 
 import lib  # noqa: E402
 import program  # noqa: E402
+import rights  # noqa: E402
 import server  # noqa: E402
 
 RESULTS = lib.ROOT / "results" / "differ.md"
 HEAD = """# The same requests to Kafka and to uringlog
 
 Made by `scripts/differ`: {count} requests, every key and version of the table that Kafka 4.3.1 advertises (but for
-what is not offered here), the same bytes to a stock broker and to uringlog (one shard, page-cache tier); Kafka's own
+what is not offered here), the same bytes to a stock broker and to uringlog (four shards by default, page-cache tier); Kafka's own
 classes decode both answers. "A version too many" is asked as well. What differs between any two clusters (ids,
 addresses, times, sizes of disks) is compared only for being there. Reasons stand in `tests/differ/explained.json`,
 each with the fields that it is for.
+"""
+HEAD_OF_ACLS = """# The same requests with the same ACLs to Kafka and to uringlog
+
+Made by `scripts/differ --acls`: {count} requests to Kafka 4.3.1 with StandardAuthorizer and to
+uringlog, each case at every version and by each client of `tests/differ/rights.py`.
+Answers are compared as [without an authorizer](differ.md).
 """
 # Those that scripts/kafka gives its broker.
 SETTINGS = (
@@ -40,6 +48,8 @@ SETTINGS = (
     "transaction.state.log.num.partitions=4",
     "group.initial.rebalance.delay.ms=0",
 )
+# The records are years old: retention would delete them in the middle of a case.
+OF_BOTH = ("log.initial.task.delay.ms=86400000",)
 SHOWN = 100
 
 
@@ -89,12 +99,12 @@ def row(*cells):
     return "| " + " | ".join(map(str, cells)) + " |"
 
 
-def write_table(lines):
+def write_table(lines, acls):
     rows, reasons, unexplained = compared(lines)
     versions = defaultdict(set)
     for line in lines:
         versions[line["key"]].add(line["version"])
-    out = [HEAD.format(count=f"{len(lines):,}")]
+    out = [(HEAD_OF_ACLS if acls else HEAD).format(count=f"{len(lines):,}")]
     out += [row("key", "API", "versions", "answers", "same", "differ as explained", "differ")]
     out += ["|---|---|---|---|---|---|---|"]
     kinds = ("same", "explained", "unexplained")
@@ -108,14 +118,16 @@ def write_table(lines):
     out += [row(count, text) for text, count in often]
     out += ["", "What has no reason:" if unexplained else "Nothing differs without a reason."]
     out += ["", *(f"- {told(*it)}" for it in unexplained)] if unexplained else []
-    RESULTS.write_text("\n".join(out) + "\n")
+    (RESULTS.with_stem("differ-acls") if acls else RESULTS).write_text("\n".join(out) + "\n")
     return unexplained
 
 
-def run(work, binary, out):
-    ours = server.Uringlog(work / "ours", binary, "auto", "page-cache", 1, SETTINGS)
-    stock = server.StockKafka(work / "kafka", 1)
-    (work / "program.json").write_text(json.dumps(program.CASES))
+def run(work, binary, out, shards, acls):
+    more, cases = (rights.SETTINGS, rights.cases()) if acls else ((), program.CASES)
+    more += OF_BOTH
+    ours = server.Uringlog(work / "ours", binary, "auto", "page-cache", shards, SETTINGS + more)
+    stock = server.StockKafka(work / "kafka", 1, more)
+    (work / "program.json").write_text(json.dumps(cases))
     try:
         stock.start()
         ours.start()
@@ -136,16 +148,18 @@ def main():
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--binary", type=Path, help="uringlog's binary")
+    parser.add_argument("--shards", type=int, default=4)
     parser.add_argument("--out", type=Path, help="where the answers are left")
     parser.add_argument("--table", type=Path, metavar="DIR", help="asks nobody")
+    parser.add_argument("--acls", action="store_true", help="both brokers have an authorizer")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as work:
         out = (arguments.table or arguments.out or Path(work)) / "differ.jsonl"
         if not arguments.table:
             out.parent.mkdir(parents=True, exist_ok=True)
-            run(Path(work), arguments.binary, out)
+            run(Path(work), arguments.binary, out, arguments.shards, arguments.acls)
         lines = [json.loads(it) for it in out.read_text().splitlines()]
-    unexplained = write_table(lines)
+    unexplained = write_table(lines, arguments.acls)
     for it in unexplained:
         print(f"unexplained: {told(*it)}", file=sys.stderr)
     failed = len({id(line) for line, _ in unexplained})

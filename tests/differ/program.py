@@ -239,7 +239,7 @@ def offset_fetch(topics=(TOPIC,), partitions=(0, 1), **more):
     )
 
 
-def init_producer(transactional_id=None, timeout_ms=10000, **more):
+def init_producer(transactional_id=None, timeout_ms=900_000, **more):
     return step(
         "INIT_PRODUCER_ID",
         {

@@ -68,6 +68,9 @@ impl World {
     }
 
     fn appends(&mut self, slot: usize) {
+        if self.has_producers {
+            return (0..=self.random.below(6)).for_each(|_| self.transact(slot));
+        }
         let limit = self.settings.config.segment_bytes.0 * 9 / 10;
         let bytes = match self.random.below(10) {
             0..6 => 20 + self.random.below(600),
@@ -88,6 +91,10 @@ impl World {
     }
 
     fn work(&mut self) {
+        if self.random.one_in(2) {
+            self.tick();
+            self.pace();
+        }
         self.turn();
         match self.random.below(4) {
             0 => while self.reap(true) {},
@@ -109,21 +116,23 @@ impl World {
 
     fn retention(&mut self, slot: usize) {
         let now = self.now;
-        let Some(log) = &mut self.slots[slot].log else { return };
+        let Some(cursors) = self.log(slot).map(PartitionLog::cursors) else { return };
         match self.random.below(4) {
             0 | 1 => {
-                log.retain(now);
+                let (logs, number) = self.logs(slot);
+                logs.change(number, |log| log.retain(now));
             }
             2 => {
-                let (from, to) = (log.cursors().log_start, log.cursors().high_watermark);
+                let (from, to) = (cursors.log_start, cursors.high_watermark);
                 let to = Offset(from.0 + self.random.below(1 + to.0 - from.0));
-                log.advance_log_start(to).expect("up to the high watermark");
+                self.log_mut(slot).advance_log_start(to).expect("up to the high watermark");
             }
             _ => {
                 let ms = self.random.of(&[10, 6_000, 40_000]);
                 self.pass_time(ms);
             }
         }
+        self.tell(|| format!("retention: {:?}", self.log(slot).map(PartitionLog::cursors)));
         self.note(slot);
     }
 
@@ -144,10 +153,10 @@ impl World {
 
     fn retire(&mut self, slot: usize) {
         let name = World::deleted_name(self.slots[slot].index, self.slots[slot].number);
-        let Some(log) = self.slots[slot].log.as_mut().filter(|log| !log.is_in_flight()) else {
+        if self.log(slot).is_none_or(PartitionLog::is_in_flight) {
             return;
-        };
-        let plan = log.retire(Place { directory: World::root(), name });
+        }
+        let plan = self.log_mut(slot).retire(Place { directory: World::root(), name });
         self.slots[slot].phase = Phase::Retiring;
         self.disk.submit(plan);
     }
@@ -173,6 +182,7 @@ impl World {
             let journals = self.settings.journal_bytes.0 * u64::from(self.settings.shards);
             ByteCount(journals + self.random.below(60_000))
         });
+        self.tell(|| format!("space on the disk: {quota:?}"));
         self.disk.set_quota(quota);
         if quota.is_none() {
             self.resume();
@@ -181,6 +191,7 @@ impl World {
 
     fn fault(&mut self) {
         let nth = 1 + self.random.below(5);
+        self.tell(|| format!("write or sync number {nth} from here will fail"));
         match self.random.below(6) {
             0 | 1 => {
                 self.may_gap = true;
@@ -200,27 +211,24 @@ impl World {
     /// Brings read-only logs back, where nothing stands against it.
     pub fn resume(&mut self) {
         let is_read_only = |log: &PartitionLog| matches!(log.state(), LogState::ReadOnly(_));
-        let is_wanted = self.slots.iter().any(|slot| slot.log.as_ref().is_some_and(is_read_only));
+        let is_wanted = (0..self.slots.len()).any(|slot| self.log(slot).is_some_and(is_read_only));
         if !is_wanted {
             return;
         }
         self.drain();
         for slot in 0..self.slots.len() {
-            let (now, journal) = (self.now, self.journal_of(slot));
-            let Some(log) = &mut self.slots[slot].log else { continue };
-            if let Some(journal) = journal {
-                log.note_journal_tail(self.journals[journal].tail());
-            }
-            if !is_read_only(log) || log.is_in_flight() || log.awaits_void() {
+            let (shard, number) = (self.shard_of(slot), self.slots[slot].number);
+            if !self.slots[slot].is_open || !self.shards[shard].may_resume(number) {
                 continue;
             }
             // On failure it stays as it is, and is tried again.
-            let resumed = log.resume(&mut self.disk, now);
+            let resumed = self.shards[shard].log_mut(number).resume(&mut self.disk, self.now);
             if self.disk.is_crashed() {
                 return;
             }
             self.tell(|| format!("resumed topic-{slot}: {resumed:?}"));
             if resumed.is_ok() {
+                self.shards[shard].follow_up(number, self.now);
                 self.counts.resumed += 1;
                 self.slots[slot].known.bury();
                 self.note(slot);
@@ -238,9 +246,11 @@ impl World {
         }
         let mut is_clean = true;
         for slot in 0..self.slots.len() {
-            let (now, journal) = (self.now, self.journal_of(slot));
-            let Some(log) = &mut self.slots[slot].log else { continue };
-            let plan = log.close(now);
+            if !self.slots[slot].is_open {
+                continue;
+            }
+            let now = self.now;
+            let plan = self.log_mut(slot).close(now);
             let closed = match plan.steps.is_empty() {
                 true => None,
                 false => Some(self.disk.run(plan)),
@@ -252,29 +262,34 @@ impl World {
                 is_clean = false;
                 continue;
             };
+            let log = self.log_mut(slot);
             log.complete(finished, now);
             let is_closed = log.state() == LogState::Offline(uringlog::log::Cause::Closed);
-            is_clean &= is_closed;
-            if let Some(journal) = journal.filter(|_| is_closed) {
-                self.journals[journal].forget(log.number());
+            if let Some(frame) = log.closing_point() {
+                self.reach(frame);
             }
+            is_clean &= is_closed;
             self.note(slot);
+            if is_closed {
+                self.remove(slot);
+            }
         }
-        is_clean && self.close_journals()
+        self.write_points();
+        is_clean && !self.disk.is_crashed() && self.close_journals()
     }
 
     fn close_journals(&mut self) -> bool {
-        for shard in 0..self.journals.len() {
+        for shard in 0..self.shards.len() {
             let nonce = self.nonces.next();
-            let plan = self.journals[shard].close(nonce);
-            let plan = plan.expect("every log is closed");
+            let Some(journal) = self.shards[shard].journal_mut() else { continue };
+            let plan = journal.close(nonce).expect("every log is closed");
             assert_eq!(plan.tag.owner, JOURNAL_OWNER + u32::try_from(shard).expect("small"));
             let finished = self.disk.run(plan);
             if self.disk.is_crashed() {
                 return false;
             }
             assert_eq!(finished.result, Ok(()));
-            self.journals[shard].finish(finished);
+            self.shards[shard].complete(finished, self.now);
         }
         let retired = retire(&mut self.disk, (MAKER, &World::root()));
         if self.disk.is_crashed() {

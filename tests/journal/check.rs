@@ -26,20 +26,30 @@ impl World {
                 continue;
             }
             let logs = self.log_files(slot);
+            let cursors = self.log(slot).expect("it was opened").cursors();
+            let (number, is_page_cache) = (slot, self.is_page_cache());
             let slot = &mut self.slots[slot];
-            let cursors = slot.log.as_ref().expect("it was opened").cursors();
-            let (known, start, may_gap) = (&slot.known, cursors.log_start, self.may_gap);
+            let (known, start, may_gap) =
+                (&slot.known, cursors.log_start, self.may_gap || is_page_cache);
             let mut view = View { known, start, asked, may_gap, gaps: BTreeSet::new() };
             let (found, next) = view.walk(&logs);
             assert_eq!(next, cursors.log_end.0, "the files end where the log does");
             assert_eq!(cursors.high_watermark, cursors.log_end);
             if asked == Asked::All {
-                assert_eq!(cursors.log_start, slot.known.log_start);
+                // There the first batch may be lost, and later ones be left.
+                let is_later = is_page_cache && slot.known.log_start < cursors.log_start;
+                assert!(is_later || cursors.log_start == slot.known.log_start, "{cursors:?}");
                 view.assert_acked(&found);
             }
             let gaps = view.gaps;
             slot.known.recovered(&found, cursors.log_start);
             slot.known.gaps.extend(gaps);
+            if self.has_producers && slot.known.gaps.is_empty() && cursors.log_start == Offset(0) {
+                self.check_producers(number, &logs);
+            }
+            if asked == Asked::All {
+                self.check_indexes(number, &logs);
+            }
         }
         self.may_gap = false;
     }
@@ -115,7 +125,8 @@ impl View<'_> {
 
     fn assert_acked(&self, found: &[(u64, usize)]) {
         let found: BTreeSet<u64> = found.iter().map(|(base, _)| *base).collect();
-        for (base, staged) in self.known.acked().filter(|(_, it)| self.start.0 <= it.last) {
+        for (base, staged) in self.known.acked().filter(|(_, it)| self.known.log_start.0 <= it.last)
+        {
             assert!(found.contains(&base), "offset {base} was acknowledged: {}", staged.last);
         }
     }

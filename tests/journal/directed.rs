@@ -1,16 +1,19 @@
 //! Short stories, each about one rule that chance would meet too rarely.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{
     Disk, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, StepFailure,
 };
-use uringlog::log::journal::{Turn, replay};
+use uringlog::format::journal::RECORDS_START;
+use uringlog::log::journal::{Journal, replay};
 use uringlog::log::{JournalError, JournalReplay};
 use uringlog::units::{ByteCount, Position};
 
 use crate::random::Random;
-use crate::world::{DIRECTORY_ID, HANDS, MAKER, Settings, World};
+use crate::world::{DIRECTORY_ID, HANDS, JOURNAL_OWNER, MAKER, Settings, World};
 
 const SMALL_BYTES: usize = 300;
 
@@ -42,8 +45,12 @@ impl World {
         self.rest();
     }
 
+    fn journal(&self) -> &Journal {
+        self.shards[0].journal().expect("these stories have one")
+    }
+
     fn used(&self) -> u64 {
-        self.journals[0].fill().0.0
+        self.journal().fill().0.0
     }
 }
 
@@ -60,7 +67,7 @@ fn space_is_free_only_when_a_durable_record_says_so() {
     assert_eq!(used, 2 * 4096, "each has a record");
     // It syncs the file, and goes past the journal.
     world.appended(9_000);
-    assert_eq!(world.journals[0].counters().large, 1);
+    assert_eq!(world.journal().counters().large, 1);
     assert_eq!(world.used(), used, "no record has said so");
     world.appended(SMALL_BYTES);
     assert_eq!(world.used(), 4096, "the newest record says that it is the only one needed");
@@ -73,7 +80,7 @@ fn a_segment_that_retention_begins_has_a_durable_name_before_a_record_names_it()
     world.appended(SMALL_BYTES);
     world.pass_time(100_000);
     let now = world.now;
-    let log = world.slots[0].log.as_mut().expect("it was opened");
+    let log = world.log_mut(0);
     log.retain(now);
     assert_eq!(log.recordable_bytes(), None, "nothing is recorded in front of the roll");
     let plan = log.plan(now).expect("the roll");
@@ -92,19 +99,19 @@ fn a_log_has_one_sync_under_way() {
     let large = world.batch(1, 9_000);
     world.append(0, large);
     let now = world.now;
-    let log = world.slots[0].log.as_mut().expect("it was opened");
+    let log = world.log_mut(0);
     log.settle();
     let settling = log.housekeeping(now).expect("a record has what no sync has covered");
     assert!(settling.steps.iter().any(|it| matches!(it, Step::Sync { .. })));
     assert!(log.plan(now).is_none(), "a plan that syncs waits for it");
     let finished = world.disk.run(settling);
-    let log = world.slots[0].log.as_mut().expect("it was opened");
+    let log = world.log_mut(0);
     log.complete(finished, now);
     let plan = log.plan(now).expect("now it may");
     log.settle();
     assert!(log.housekeeping(now).is_none(), "and the other way round");
     let finished = world.disk.run(plan);
-    let log = world.slots[0].log.as_mut().expect("it was opened");
+    let log = world.log_mut(0);
     log.complete(finished, now);
     assert!(log.housekeeping(now).is_none(), "the plan has synced everything");
     assert!(!log.is_settling());
@@ -177,61 +184,122 @@ fn a_journal_that_is_gone_is_missed_until_a_stop_in_order() {
     assert!(replayed(&mut stopped).is_ok_and(|report| report.journals.is_empty()));
 }
 
-/// Ends the turn's record with the disk's outcome; false when there is none.
-fn seal(world: &mut World) -> bool {
-    let Some(plan) = world.journals[0].seal() else { return false };
-    let finished = world.disk.run(plan);
-    world.journals[0].finish(finished);
-    true
+/// Ends the turn: the record, if there is one, and the other plans. None of them has begun.
+fn end(world: &mut World) -> (Option<Plan>, Vec<Plan>) {
+    let mut plans = Vec::new();
+    if world.shards[0].wants_end() {
+        world.shards[0].end(world.now, &mut plans);
+    }
+    let has_record = plans.first().is_some_and(|plan| plan.tag.owner == JOURNAL_OWNER);
+    (has_record.then(|| plans.remove(0)), plans)
 }
 
-/// Plans an append, and says whether the journal took it.
-fn recorded(world: &mut World, slot: usize) -> Option<Plan> {
-    let batch = world.batch(1, 100);
-    world.append(slot, batch);
-    let (now, log) = (world.now, world.slots[slot].log.as_mut().expect("it was opened"));
-    let Turn::Plan(plan) = world.journals[0].plan(log, now) else { panic!("nothing waits") };
-    log.is_recorded().then_some(plan)
+fn run(world: &mut World, plans: impl IntoIterator<Item = Plan>) {
+    for plan in plans {
+        let finished = world.disk.run(plan);
+        world.shards[0].complete(finished, world.now);
+    }
+}
+
+fn fail(world: &mut World, plan: Plan) {
+    let result = Err(StepFailure { step: 0, partial: false, error: DiskError::NoSpace });
+    world.shards[0].complete(Finished { plan, result }, world.now);
+}
+
+/// A turn with a small batch for each of these: its record and its appends. Syncs never end.
+fn turn_of(world: &mut World, slots: Range<usize>) -> (Option<Plan>, Vec<Plan>) {
+    for slot in slots {
+        let batch = world.batch(1, 100);
+        world.append(slot, batch);
+    }
+    let (record, mut plans) = end(world);
+    plans.retain(|plan| plan.tag.lane == Lane::Append);
+    (record, plans)
+}
+
+/// Without the timer's help, and whether the plan or its record is over first.
+#[test]
+fn what_failed_is_taken_back_by_the_next_record() {
+    for is_record_first in [true, false] {
+        let mut world = world();
+        let number = world.slots[0].number;
+        let (mut record, mut plans) = turn_of(&mut world, 0..1);
+        run(&mut world, record.take_if(|_| is_record_first));
+        fail(&mut world, plans.remove(0));
+        if !is_record_first {
+            assert_eq!(end(&mut world).0, None, "one record is under way at a time");
+            run(&mut world, record);
+        }
+        let void = end(&mut world).0.expect("the record that takes back");
+        assert!(!world.shards[0].may_resume(number));
+        run(&mut world, [void]);
+        assert!(world.shards[0].may_resume(number));
+    }
+}
+
+#[test]
+fn a_void_waits_for_the_record_of_another_log() {
+    let mut world = world_of(2);
+    let (first, mut failing) = turn_of(&mut world, 0..1);
+    run(&mut world, first);
+    let (second, _) = turn_of(&mut world, 1..2);
+    fail(&mut world, failing.remove(0));
+    assert_eq!(end(&mut world).0, None, "one record is under way at a time");
+    run(&mut world, second);
+    assert!(end(&mut world).0.is_some(), "nothing takes back what failed");
+}
+
+#[test]
+fn a_void_behind_damage_still_takes_back() {
+    let mut world = world_of(2);
+    let (first, mut plans) = turn_of(&mut world, 0..2);
+    run(&mut world, first.into_iter().chain(plans.pop()));
+    let (second, _) = turn_of(&mut world, 1..2);
+    run(&mut world, second);
+    fail(&mut world, plans.remove(0));
+    let (void, _) = end(&mut world);
+    run(&mut world, void);
+    world.swap_disk(SimDisk::reopen);
+    world.disk.flip_bit(&World::root().join("shard-0.journal"), RECORDS_START + 4096 + 100, 0);
+    let report = replayed(&mut world).expect("it is replayed up to the damage");
+    assert!(report.is_lossy() && report.journals[0].voided == 1, "{report}");
+}
+
+#[test]
+fn files_are_synced_before_the_journal_is_full() {
+    let mut world = world();
+    for _ in 0..100 {
+        let batch = world.batch(1, SMALL_BYTES);
+        world.append(0, batch);
+        world.run_dry();
+    }
+    let counters = world.journal().counters();
+    assert_eq!((counters.plans, counters.full), (100, 0));
 }
 
 /// Several partitions want something taken back when the journal is full. The voids must not take
 /// the last block: the record that gives space back needs it.
 #[test]
 fn voids_leave_room_for_the_record_that_gives_space_back() {
-    const SLOW: std::ops::Range<usize> = 1..8;
     let mut world = world_of(8);
+    let (record, mut slow) = turn_of(&mut world, 0..8);
+    run(&mut world, record.into_iter().chain([slow.remove(0)]));
+    // The first one fills the journal, and no sync is over meanwhile.
+    while let (Some(record), plans) = turn_of(&mut world, 0..1) {
+        run(&mut world, plans.into_iter().chain([record]));
+    }
+    assert_eq!(world.journal().counters().full, 1);
+    for plan in slow {
+        fail(&mut world, plan);
+        let (void, _) = end(&mut world);
+        run(&mut world, void);
+    }
+    // Now nothing is needed any more.
     for slot in 0..8 {
-        let batch = world.batch(1, 100);
-        world.append(slot, batch);
-        world.rest();
+        world.remove(slot);
     }
-    let slow: Vec<Plan> = SLOW.map(|slot| recorded(&mut world, slot).expect("room")).collect();
-    assert!(seal(&mut world));
-    for slot in SLOW {
-        world.slots[slot].log.as_mut().expect("it was opened").record_over(true);
-    }
-    // Another one fills the journal, and no sync is over meanwhile.
-    while let Some(plan) = recorded(&mut world, 0) {
-        let (now, finished) = (world.now, world.disk.run(plan));
-        world.slots[0].log.as_mut().expect("it was opened").complete(finished, now);
-        assert!(seal(&mut world));
-        world.slots[0].log.as_mut().expect("it was opened").record_over(true);
-    }
-    for (slot, plan) in SLOW.zip(slow) {
-        let result = Err(StepFailure { step: 0, partial: false, error: DiskError::NoSpace });
-        let (now, log) = (world.now, world.slots[slot].log.as_mut().expect("it was opened"));
-        log.complete(Finished { plan, result }, now);
-        if world.journals[0].take_back(log) {
-            assert!(seal(&mut world));
-            world.slots[slot].log.as_mut().expect("it was opened").void_over(true);
-        }
-    }
-    // Now everything is synced.
-    for slot in 0..8 {
-        let owner = world.slots[slot].number;
-        world.journals[0].forget(owner);
-    }
-    assert!(world.journals[0].wants_seal());
-    assert!(seal(&mut world), "no record can be written any more");
+    world.tick();
+    let record = end(&mut world).0.expect("no record can be written any more");
+    run(&mut world, [record]);
     assert!(world.used() <= 4096);
 }

@@ -1,6 +1,5 @@
 //! Kinds of histories, and many of each.
 
-use std::io::Write;
 use std::path::Path;
 
 use uringlog::disk::sim::SimDisk;
@@ -10,32 +9,61 @@ use uringlog::log::{JournalError, JournalReplay};
 use crate::actions::Weights;
 use crate::check::Asked;
 use crate::random::Random;
+use crate::seeds::play_all;
 use crate::start::Stopped;
 use crate::world::{Counts, Phase, ROOT, Settings, World};
 
 /// What happens in a kind of history.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    name: &'static str,
+    pub name: &'static str,
     weights: Weights,
     /// Out of 8 lives, how many end with a clean stop, and how many of the others with a kill.
     stops: u64,
     kills: u64,
     /// Whether a bit of a journal is flipped in the end.
     is_damaged: bool,
+    has_producers: bool,
+    /// Whether some histories are played in the page-cache tier.
+    has_both_tiers: bool,
 }
+
+const PLAIN: Kind = Kind {
+    name: "",
+    weights: QUIET,
+    stops: 1,
+    kills: 4,
+    is_damaged: false,
+    has_producers: false,
+    has_both_tiers: false,
+};
 
 const QUIET: Weights = Weights { retention: 6, topics: 0, space: 0, faults: 0 };
 
-/// Says where it was when something went wrong.
-struct Seed(&'static str, u64);
+/// Seeds from here on give short histories.
+pub const SHORT_FROM: u64 = 1_000_000_000_000_000;
 
-impl Drop for Seed {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("in history {} of {}", self.1, self.0);
-        }
-    }
+/// All that decides what happens.
+#[derive(Clone, Debug)]
+pub struct History {
+    /// Of the settings.
+    pub seed: u64,
+    /// Of what the disk reorders, tears and loses.
+    pub disk: u64,
+    /// The last one is a restart.
+    pub events: Vec<Event>,
+}
+
+/// Each has dice of its own, so it stays what it is when others are left out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Event {
+    Act(u64),
+    CutAfterSteps(u64),
+    /// A life ends, and the power is cut in so many starts before the next.
+    Restart {
+        dice: u64,
+        cuts: u64,
+    },
 }
 
 /// How a life ended.
@@ -54,44 +82,67 @@ struct Flip {
 }
 
 impl Kind {
-    fn play(self, seed: u64) -> Counts {
-        let _seed = Seed(self.name, seed);
-        let mut random = Random::new(seed);
-        let settings = Settings::of(seed, &mut random);
+    /// One to three lives; from [`SHORT_FROM`] on a short one.
+    pub fn history(self, seed: u64) -> History {
+        let salt = crc32c::crc32c(self.name.as_bytes());
+        let (mut random, mut events) = (Random::new(seed ^ (u64::from(salt) << 32)), Vec::new());
+        let (lives, steps, actions) = if seed < SHORT_FROM { (3, 600, 50) } else { (1, 150, 12) };
+        for _ in 0..=random.below(lives) {
+            if random.one_in(2) {
+                events.push(Event::CutAfterSteps(random.below(steps)));
+            }
+            let actions = if random.one_in(8) { 5 * actions } else { actions };
+            events.extend((0..5 + random.below(actions)).map(|_| Event::Act(random.next())));
+            events.push(Event::Restart { dice: random.next(), cuts: random.below(3) });
+        }
+        History { seed: random.next(), disk: seed, events }
+    }
+
+    pub fn play(self, history: &History, is_told: bool) -> Counts {
+        let mut random = Random::new(history.seed);
+        let mut settings = Settings::of(history.disk, &mut random);
+        if self.has_both_tiers {
+            settings.config.flush_messages = random.of(&[1, 20, u64::MAX]);
+        }
+        if self.has_producers {
+            settings.config.producer_expiration_ms = u64::MAX;
+        }
         let mut world = World::new(settings, random);
+        (world.has_producers, world.is_told) = (self.has_producers, is_told);
+        world.tell(|| format!("{:?}", world.settings));
+        world.choose_policy();
         world.start(false).expect("nothing is wrong yet");
         for slot in 0..world.slots.len() {
             world.create(slot);
         }
-        let lives = 1 + world.random.below(3);
-        for life in 1..=lives {
-            let end = self.live(&mut world);
-            let flip = (self.is_damaged && life == lives).then(|| flip_a_bit(&mut world)).flatten();
-            world.settings.shards = 1 + u32::try_from(world.random.below(2)).expect("small");
-            if self.start(&mut world, end, flip).is_none() {
-                break;
+        for (number, event) in (1..).zip(&history.events) {
+            world.tell(|| format!("== {event:?}"));
+            match *event {
+                Event::Restart { dice, cuts } => {
+                    world.random = Random::new(dice);
+                    let end = self.end(&mut world);
+                    let is_damaged = self.is_damaged && number == history.events.len();
+                    let flip = is_damaged.then(|| flip_a_bit(&mut world)).flatten();
+                    world.settings.shards = world.random.of(&[1, 2]);
+                    world.choose_policy();
+                    self.start(&mut world, (end, cuts), flip);
+                }
+                _ if world.disk.is_crashed() => {}
+                Event::CutAfterSteps(steps) => world.disk.crash_after_steps(steps),
+                Event::Act(dice) => {
+                    world.random = Random::new(dice);
+                    world.act(self.weights);
+                }
             }
         }
-        if !world.journals.is_empty() {
+        if !world.shards.is_empty() {
             go_on(&mut world);
         }
         world.counts.histories += 1;
         world.counts
     }
 
-    /// From a start to an end.
-    fn live(self, world: &mut World) -> End {
-        if world.random.one_in(2) {
-            let steps = world.random.below(600);
-            world.disk.crash_after_steps(steps);
-        }
-        let actions = if world.random.one_in(8) { 250 } else { 50 };
-        for _ in 0..5 + world.random.below(actions) {
-            world.act(self.weights);
-            if world.disk.is_crashed() {
-                break;
-            }
-        }
+    fn end(self, world: &mut World) -> End {
         let is_stop = world.random.below(8) < self.stops;
         let is_closed = is_stop && !world.disk.is_crashed() && world.stop();
         world.count_journals();
@@ -105,13 +156,12 @@ impl Kind {
         }
     }
 
-    /// Starts, with the power cut a few times on the way, and checks. `None` when the journals were
-    /// refused.
-    fn start(self, world: &mut World, end: End, flip: Option<Flip>) -> Option<()> {
+    /// Starts, with the power cut a few times on the way, and checks.
+    fn start(self, world: &mut World, (end, cuts): (End, u64), flip: Option<Flip>) {
         let mut is_clean = end == End::Clean;
         world.tell(|| format!("ended {end:?}, {flip:?}"));
         let mut asked = Asked::All;
-        for _ in 0..world.random.below(3) {
+        for _ in 0..cuts {
             let steps = world.random.below(120);
             world.disk.crash_after_steps(steps);
             match world.start(is_clean) {
@@ -130,7 +180,6 @@ impl Kind {
                 world.tell(|| format!("started: {report}"));
                 world.counts.note(&report);
                 world.check(asked);
-                Some(())
             }
             Err(Stopped::Cut) => panic!("nobody has cut the power"),
             Err(Stopped::Refused(error)) => refused(world, flip, &error),
@@ -147,7 +196,7 @@ fn judge(asked: Asked, report: &JournalReplay, flip: Option<Flip>) -> Asked {
     if report.is_lossy() || flip.is_in_newest { Asked::NothingForeign } else { asked }
 }
 
-fn refused(world: &mut World, flip: Option<Flip>, error: &JournalError) -> Option<()> {
+fn refused(world: &mut World, flip: Option<Flip>, error: &JournalError) {
     let flip = flip.unwrap_or_else(|| panic!("nothing is damaged: {error}"));
     match error {
         JournalError::Superblock { .. } => assert!(flip.is_in_superblocks, "{error}"),
@@ -156,8 +205,7 @@ fn refused(world: &mut World, flip: Option<Flip>, error: &JournalError) -> Optio
         other => panic!("{other}"),
     }
     world.counts.refused += 1;
-    world.journals.clear();
-    None
+    world.shards.clear();
 }
 
 /// Flips a bit of a journal, most often in a record that counts.
@@ -225,7 +273,7 @@ impl Counts {
 
 impl World {
     fn count_journals(&mut self) {
-        for journal in &self.journals {
+        for journal in self.shards.iter().filter_map(|logs| logs.journal()) {
             let counters = journal.counters();
             self.counts.records += counters.records;
             self.counts.recorded_plans += counters.plans;
@@ -239,66 +287,53 @@ impl World {
     }
 }
 
-/// How many of the histories are played where nobody says otherwise: all of them take an optimised
-/// build, `JOURNAL_PERCENT=100 CARGO_PROFILE_TEST_OPT_LEVEL=1 cargo test --test journal`.
-const PERCENT: u64 = 5;
-
-/// Plays histories `0..count`, `JOURNAL_PERCENT` of them, or the one that `JOURNAL_SEED` names.
-fn play_all(kind: Kind, count: u64) -> Counts {
-    let number = |name: &str| std::env::var(name).ok().map(|it| it.parse().expect("a number"));
-    let percent: u64 = number("JOURNAL_PERCENT").unwrap_or(PERCENT);
-    let seeds = match number("JOURNAL_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..count * percent / 100,
-    };
-    let began = std::time::Instant::now();
-    let mut total = Counts::default();
-    for seed in seeds {
-        total.add(kind.play(seed));
-    }
-    // Past the capture of the test's output: whoever looks at CI sees how many there were.
-    let took = began.elapsed().as_secs();
-    let said = writeln!(std::io::stderr(), "{}: {took} s, {total:?}", kind.name);
-    said.expect("stderr takes a line");
-    total
-}
-
+/// Pitfall C18: with default settings a power cut takes acknowledged records.
 #[test]
 fn power_cuts_cost_nothing() {
-    let kind = Kind { name: "power cuts", weights: QUIET, stops: 1, kills: 0, is_damaged: false };
-    let counts = play_all(kind, 40_000);
-    assert!(counts.written > counts.histories / 8, "{counts:?}");
+    let kind = Kind { name: "power cuts", weights: QUIET, stops: 1, kills: 0, ..PLAIN };
+    play_all(kind, 40_000, |it| it.written > it.histories / 8);
 }
 
 #[test]
 fn kills_and_stops_cost_nothing() {
     let weights = Weights { retention: 15, ..QUIET };
-    let kind = Kind { name: "kills and stops", weights, stops: 4, kills: 5, is_damaged: false };
-    let counts = play_all(kind, 20_000);
-    assert!(counts.clean_stops > counts.histories / 4, "{counts:?}");
+    let kind = Kind { name: "kills and stops", weights, stops: 4, kills: 5, ..PLAIN };
+    play_all(kind, 20_000, |it| it.clean_stops > it.histories / 4);
 }
 
 #[test]
 fn full_and_failing_disks_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
-    let kind = Kind { name: "failing disks", weights, stops: 2, kills: 3, is_damaged: false };
-    let counts = play_all(kind, 25_000);
-    assert!(counts.resumed > counts.histories / 4, "{counts:?}");
-    assert!(counts.voided > 0 && counts.restarts > 0, "{counts:?}");
+    let kind = Kind { name: "failing disks", weights, stops: 2, kills: 3, ..PLAIN };
+    play_all(kind, 25_000, |it| it.resumed > it.histories / 4 && it.voided > 0 && it.restarts > 0);
 }
 
 #[test]
 fn deleted_topics_stay_away() {
     let weights = Weights { retention: 4, topics: 10, space: 0, faults: 0 };
-    let kind = Kind { name: "topics", weights, stops: 1, kills: 3, is_damaged: false };
-    let counts = play_all(kind, 10_000);
-    assert!(counts.deleted > counts.histories / 10, "{counts:?}");
+    let kind = Kind { name: "topics", weights, stops: 1, kills: 3, ..PLAIN };
+    play_all(kind, 10_000, |it| it.deleted > it.histories / 10);
 }
 
 #[test]
 fn damage_is_reported() {
     let weights = Weights { retention: 6, topics: 1, space: 2, faults: 1 };
-    let kind = Kind { name: "damage", weights, stops: 0, kills: 3, is_damaged: true };
-    let counts = play_all(kind, 10_000);
-    assert!(counts.damaged > counts.histories / 2, "{counts:?}");
+    let kind = Kind { name: "damage", weights, stops: 0, kills: 3, is_damaged: true, ..PLAIN };
+    play_all(kind, 10_000, |it| it.damaged > it.histories / 2);
+}
+
+#[test]
+fn durable_points_hold_in_both_tiers() {
+    let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
+    play_all(Kind { name: "points", weights, has_both_tiers: true, ..PLAIN }, 10_000, |it| {
+        it.tails > it.histories / 8
+    });
+}
+
+#[test]
+fn producers_and_transactions_are_as_the_batches_say() {
+    let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
+    let kind =
+        Kind { name: "producers", weights, has_producers: true, has_both_tiers: true, ..PLAIN };
+    play_all(kind, 10_000, |it| it.tails > it.histories / 8);
 }

@@ -3,7 +3,7 @@
 use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
 use uringlog::log::journal::{Journal, Wanted, make, replay};
-use uringlog::log::{JournalError, JournalReplay, Opening, PartitionLog};
+use uringlog::log::{JournalError, JournalReplay, Logs, Opening, PartitionLog};
 
 use crate::world::{DIRECTORY_ID, JOURNAL_OWNER, MAKER, Phase, World};
 
@@ -23,12 +23,13 @@ impl World {
         self.disk.set_now(self.now);
         self.calm_faults();
         for slot in &mut self.slots {
-            slot.log = None;
+            slot.is_open = false;
         }
-        self.journals.clear();
+        self.shards.clear();
         self.pending_opens.clear();
         let mut report = self.replay()?;
         self.make_journals()?;
+        self.load_points();
         for slot in 0..self.slots.len() {
             self.open(slot, is_clean)?;
         }
@@ -56,6 +57,7 @@ impl World {
 
     fn make_journals(&mut self) -> Result<(), Stopped> {
         if !self.settings.is_journaled {
+            self.shards.push(Logs::default());
             return Ok(());
         }
         let (root, shards) = (World::root(), self.settings.shards);
@@ -73,7 +75,7 @@ impl World {
             let place = World::journal_place(shard);
             let limit = self.settings.plan_bytes_max;
             let (journal, plan) = Journal::new(owner, place, superblock, limit);
-            self.journals.push(journal);
+            self.shards.push(Logs::new(Some(journal)));
             self.pending_opens.push(plan);
         }
         Ok(())
@@ -113,13 +115,16 @@ impl World {
             log_start: Some(known.log_start),
             leader_epoch_bump: false,
         };
-        let spec = self.spec(slot);
-        match PartitionLog::open(&mut self.disk, spec, how, self.now) {
+        let (spec, points) = (self.spec(slot), self.points_of(slot));
+        match PartitionLog::open_at(&mut self.disk, spec, (how, &points), self.now) {
             Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),
             Ok((log, report)) => {
                 self.tell(|| format!("opened {name}: {report}"));
                 assert!(!is_clean || !report.is_lossy(), "after a clean stop: {report}");
-                self.slots[slot].log = Some(log);
+                let active = log.segments().last().expect("there is one").size;
+                self.counts.tails +=
+                    u64::from(!is_clean && !is_checkpointed && report.checked < active);
+                self.insert(slot, log);
                 Ok(())
             }
             Err(_) if self.disk.is_crashed() => Err(Stopped::Cut),

@@ -1,8 +1,9 @@
-//! What a shard does: turns, plans that come back in any order, the housekeeping lane.
+//! The loop around [`Logs`](uringlog::log::Logs): its plans go to a disk that gives them back in
+//! any order.
 
 use uringlog::disk::{Disk, Finished, Step};
 use uringlog::log::LogState;
-use uringlog::log::journal::{JournalState, Turn, Written};
+use uringlog::log::journal::JournalState;
 
 use crate::world::{HANDS, JOURNAL_OWNER, Phase, World};
 
@@ -10,73 +11,20 @@ use crate::world::{HANDS, JOURNAL_OWNER, Phase, World};
 const ROUNDS_MAX: usize = 3_000;
 
 impl World {
-    /// One pass: everything that is due is submitted.
+    /// Ends the turn of each shard that asks for it.
     pub fn turn(&mut self) {
-        for slot in 0..self.slots.len() {
-            let Some(journal) = self.journal_of(slot) else { continue };
-            let Some(log) = &mut self.slots[slot].log else { continue };
-            let journal = &mut self.journals[journal];
-            log.note_journal_tail(journal.tail());
-            if log.void_wanted().is_some() {
-                journal.take_back(log);
-            }
+        let mut plans = Vec::new();
+        for logs in self.shards.iter_mut().filter(|logs| logs.wants_end()) {
+            logs.end(self.now, &mut plans);
+            plans.drain(..).for_each(|plan| self.disk.submit(plan));
         }
-        for slot in 0..self.slots.len() {
-            self.plan(slot);
-        }
-        for journal in &mut self.journals {
-            if let Some(plan) = journal.seal() {
-                self.disk.submit(plan);
-            }
-            let nonce = self.nonces.next();
-            if let Some(plan) = journal.restart(nonce) {
-                self.counts.restarts += 1;
-                self.disk.submit(plan);
-            }
-        }
-        self.chores();
         self.disk.enter();
     }
 
-    fn plan(&mut self, slot: usize) {
-        let (now, journal) = (self.now, self.journal_of(slot));
-        if self.slots[slot].phase != Phase::Live {
-            return;
-        }
-        let Some(log) = &mut self.slots[slot].log else { return };
-        let turn = match journal {
-            Some(journal) => self.journals[journal].plan(log, now),
-            None => log.plan(now).map_or(Turn::Nothing, Turn::Plan),
-        };
-        if let Turn::Plan(plan) = turn {
-            self.disk.submit(plan);
-        }
-    }
-
-    fn chores(&mut self) {
-        for journal in 0..self.journals.len() {
-            while let Some(owner) = self.journals[journal].next_settle() {
-                let slot = self.slot_of(owner).expect("the journal was told of those that went");
-                let log = self.slots[slot].log.as_mut().expect("it was just found");
-                // As the shard does: at once, and no further when there is nothing to start.
-                log.settle();
-                let Some(plan) = log.housekeeping(self.now) else {
-                    self.journals[journal].settled(log);
-                    break;
-                };
-                self.disk.submit(plan);
-            }
-        }
-        for slot in 0..self.slots.len() {
-            let journal = self.journal_of(slot);
-            let is_live = self.slots[slot].phase == Phase::Live;
-            let Some(log) = self.slots[slot].log.as_mut().filter(|_| is_live) else { continue };
-            if let Some(journal) = journal {
-                log.note_journal_tail(self.journals[journal].tail());
-            }
-            if let Some(plan) = log.housekeeping(self.now) {
-                self.disk.submit(plan);
-            }
+    /// The shards' timer.
+    pub fn tick(&mut self) {
+        for logs in &mut self.shards {
+            logs.tick(self.now, self.nonces.next());
         }
     }
 
@@ -97,53 +45,30 @@ impl World {
         if owner == HANDS {
             return;
         }
-        if let Some(journal) = owner.checked_sub(JOURNAL_OWNER) {
-            let journal = usize::try_from(journal).expect("small");
-            let written = self.journals[journal].finish(finished);
-            self.record_over(written);
-            let is_frozen = matches!(self.journals[journal].state(), JournalState::Frozen(_));
-            self.counts.frozen += u64::from(is_frozen);
-            return;
+        let slot = self.slot_of(owner);
+        let shard = match owner.checked_sub(JOURNAL_OWNER) {
+            Some(shard) => usize::try_from(shard).expect("small"),
+            None => self.shard_of(slot.expect("a log waits for its plans")),
+        };
+        let (result, was_frozen) = (finished.result, self.is_frozen(shard));
+        for (number, completed) in self.shards[shard].complete(finished, self.now) {
+            let is_offline = matches!(completed.stopped, Some(LogState::Offline(_)));
+            self.counts.offline += u64::from(is_offline);
+            self.note(self.slot_of(number).expect("only logs that are there move"));
         }
-        let slot = self.slot_of(owner).expect("a log waits for its plans");
-        let (now, journal) = (self.now, self.journal_of(slot));
-        if self.slots[slot].phase == Phase::Retiring {
-            assert_eq!(finished.result, Ok(()), "nothing stands against a rename");
-        }
-        let log = self.slots[slot].log.as_mut().expect("it was just found");
-        let completed = log.complete(finished, now);
-        if let Some(journal) = journal {
-            self.journals[journal].settled(log);
-        }
-        self.counts.offline += u64::from(matches!(completed.stopped, Some(LogState::Offline(_))));
-        self.note(slot);
-        if self.slots[slot].phase == Phase::Retiring {
-            self.retired(slot);
+        self.take_points();
+        self.counts.frozen += u64::from(!was_frozen && self.is_frozen(shard));
+        self.counts.restarts += u64::from(was_frozen && !self.is_frozen(shard));
+        if let Some(slot) = slot.filter(|slot| self.slots[*slot].phase == Phase::Retiring) {
+            assert_eq!(result, Ok(()), "nothing stands against a rename");
+            self.remove(slot);
+            self.slots[slot].phase = Phase::Gone;
+            self.counts.retired += 1;
         }
     }
 
-    fn record_over(&mut self, written: Written) {
-        for owner in written.members {
-            let Some(slot) = self.slot_of(owner) else { continue };
-            let log = self.slots[slot].log.as_mut().expect("it was just found");
-            log.record_over(written.is_durable);
-            self.note(slot);
-        }
-        for owner in written.voids {
-            let Some(slot) = self.slot_of(owner) else { continue };
-            let log = self.slots[slot].log.as_mut().expect("it was just found");
-            log.void_over(written.is_durable);
-        }
-    }
-
-    fn retired(&mut self, slot: usize) {
-        let journal = self.journal_of(slot);
-        let log = self.slots[slot].log.take().expect("it is being retired");
-        if let Some(journal) = journal {
-            self.journals[journal].forget(log.number());
-        }
-        self.slots[slot].phase = Phase::Gone;
-        self.counts.retired += 1;
+    fn is_frozen(&self, shard: usize) -> bool {
+        self.shards[shard].journal().is_some_and(|it| matches!(it.state(), JournalState::Frozen(_)))
     }
 
     /// Waits for all plans under way; nothing new is submitted.
@@ -151,30 +76,42 @@ impl World {
         while self.reap(true) {}
     }
 
-    /// Turns until nothing is left to do. What serves has then acknowledged everything.
+    /// Turns and ticks until nothing is left to do.
     pub fn rest(&mut self) {
+        self.run_dry();
         for _ in 0..ROUNDS_MAX {
-            self.turn();
-            let mut is_at_rest = true;
-            while self.reap(true) {
-                is_at_rest = false;
-            }
-            if self.disk.is_crashed() {
-                return;
-            }
-            if is_at_rest {
-                self.check_rest();
+            self.tick();
+            if !self.run_dry() {
                 return;
             }
         }
         panic!("it never comes to rest");
     }
 
+    /// Turns until nothing is under way; whether anything was. What serves has then acknowledged
+    /// everything, without the timer's help.
+    pub fn run_dry(&mut self) -> bool {
+        for round in 0..ROUNDS_MAX {
+            self.turn();
+            let was_busy = self.reap(true);
+            self.drain();
+            if self.disk.is_crashed() {
+                return false;
+            }
+            if !was_busy {
+                self.check_rest();
+                return round != 0;
+            }
+        }
+        panic!("it never runs dry");
+    }
+
     fn check_rest(&self) {
-        for slot in &self.slots {
-            let Some(log) = &slot.log else { continue };
+        for (slot, log) in (0..self.slots.len()).filter_map(|it| Some((it, self.log(it)?))) {
+            assert!(!log.is_in_flight(), "a plan never left: {log:#?}");
             if log.state() == LogState::Serving {
-                assert!(!slot.known.is_waiting(), "something waits for ever: {log:#?}");
+                let is_waiting = self.slots[slot].known.is_waiting() && !self.is_page_cache();
+                assert!(!is_waiting, "something waits for ever: {log:#?}");
                 assert_eq!(log.cursors().high_watermark, log.cursors().next);
             }
         }

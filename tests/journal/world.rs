@@ -9,10 +9,11 @@ use uringlog::disk::{Disk, Place, Plan};
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::properties::DirectoryId;
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::{Durability, Journal, LogConfig, LogSpec, LogState, PartitionLog};
+use uringlog::log::{Durability, Guard, LogConfig, LogSpec, LogState, Logs, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use crate::known::Known;
+use crate::points::Points;
 use crate::random::Random;
 
 pub const ROOT: &str = "/data";
@@ -83,7 +84,8 @@ pub struct Slot {
     pub topic: TopicId,
     pub number: u32,
     pub phase: Phase,
-    pub log: Option<PartitionLog>,
+    /// Whether its log is among those of its shard.
+    pub is_open: bool,
     pub known: Known,
 }
 
@@ -111,6 +113,9 @@ pub struct Counts {
     pub clean_stops: u64,
     pub damaged: u64,
     pub refused: u64,
+    pub points: u64,
+    /// Openings that read less than the active segment.
+    pub tails: u64,
 }
 
 impl Counts {
@@ -136,6 +141,8 @@ impl Counts {
         self.clean_stops += other.clean_stops;
         self.damaged += other.damaged;
         self.refused += other.refused;
+        self.points += other.points;
+        self.tails += other.tails;
     }
 }
 
@@ -148,16 +155,19 @@ pub struct World {
     pub now: Timestamp,
     pub disk: SimDisk,
     pub hook: FaultHook,
-    pub journals: Vec<Journal>,
+    pub shards: Vec<Logs>,
     pub slots: Vec<Slot>,
     /// Plans that open the journals' files.
     pub pending_opens: Vec<Plan>,
     pub counts: Counts,
+    pub points: Points,
+    /// Whether batches are those of idempotent and transactional producers.
+    pub has_producers: bool,
     /// A sync was made to fail since the last check. What stood behind what was lost with it, in
     /// the next segment, may be left: a gap, though of nothing that was acknowledged.
     pub may_gap: bool,
     /// Whether what happens is told, for who looks at one history.
-    is_told: bool,
+    pub is_told: bool,
     numbers: u32,
     batches: u64,
 }
@@ -179,12 +189,14 @@ impl World {
             now: START,
             disk: SimDisk::new(options),
             hook,
-            journals: Vec::new(),
+            shards: Vec::new(),
             slots: Vec::new(),
             pending_opens: Vec::new(),
             counts: Counts::default(),
             may_gap: false,
-            is_told: std::env::var_os("JOURNAL_SEED").is_some(),
+            points: Points::new(),
+            has_producers: false,
+            is_told: false,
             numbers: 0,
             batches: 0,
             settings,
@@ -197,7 +209,7 @@ impl World {
                 topic: TopicId([0; 16]),
                 number: 0,
                 phase: Phase::Gone,
-                log: None,
+                is_open: false,
                 known: Known::default(),
             });
         }
@@ -251,15 +263,40 @@ impl World {
         }
         assert_eq!(finished.result, Ok(()), "nothing fails while a partition is made");
         log.complete(finished, self.now);
-        self.slots[slot].log = Some(log);
+        self.insert(slot, log);
         self.slots[slot].phase = Phase::Live;
     }
 
-    /// Which journal a partition's log uses.
-    pub fn journal_of(&self, slot: usize) -> Option<usize> {
-        let shards = u32::try_from(self.journals.len()).expect("small");
-        let shard = self.slots[slot].index.checked_rem(shards)?;
-        usize::try_from(shard).ok()
+    /// Which shard has a partition.
+    pub fn shard_of(&self, slot: usize) -> usize {
+        slot % self.shards.len()
+    }
+
+    pub fn log(&self, slot: usize) -> Option<&PartitionLog> {
+        let Slot { is_open, number, .. } = self.slots[slot];
+        is_open.then(|| self.shards[self.shard_of(slot)].log(number))
+    }
+
+    /// The logs that an open partition is among, and its number there.
+    pub fn logs(&mut self, slot: usize) -> (&mut Logs, u32) {
+        let shard = self.shard_of(slot);
+        (&mut self.shards[shard], self.slots[slot].number)
+    }
+
+    pub fn log_mut(&mut self, slot: usize) -> &mut PartitionLog {
+        let (logs, number) = self.logs(slot);
+        logs.log_mut(number)
+    }
+
+    pub fn insert(&mut self, slot: usize, log: PartitionLog) {
+        self.logs(slot).0.insert(log);
+        self.slots[slot].is_open = true;
+    }
+
+    pub fn remove(&mut self, slot: usize) -> PartitionLog {
+        self.slots[slot].is_open = false;
+        let (logs, number) = self.logs(slot);
+        logs.remove(number).expect("it was open")
     }
 
     pub fn journal_place(shard: u32) -> Place {
@@ -286,37 +323,44 @@ impl World {
     pub fn append(&mut self, slot: usize, batch: RecordBatch) {
         let mut bytes = batch.as_bytes().to_vec();
         let now = self.now;
-        let slot = &mut self.slots[slot];
-        let Some(log) = slot.log.as_mut().filter(|log| log.state() == LogState::Serving) else {
+        let Some(log) = self.log(slot).filter(|log| log.state() == LogState::Serving) else {
             return;
         };
-        let appended = log.append(batch, now).expect("a valid batch");
+        let epoch = log.leader_epoch();
+        let (logs, number) = self.logs(slot);
+        let appended = logs.append(number, batch, Guard::Verified, now).expect("a valid batch");
+        let slot = &mut self.slots[slot];
         bytes[..8].copy_from_slice(&appended.base_offset.0.to_be_bytes());
-        bytes[12..16].copy_from_slice(&log.leader_epoch().0.to_be_bytes());
+        bytes[12..16].copy_from_slice(&epoch.0.to_be_bytes());
         let (index, base, last) = (slot.index, appended.base_offset, appended.last_offset);
         slot.known.stage(appended.base_offset.0, appended.last_offset.0, bytes);
         self.tell(|| format!("append topic-{index} {base} to {last}"));
     }
 
     pub fn slot_of(&self, number: u32) -> Option<usize> {
-        self.slots.iter().position(|slot| slot.number == number && slot.log.is_some())
+        self.slots.iter().position(|slot| slot.number == number && slot.is_open)
     }
 
     /// What an acknowledgement and the checkpoints say.
     pub fn note(&mut self, slot: usize) {
-        let Slot { log, known, .. } = &mut self.slots[slot];
-        let Some(log) = log else { return };
-        let cursors = log.cursors();
-        known.ack(cursors.high_watermark);
-        if log.append_refusal().is_some() {
+        let Some(log) = self.log(slot) else { return };
+        let (cursors, refuses) = (log.cursors(), log.append_refusal().is_some());
+        let safe = if self.is_page_cache() { cursors.durable_end } else { cursors.high_watermark };
+        let known = &mut self.slots[slot].known;
+        known.ack(safe);
+        if refuses {
             known.refuse(cursors.log_end);
         }
         known.log_start = known.log_start.max(cursors.log_start);
         known.recovery_point = known.recovery_point.max(cursors.recovery_point);
     }
 
+    /// In that tier only what is said to be durable counts as acknowledged.
+    pub fn is_page_cache(&self) -> bool {
+        self.settings.config.durability() == Durability::PageCache
+    }
+
     pub fn high_watermark(&self, slot: usize) -> Offset {
-        let log = self.slots[slot].log.as_ref();
-        log.map_or(Offset(0), |log| log.cursors().high_watermark)
+        self.log(slot).map_or(Offset(0), |log| log.cursors().high_watermark)
     }
 }

@@ -133,7 +133,7 @@ fn levels_of_loggers_are_changed_while_it_runs() {
     assert_eq!(alter(&mut client, (OF_LOGGERS, "1"), set("DEBUG"), true), 0);
     assert_eq!(level(&mut client, "1"), "ERROR", "it was only a question");
     assert_eq!(alter(&mut client, (OF_LOGGERS, "1"), set("DEBUG"), false), 0);
-    assert_eq!(level(&mut client, "2"), "DEBUG", "both shards are the one broker");
+    assert_eq!(level(&mut broker.connect(), "1"), "DEBUG", "both shards are the one broker");
     let seen = leave_in_a_frame(&broker);
     wait::until("a line about it", || broker.output().contains(&seen));
     assert!(!broker.output().contains(&unseen), "{}", broker.output());

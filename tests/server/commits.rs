@@ -22,7 +22,7 @@ const PARTITIONS: i32 = 300;
 const TOPIC: i8 = 2;
 
 /// Waits until the coordinators are there and loaded.
-fn coordinated(client: &mut Client) {
+pub fn coordinated(client: &mut Client) {
     let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("any")]);
     wait::until("a coordinator", || client.call(&find, 4).coordinators[0].error_code == 0);
     let list = ListGroupsRequest::default();

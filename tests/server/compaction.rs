@@ -245,8 +245,9 @@ fn a_log_is_left_alone_below_its_dirty_ratio() {
     }
     wait_until_compacted(&broker, &mut client, &sent[0]);
     wait::until("the cleaner looks", || broker.gauge("cleaner_max_dirty_percent") == 100);
+    // Readers see a round's result before its line is logged.
+    wait::until("it says so", || cleaned(&broker.output(), "topic-0").is_some());
     let output = broker.output();
-    assert!(cleaned(&output, "topic-0").is_some(), "{output}");
     assert_eq!(cleaned(&output, "idle-0"), None, "{output}");
 }
 

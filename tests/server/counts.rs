@@ -7,7 +7,7 @@ use crate::support::batch::{self, of};
 use crate::support::client::{Client, PRODUCE, only, produce_request};
 use crate::support::process::{Broker, Launch};
 
-const COUNTED: [&str; 7] = [
+const COUNTED: [&str; 8] = [
     "batches",
     "plans",
     "ring_chains",
@@ -15,6 +15,7 @@ const COUNTED: [&str; 7] = [
     "ring_sqes",
     "ring_enters",
     "ring_syncs",
+    "ring_inline_plans",
 ];
 
 /// Pipelined batches that share one plan and one `io_uring_enter`, at the least. Measured: 32 at a
@@ -39,8 +40,14 @@ impl Costs {
 }
 
 fn started(engine: &str, durability: &str) -> (Broker, Client) {
+    started_with(engine, &["--durability", durability, "--set", "uringlog.ring.writes=chains"])
+}
+
+fn started_with(engine: &str, arguments: &[&str]) -> (Broker, Client) {
     // The journal's costs are counted in tests of its own.
-    let broker = Launch::new(engine).journal(false).with(&["--durability", durability]).start();
+    let launch = Launch::new(engine).journal(false).with(arguments);
+    // On a slow machine a background sync would fall among what is counted.
+    let broker = launch.set("uringlog.sync.interval.ms=0").start();
     let mut client = broker.connect();
     client.create("topic", 1, &[("index.interval.bytes", "0")]);
     // The first batch makes what is made once.
@@ -70,6 +77,22 @@ fn every_plan_of_the_ring_engine_is_one_chain_of_linked_entries() {
         let syncs = if durability == "device" { plans } else { 0 };
         assert_eq!(costs.get("ring_syncs"), syncs, "{durability}");
         assert_eq!(costs.get("ring_sqes"), costs.get("ring_linked_sqes") + plans);
+    }
+}
+
+/// Pitfall H9: where each buffered write goes to a kernel worker, the ring is slower than a system
+/// call.
+#[test]
+fn inline_writes_leave_the_ring_alone_unless_a_sync_is_due() {
+    for (durability, inline, chains) in [("page-cache", 100, 0), ("device", 0, 100)] {
+        let arguments = ["--durability", durability, "--set", "uringlog.ring.writes=inline"];
+        let (broker, mut client) = started_with("uring", &arguments);
+        let costs = Costs::of(&broker, || {
+            for _ in 0..100 {
+                client.accepted("topic", 0, of(&["x"]));
+            }
+        });
+        assert_eq!((costs.get("ring_inline_plans"), costs.get("ring_chains")), (inline, chains));
     }
 }
 

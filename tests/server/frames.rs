@@ -4,10 +4,10 @@ use std::net::Shutdown;
 
 use uringlog::wire::versions::{self, ADVERTISED, api};
 
-use crate::samples;
 use crate::support::client::{Client, Outcome, encode, frame, produce_request};
 use crate::support::process::{Broker, Launch};
 use crate::support::{batch, hosts, wait};
+use crate::wire::samples;
 
 const FRAME_BYTES_MAX: i32 = 104_857_600;
 /// Memory that hostile frames may not drive the server to.
@@ -105,6 +105,7 @@ fn who_is_turned_away_is_named_in_the_log_with_the_reason() {
     }
 }
 
+/// Pitfalls G8, G13: a client with too old a Produce or too new an ApiVersions is left waiting.
 #[test]
 fn an_unknown_api_or_version_ends_the_connection_and_apiversions_answers_any_version() {
     let (broker, mut witness) = witnessed(&Launch::new("uring"));
@@ -165,6 +166,7 @@ fn a_client_that_leaves_in_the_middle_of_a_frame_is_forgotten() {
     }
 }
 
+/// Pitfall G14: memory is taken for the size that a frame announces, before its bytes come.
 #[test]
 fn two_hundred_connections_that_announce_100_mb_cost_no_memory() {
     for (host, launch) in hosts() {
@@ -189,6 +191,7 @@ fn two_hundred_connections_that_announce_100_mb_cost_no_memory() {
     }
 }
 
+/// Pitfall F7: an overloaded server takes in more than it can hold, and answers nobody.
 #[test]
 fn frames_that_arrive_in_full_stay_within_the_budget_of_memory() {
     for (host, launch) in hosts() {

@@ -1,6 +1,7 @@
 //! A file system that fills up: writes are refused for now, reads go on, writing resumes by itself.
 
 use std::fs;
+use std::process::Command;
 
 use crate::support::batch;
 use crate::support::client::Client;
@@ -41,6 +42,7 @@ fn assert_stored(client: &mut Client, count: i64) {
     assert!(equal, "the values are those that were sent");
 }
 
+/// Pitfall D1: a full disk halts the broker.
 #[test]
 fn a_full_file_system_refuses_writes_serves_reads_and_resumes_by_itself() {
     for engine in ENGINES {
@@ -71,6 +73,7 @@ fn a_full_file_system_refuses_writes_serves_reads_and_resumes_by_itself() {
 
         let (stopped, launch) = broker.stop();
         assert!(stopped.status.success(), "{engine}: {}", stopped.output);
+        assert!(stopped.output.contains("on a file system in memory"), "{}", stopped.output);
         let broker = launch.start();
         assert_stored(&mut broker.connect(), acknowledged + 1);
     }
@@ -147,4 +150,31 @@ fn a_directory_on_a_full_file_system_is_refused_with_the_remedy() {
     let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
     let output = launch.refusal();
     assert!(output.contains("space"), "{output}");
+}
+
+#[test]
+fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one() {
+    for (engine, segment_bytes) in ENGINES.into_iter().flat_map(|it| [(it, 1 << 20), (it, 1 << 30)])
+    {
+        let mount = Mount::tmpfs("size=8m");
+        let broker = Launch::at(engine, &mount.path().join("data"))
+            .wrapped(mount.wrapper())
+            .journal(false)
+            .set("log.retention.check.interval.ms=100")
+            .set("log.initial.task.delay.ms=0")
+            .set("log.segment.delete.delay.ms=0")
+            .start();
+        let mut client = broker.connect();
+        client.create("topic", 1, &[("segment.bytes", &segment_bytes.to_string())]);
+        let acknowledged = fill(&mut client);
+        let mut config = Command::new(env!("CARGO_BIN_EXE_uringlog"));
+        let config = config.args(["config", "set", "topic/topic", "retention.ms=1", "-b"]);
+        let set = config.arg(format!("127.0.0.1:{}", broker.ports()[0])).output().expect("it runs");
+        assert!(set.status.success(), "{set:?}");
+        let resumed = wait::for_some("writing resumes", || {
+            let answer = client.produce("topic", 0, batch::large(0, 4 * VALUE_BYTES));
+            (answer.error_code == 0).then_some(answer.base_offset)
+        });
+        assert_eq!(resumed, acknowledged, "{engine} {segment_bytes}");
+    }
 }

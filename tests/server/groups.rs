@@ -21,7 +21,7 @@ use crate::support::process::Launch;
 use crate::support::wait;
 
 const LOAD_IN_PROGRESS: i16 = 14;
-const UNKNOWN_MEMBER_ID: i16 = 25;
+pub const UNKNOWN_MEMBER_ID: i16 = 25;
 const INVALID_REQUEST: i16 = 42;
 const INVALID_PARTITIONS: i16 = 37;
 const GROUP_MAX_SIZE_REACHED: i16 = 81;
@@ -43,14 +43,14 @@ fn group_id(group: &str) -> GroupId {
 }
 
 /// Waits until the coordinators are there and loaded.
-fn coordinated(client: &mut Client) {
+pub fn coordinated(client: &mut Client) {
     let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("any")]);
     wait::until("a coordinator", || client.call(&find, 4).coordinators[0].error_code == 0);
     let list = ListGroupsRequest::default();
     wait::until("loaded groups", || client.call(&list, 4).error_code != LOAD_IN_PROGRESS);
 }
 
-fn commit(client: &mut Client, group: &str, (member, epoch): (&str, i32), offset: i64) -> i16 {
+pub fn commit(client: &mut Client, group: &str, (member, epoch): (&str, i32), offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset)
@@ -66,6 +66,23 @@ fn commit(client: &mut Client, group: &str, (member, epoch): (&str, i32), offset
     client.call(&request, 9).topics[0].partitions[0].error_code
 }
 
+/// librdkafka's admin client gives up at COORDINATOR_LOAD_IN_PROGRESS.
+#[test]
+fn the_first_request_after_a_kill_waits_for_its_coordinator() {
+    let mut broker = Launch::new("uring").start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    coordinated(&mut client);
+    let port = broker.ports()[0];
+    for offset in 0..4 {
+        // Its partition is the last of 50, so recovery has not come to it yet.
+        assert_eq!(commit(&mut client, "1", ("", -1), offset), 0);
+        broker = broker.kill().spawn(port);
+        client = wait::for_some("the port", || Client::try_open(port).ok());
+    }
+}
+
+/// Pitfall G11: committed offsets in memory and in their log drift apart.
 #[test]
 fn ten_thousand_groups_are_there_after_a_kill() {
     let launch = Launch::new("uring").with(&["--durability", "page-cache"]);
@@ -214,7 +231,7 @@ fn bounds_of_consumer_groups_are_the_servers_settings() {
 }
 
 /// What a member sends that joins with epoch 0, and says everything anew with any other.
-fn beat(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+pub fn beat(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group_id("g"))
         .with_member_id(text(member))

@@ -64,7 +64,7 @@ fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
         client.accepted("topic", 0, large);
         assert_eq!(broker.count("journal_plans"), before, "{engine}: a large one goes alone");
         assert_eq!(broker.count("journal_large"), 1, "{engine}");
-        assert!(broker.output().contains("durability: one journal write a turn"), "{engine}");
+        assert!(broker.output().contains("acknowledged records are on disk"), "{engine}");
     }
 }
 

@@ -79,7 +79,11 @@ impl Killed {
         assert!(output.contains(&kept[0]), "{output}");
         let kept = fs::read(self.launch.place().join(&kept[0])).expect("it is there");
         assert!(kept == damaged, "it is kept as it was");
-        assert!(broker.output().contains("durability: one journal write"));
+        assert_eq!(crate::losses::reported(self.launch.place()), ["journal null null"]);
+        let topics = broker.connect().try_metadata(None).expect("an answer").topics;
+        assert!(topics.iter().flat_map(|it| &it.partitions).all(|it| 0 < it.leader_epoch));
+        assert_ne!(broker.count("losses"), 0);
+        assert!(broker.count("journal_plans") > 0, "a new journal is in use");
         broker.kill();
         let broker = self.assert_serves();
         assert!(!broker.output().contains("damaged"), "{}", broker.output());
@@ -311,5 +315,5 @@ fn assert_does_without(broker: &Broker) {
     assert_eq!(broker.count("journal_records"), 0);
     assert_eq!(broker.gauge("journal_serving"), 0);
     let output = broker.output();
-    assert!(output.contains("each plan syncs its own file; no journal: "), "{output}");
+    assert!(output.contains("each file is synced by itself; no journal: "), "{output}");
 }

@@ -2,7 +2,6 @@
 //! producer; an orderly stop is quick and clean.
 
 use std::collections::VecDeque;
-use std::fs;
 use std::io;
 use std::time::Duration;
 
@@ -128,11 +127,13 @@ fn a_kill_loses_nothing_acknowledged_and_repeats_nothing_in_the_device_tier() {
     hosts().into_iter().for_each(|(_, launch)| survive(launch, "device"));
 }
 
+/// Pitfall C17: a record is acknowledged from the heap, and dies with the process.
 #[test]
 fn a_kill_loses_nothing_acknowledged_and_repeats_nothing_in_the_page_cache_tier() {
     hosts().into_iter().for_each(|(_, launch)| survive(launch, "page-cache"));
 }
 
+/// Pitfall C10: a stop takes so long that it ends in a kill.
 #[test]
 fn an_orderly_stop_is_quick_exits_with_zero_and_loses_nothing() {
     for durability in ["device", "page-cache"] {
@@ -208,10 +209,8 @@ fn a_stop_under_load_acknowledges_nothing_that_it_doesnt_keep() {
 #[test]
 fn a_start_can_be_stopped() {
     let directory = directory();
-    let partition = directory.path().join("topic-0");
-    fs::create_dir(&partition).expect("it is ours");
     // Reading it takes as long as somebody has it open to write.
-    let pipe = partition.join("partition.metadata");
+    let pipe = directory.path().join("log-start-offset-checkpoint");
     let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU);
     rustix::fs::mknodat(rustix::fs::CWD, &pipe, kind, mode, 0).expect("pipes have names");
     let broker = Launch::at("plain-file", directory.path()).starting();

@@ -3,6 +3,7 @@
 use crate::support::batch::{self, of};
 use crate::support::process::Launch;
 
+/// Pitfall H1: a container's default seccomp profile keeps the server from starting.
 #[test]
 fn auto_serves_on_plain_files_and_says_so_once() {
     let broker = Launch::without_io_uring("auto").shards(2).start();

@@ -17,7 +17,7 @@ fn open_to_all(path: &Path) {
 }
 
 /// A copy of the binary that another user may run, wherever this one lies.
-fn public_binary(place: &SharedDirectory) -> PathBuf {
+pub fn public_binary(place: &SharedDirectory) -> PathBuf {
     open_to_all(place.path());
     let to = place.path().join("uringlog");
     let from = env!("CARGO_BIN_EXE_uringlog");
@@ -27,14 +27,14 @@ fn public_binary(place: &SharedDirectory) -> PathBuf {
     to
 }
 
-fn by_nobody() -> [String; 4] {
+pub fn by_nobody() -> [String; 4] {
     let own = fs::metadata("/proc/self").expect("Linux has it").uid();
     assert_eq!(own, 0, "this test needs root, to run the server as another user");
     let user = |flag: &str| format!("--{flag}={NOBODY}");
     ["setpriv".to_owned(), user("reuid"), user("regid"), "--clear-groups".to_owned()]
 }
 
-fn assert_says(output: &str, words: &[&str]) {
+pub fn assert_says(output: &str, words: &[&str]) {
     for word in words {
         assert!(output.contains(word), "`{word}` is missing in:\n{output}");
     }
@@ -77,16 +77,16 @@ fn a_file_in_place_of_the_directory_is_named() {
 
 #[test]
 fn a_port_in_use_is_named_and_nothing_is_written() {
-    let port = free_ports(3);
-    for taken in [port, port + 1] {
-        let _holder = TcpListener::bind((Ipv4Addr::LOCALHOST, taken)).expect("it is free");
-        let place = directory();
-        let launch = Launch::at("auto", place.path()).shards(2);
-        let output = launch.refusal_on(port);
-        assert_says(&output, &[&format!("127.0.0.1:{taken}"), "use", "--listen"]);
-        // The refusal has cost nothing: the same directory serves as soon as the port is free.
-        launch.start().connect().create("topic", 1, &[]);
-    }
+    let port = free_ports(4) + 1;
+    let _holder = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("it is free");
+    let launch = Launch::new("auto").shards(2);
+    let output = launch.refusal_on(port);
+    assert_says(&output, &[&format!("127.0.0.1:{port}"), "use", "--listen"]);
+    // The refusal has cost nothing, and a side door that is taken is done without.
+    let broker = launch.spawn(port - 1);
+    let lines = ["ready: broker".to_owned(), format!("not listening on 127.0.0.1:{port}")];
+    wait::until("it serves", || lines.iter().all(|line| broker.output().contains(line)));
+    broker.connect().create("topic", 2, &[]);
 }
 
 #[test]
@@ -143,20 +143,13 @@ fn unknown_settings_and_values_out_of_range_are_refused_with_what_is_meant() {
 }
 
 #[test]
-fn the_start_line_of_each_shard_names_broker_address_core_and_engine() {
+fn the_start_line_names_broker_address_shards_and_engine() {
     for engine in ENGINES {
         let broker = Launch::new(engine).shards(2).start();
-        wait::until("both lines are there", || {
-            let output = broker.output();
-            let line = |(id, port): (usize, &u16)| {
-                let wanted = [format!("broker {}", id + 1), format!("127.0.0.1:{port}")];
-                output.lines().any(|line| {
-                    wanted.iter().all(|it| line.contains(it))
-                        && line.contains("core ")
-                        && line.contains(&format!("engine {engine}"))
-                })
-            };
-            broker.ports().iter().enumerate().all(line)
-        });
+        let [port, side] = *broker.ports() else { panic!("two shards have a side door") };
+        let first = format!("ready: broker 1 on 127.0.0.1:{port}, 2 shards ");
+        let rest = format!(", engine {engine}\nready: the same broker at 127.0.0.1:{side}\n");
+        wait::until("both lines are there", || broker.output().contains(&rest));
+        assert_says(&broker.output(), &[&first]);
     }
 }

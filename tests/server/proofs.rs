@@ -8,7 +8,7 @@ use kafka_protocol::messages::{FetchRequest, ProduceRequest};
 use tempfile::TempDir;
 use uringlog::broker::Server;
 use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::server::{EngineChoice, ServerOptions};
+use uringlog::broker::{EngineChoice, Listen, ServerOptions};
 use uringlog::disk::faults::FaultHook;
 use uringlog::format::batch::RecordBatch;
 use uringlog::format::names::TopicName;
@@ -43,7 +43,7 @@ impl Held {
         let options = ServerOptions {
             config: ServerConfig::load(&sources).expect("the defaults are valid"),
             directory: directory.path().to_owned(),
-            listen: "127.0.0.1:0".parse().expect("an address"),
+            listen: Listen::resolve("127.0.0.1", 0).expect("an address"),
             advertise: None,
             shards: 1,
             engine,
@@ -155,6 +155,7 @@ fn the_page_cache_tier_answers_without_a_sync() {
     }
 }
 
+/// Pitfall D4: a failed sync is tried again, succeeds, and hides the loss.
 #[test]
 fn after_a_failed_sync_the_partition_is_offline_and_the_record_never_shows() {
     for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {

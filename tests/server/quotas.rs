@@ -120,3 +120,14 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
     });
     assert!(!batch::records(&rest).is_empty());
 }
+
+#[test]
+fn connections_on_different_shards_share_their_clients_rate() {
+    let broker = Launch::new("uring").shards(3).start();
+    let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
+    one.create("topic", 1, &[]);
+    assert_eq!(alter(&mut one, Some("tests"), ("producer_byte_rate", Some(2_000.0))), 0);
+    let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
+    assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);
+    assert!(0 < other.call(&request, PRODUCE).throttle_time_ms, "20,000 bytes are free");
+}

@@ -10,7 +10,6 @@ use crate::support::{ENGINES, wait};
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const CORRUPT_MESSAGE: i16 = 2;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const INVALID_TOPIC: i16 = 17;
 const INVALID_REQUIRED_ACKS: i16 = 21;
 const INVALID_PARTITIONS: i16 = 37;
@@ -58,38 +57,6 @@ fn acks_that_dont_exist_are_refused_and_acks_0_to_nowhere_ends_the_connection() 
 }
 
 #[test]
-fn a_shard_refuses_the_other_shards_partitions_and_names_their_leader() {
-    for engine in ENGINES {
-        let broker = Launch::new(engine).shards(2).start();
-        let [first, second] = *broker.ports() else { panic!("two shards have two ports") };
-        let mut client = broker.connect();
-        client.create("topic", 16, &[]);
-        let leaders = client.leaders("topic");
-        assert!(leaders.contains(&first) && leaders.contains(&second), "both lead: {leaders:?}");
-        for (partition, leader) in (0..).zip(leaders) {
-            let stranger = if leader == first { second } else { first };
-            assert_refused_by_a_stranger(&mut Client::open(stranger), partition, leader);
-            let mut owner = Client::open(leader);
-            assert_eq!(owner.accepted("topic", partition, of(&["x"])), 0);
-            assert_eq!(batch::consume(&mut owner, "topic", partition, 0).len(), 1);
-        }
-    }
-}
-
-fn assert_refused_by_a_stranger(stranger: &mut Client, partition: i32, leader: u16) {
-    let request = produce_request("topic", partition, of(&["x"]).into(), -1);
-    let answer = stranger.call(&request, 12);
-    let refused = &answer.responses[0].partition_responses[0];
-    assert_eq!(refused.error_code, NOT_LEADER_OR_FOLLOWER);
-    let node =
-        answer.node_endpoints.iter().find(|it| it.node_id == refused.current_leader.leader_id);
-    assert_eq!(node.map(|it| it.port), Some(i32::from(leader)), "the leader is named");
-    let answer = stranger.fetch("topic", partition, 0, 1_000);
-    assert_eq!(answer.error_code, NOT_LEADER_OR_FOLLOWER);
-    assert_eq!(stranger.list_offset("topic", partition, -1).0, NOT_LEADER_OR_FOLLOWER);
-}
-
-#[test]
 fn a_fetch_outside_of_the_log_says_so_and_the_log_itself_is_served() {
     for engine in ENGINES {
         let broker = Launch::new(engine)
@@ -103,17 +70,17 @@ fn a_fetch_outside_of_the_log_says_so_and_the_log_itself_is_served() {
         for seed in 0..40 {
             client.accepted("topic", 0, batch::large(seed, 200_000));
         }
-        let start = wait::for_some("retention deletes a segment", || {
+        // Three segments of five batches stay; any earlier start would move under the reader.
+        let start = wait::for_some("retention is through", || {
             let (error, start) = client.list_offset("topic", 0, -2);
             assert_eq!(error, 0);
-            (0 < start).then_some(start)
+            (start == 25).then_some(start)
         });
         for offset in [-1, 0, start - 1, 41, i64::MAX, i64::MIN] {
             let answer = client.fetch("topic", 0, offset, 1 << 20);
             assert_eq!(answer.error_code, OFFSET_OUT_OF_RANGE, "{engine}: offset {offset}");
             assert!(answer.records.is_none_or(|records| records.is_empty()));
         }
-        let (_, start) = client.list_offset("topic", 0, -2);
         let records = batch::consume(&mut client, "topic", 0, start);
         let offsets: Vec<_> = records.iter().map(|(offset, _)| *offset).collect();
         assert_eq!(offsets, (start..40).collect::<Vec<_>>());

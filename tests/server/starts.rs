@@ -5,7 +5,8 @@ use std::path::Path;
 use kafka_protocol::messages::DescribeTransactionsRequest;
 use uringlog::broker::Server;
 use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::server::{EngineChoice, ServerOptions};
+use uringlog::broker::{EngineChoice, Listen, ServerOptions};
+use uringlog::coordinator::partition_for;
 use uringlog::coordinator::transactions::{
     Record, State, TopicPartition, Transaction, TransactionVersion, TransactionalId,
 };
@@ -42,20 +43,19 @@ fn begin(cluster: &Cluster) -> Open {
     let mut client = cluster.broker.connect();
     client.create(TOPIC, 2, &[]);
     client.create("other", 2, &[]);
-    let ports = cluster.broker.ports();
+    cluster.coordinator_port("whoever makes the internal topic");
+    let mut on_shard = |topic, shard| {
+        client.shards(topic, 2).iter().position(|it| *it == shard).expect("each has one of two")
+    };
+    let coordinator = u32::try_from(on_shard("__transaction_state", 0)).expect("0 or 1");
     let mut names = (0..).map(|number| format!("copier-{number}"));
-    let id = names.find(|name| cluster.coordinator_port(name) == ports[0]).expect("endless");
+    let id = names.find(|name| partition_for(name, 2).0 == coordinator).expect("endless");
     let producer = cluster.init(&id, 600_000);
     for partition in 0..2 {
         let batch = transactional(producer, 0, &[&format!("of {partition}")]);
         assert_eq!(cluster.produce((&id, PRODUCE), (TOPIC, partition), batch), 0);
     }
-    let mut led_by = |topic, port| {
-        let mut leaders = client.leaders(topic).into_iter();
-        leaders.position(|it| it == port).expect("each shard has one of two partitions")
-    };
-    let coordinator = u32::try_from(led_by("__transaction_state", ports[0])).expect("0 or 1");
-    Open { id, producer, coordinator, other: led_by("other", ports[1]) }
+    Open { id, producer, coordinator, other: on_shard("other", 1) }
 }
 
 /// The record that the end of the transaction is decided, and the markers are still to be written.
@@ -107,7 +107,7 @@ fn start(engine: EngineChoice, directory: &Path, faults: FaultHook) -> Server {
     let options = ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
         directory: directory.to_owned(),
-        listen: "127.0.0.1:0".parse().expect("an address"),
+        listen: Listen::resolve("127.0.0.1", 0).expect("an address"),
         advertise: None,
         shards: 2,
         engine,
@@ -143,8 +143,7 @@ fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
         faults.hold_syncs();
         let (directory, held) = (launch.place().to_owned(), faults.clone());
         let starting = std::thread::spawn(move || start(engine, &directory, held));
-        // The missing partition on the second shard, and the marker on the first.
-        wait::until("both shards stand still", || 2 <= faults.syncs_waiting());
+        wait::until("the missing partition is being made", || 1 <= faults.syncs_waiting());
         faults.release_syncs();
         let server = starting.join().expect("it starts");
         let first = server.addresses().next().expect("two shards");

@@ -1,7 +1,6 @@
 //! Transactions over raw sockets, on two shards: what each version of the protocol does, what is
 //! refused, what a kill leaves.
 
-#[path = "transactions/client.rs"]
 pub mod client;
 
 use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProduceRequest};

@@ -58,6 +58,18 @@ impl Server {
         name: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
+        Server::start_on(context, (name, "127.0.0.1:0"), settings)
+    }
+
+    /// The same with uringlog on this address; Kafka keeps the port that its folder has.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn start_on(
+        context: &Context,
+        (name, address): (&str, &str),
+        settings: &[(&str, &str)],
+    ) -> Result<Server, Failure> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
         let folder = context.folder.join(name);
         let folder = folder.as_path();
@@ -67,7 +79,7 @@ impl Server {
         let place = Place { engine, tier, folder, log, endings: &context.endings };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
-            EngineName::Uring | EngineName::PlainFile => start_uringlog(&place, settings),
+            EngineName::Uring | EngineName::PlainFile => start_uringlog(&place, address, settings),
         }
     }
 
@@ -225,12 +237,16 @@ fn cpu_of(stat: &str) -> Option<Duration> {
     Some(TICK * (ticks(USER)? + ticks(USER + 1)?))
 }
 
-fn start_uringlog(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, Failure> {
+fn start_uringlog(
+    place: &Place<'_>,
+    listen: &str,
+    settings: &[(&str, &str)],
+) -> Result<Server, Failure> {
     let Place { engine, tier, folder, log, endings } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
     let mut command = Command::new(program);
-    command.args(["serve", "--listen", "127.0.0.1:0", "--shards", "1"]);
+    command.args(["serve", "--listen", listen, "--shards", "1"]);
     command.args(["--engine", engine.name(), "--durability", tier.name(), "--dir"]).arg(&data);
     for (name, value) in settings {
         command.arg("--set").arg(format!("{name}={value}"));
@@ -326,7 +342,11 @@ fn port_of(properties: &str) -> Option<u16> {
     line.rsplit_once(':')?.1.trim().parse().ok()
 }
 
-fn free_port() -> Result<u16, Failure> {
+/// A port of the loopback device that nobody has now.
+///
+/// # Errors
+/// When there is none.
+pub fn free_port() -> Result<u16, Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
     Ok(listener.local_addr().doing("find a free port")?.port())
 }

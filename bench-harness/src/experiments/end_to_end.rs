@@ -4,8 +4,9 @@
 //! The load is open-loop (`bench-harness load`): requests have a schedule that doesn't wait for
 //! answers, and latency counts from the time that the schedule names. The maximum is found first,
 //! closed-loop: with as many requests under way as the connections allow, the next is sent as soon
-//! as one is answered. Then shares of it are offered, `percents`. The same load drives uringlog's
-//! server with both engines, and Kafka.
+//! as one is answered. Then shares of it are offered, `percents`, and fixed `rates`, at which
+//! engines and rounds can be compared. The same load drives uringlog's server with both engines,
+//! and Kafka.
 //!
 //! `load` is one of `produce` (until the batch is acknowledged), `fetch` (at offsets that jump
 //! about in `fetch_data_mib` of data) and `produce-to-consume` (until a consumer that follows has
@@ -25,7 +26,7 @@
 //! | `maximum_generator_busy` | share of its core that the load generator needed |
 //! | `maximum_generator_is_bottleneck` | 1 when that was above 0.95, else 0 |
 //!
-//! and for each `percent` of it:
+//! and for each `percent` of it and each `fixed_rate`:
 //!
 //! | figure | holds |
 //! |---|---|
@@ -45,7 +46,8 @@
 //! `LOAD_latency_p99_at_rate` is the same latency for the parameter `rate` instead of `percent`;
 //! `LOAD_latency_p99_of_a_late_generator` stands there for marked points only;
 //! `throughput_by_FACTOR` gathers the maxima of the points of a factor. A point that broke off has
-//! `broken_off_after` (seconds) and its latencies as `LOAD_latency_until_broken_off`.
+//! `broken_off_after` (seconds) and its latencies as `LOAD_latency_until_broken_off`. A fixed
+//! rate above the maximum is not offered, and has `rate_beyond_maximum` alone.
 
 mod pictures;
 mod point;
@@ -68,13 +70,13 @@ pub use programme::{ACKS, scheduled};
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
     name: "end-to-end",
-    question: "Which latency do clients see through the wire at which share of the greatest rate, \
+    question: "Which latency do clients see through the wire at which rate, \
                and what does that cost the server?",
     parameters: PARAMETERS,
     engines: EngineName::ALL,
     tiers: Tier::ALL,
     file_systems: true,
-    seconds: Scaled { quick: 3, normal: 47, full: 1000 },
+    seconds: Scaled { quick: 4, normal: 89, full: 1300 },
     run,
 };
 
@@ -101,6 +103,20 @@ const PARAMETERS: &[Parameter] = &[
         },
         unit: "percent",
         help: "shares of the maximum that are offered",
+    },
+    Parameter {
+        name: "rates",
+        kind: Kind::Numbers {
+            default: Scaled {
+                quick: &[250, 1000],
+                normal: &[500, 1000, 2000, 8000, 20_000, 50_000],
+                full: &[500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000],
+            },
+            min: 0,
+            max: 10_000_000,
+        },
+        unit: "requests/s",
+        help: "offered to every engine, up to its maximum; 0: none; with `rate` only if set",
     },
     Parameter {
         name: "rate",
@@ -188,7 +204,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     pictures::declare(context, recorder);
     let sweeps = programme::sweeps(context);
     let time = programme::estimate(&context.parameters, programme::warm_up_of(context), &sweeps);
-    let points: usize = sweeps.iter().map(|it| it.percents.len()).sum();
+    let points: usize = sweeps.iter().map(|it| it.points()).sum();
     if Duration::from_secs(10) < time {
         context.tell(&format!(
             "end-to-end: {} maxima and {points} points in this cell, about {} s",

@@ -1,13 +1,11 @@
-//! Clocks, cores, kernel workers, medians, and the two forms in which figures leave the harness.
+//! Clocks, cores, kernel workers, tracepoints.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs::{self};
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::thread::{CpuSet, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
-use serde_json::{Map, Value};
 
 use super::{Doing, Failure};
 use crate::sys::TraceCount;
@@ -142,91 +140,6 @@ pub fn usize_of(length: u64) -> usize {
     usize::try_from(length).expect("usize is 64 bits")
 }
 
-/// One cell of an experiment: what was varied, and the figures of each round.
-pub struct Row {
-    pub labels: Vec<(&'static str, String)>,
-    pub rounds: Vec<Vec<(&'static str, f64)>>,
-}
-
-/// Prints the rows as a Markdown table of medians with their range.
-pub fn print_table(rows: &[Row]) {
-    let Some(first) = rows.first() else { return };
-    let figures = first.rounds.first().map_or(Vec::new(), |round| names(round));
-    let labels: Vec<_> = first.labels.iter().map(|(name, _)| *name).collect();
-    let heads: Vec<_> = labels.into_iter().chain(figures.iter().copied()).collect();
-    println!("\n| {} |\n|{}", heads.join(" | "), "---|".repeat(heads.len()));
-    for row in rows {
-        let labels = row.labels.iter().map(|(_, value)| value.clone());
-        let cells: Vec<_> = labels.chain(figures.iter().map(|name| row.cell(name))).collect();
-        println!("| {} |", cells.join(" | "));
-    }
-}
-
-fn names(round: &[(&'static str, f64)]) -> Vec<&'static str> {
-    round.iter().map(|(name, _)| *name).collect()
-}
-
-impl Row {
-    /// Median and range of a figure over the rounds.
-    fn cell(&self, name: &str) -> String {
-        let mut values: Vec<f64> = self.values(name).collect();
-        values.sort_by(f64::total_cmp);
-        match values.as_slice() {
-            [] => "-".to_owned(),
-            [only] => shown(*only),
-            [least, .., most] => {
-                let median = values[values.len() / 2];
-                if least.total_cmp(most).is_eq() {
-                    return shown(median);
-                }
-                format!("{} ({}..{})", shown(median), shown(*least), shown(*most))
-            }
-        }
-    }
-
-    fn values(&self, name: &str) -> impl Iterator<Item = f64> {
-        let matching = move |figure: &&(&'static str, f64)| figure.0 == name;
-        self.rounds.iter().filter_map(move |round| round.iter().find(matching)).map(|pair| pair.1)
-    }
-
-    /// The figures of a round with the labels, as one JSON object.
-    fn line(&self, experiment: &str, number: usize) -> Value {
-        let mut line = Map::new();
-        line.insert("experiment".to_owned(), experiment.into());
-        line.insert("round".to_owned(), number.into());
-        for (name, value) in &self.labels {
-            line.insert((*name).to_owned(), value.clone().into());
-        }
-        for (name, value) in &self.rounds[number] {
-            line.insert((*name).to_owned(), (*value).into());
-        }
-        Value::Object(line)
-    }
-}
-
-/// Appends one JSON line per row and round to the file, if there is one.
-pub fn write_lines(rows: &[Row], experiment: &str, path: Option<&Path>) -> Result<(), Failure> {
-    let Some(path) = path else { return Ok(()) };
-    let file = File::options().create(true).append(true).open(path);
-    let mut file = file.doing("open the file for the figures")?;
-    for row in rows {
-        for number in 0..row.rounds.len() {
-            let line = row.line(experiment, number);
-            writeln!(file, "{line}").doing("write the figures")?;
-        }
-    }
-    Ok(())
-}
-
-fn shown(value: f64) -> String {
-    match value.abs() {
-        0.0 => "0".to_owned(),
-        ..10.0 => format!("{value:.2}"),
-        ..100.0 => format!("{value:.1}"),
-        _ => format!("{value:.0}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,13 +159,5 @@ mod tests {
         if let Some(punts) = counted.punts {
             assert_eq!(punts, 0);
         }
-    }
-
-    #[test]
-    fn a_cell_shows_median_and_range() {
-        let rounds = vec![vec![("us", 3.0)], vec![("us", 1.0)], vec![("us", 200.0)]];
-        let row = Row { labels: Vec::new(), rounds };
-        assert_eq!(row.cell("us"), "3.00 (1.00..200)");
-        assert_eq!(row.cell("absent"), "-");
     }
 }

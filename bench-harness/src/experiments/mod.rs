@@ -1,7 +1,6 @@
 //! Each experiment answers one question of the design with figures.
 
 pub mod batch_on_disk;
-pub mod chains;
 pub mod end_to_end;
 pub mod journal;
 pub mod limits;
@@ -17,7 +16,6 @@ pub mod roll_by_time;
 pub mod self_test;
 pub mod soak;
 pub mod sparse_index;
-pub mod splice;
 pub mod uring;
 
 use std::io;

@@ -34,12 +34,18 @@
 //! For each `cost_partitions` and `cost_data_bytes` (the parameter `sweep` says which is varied)
 //! and three cases (two of Kafka's): latencies `cost_open`, `cost_ready`; `cost_checked_bytes`.
 //! `outage`: seconds from SIGKILL to the first append that is acknowledged again.
+//!
+//! [`startup`], for each `startup_partitions`, `startup_bytes` and `case` (killed or stopped, warm
+//! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
+//! `longest_connect` and `longest_answer`. With `part=syncs` instead `load_rate` and the latency
+//! `load`, with background syncs and without.
 
 mod cases;
 mod cost;
 mod open;
 mod outage;
 mod scene;
+mod startup;
 
 use super::Failure;
 use super::roll_by_size::programme::{KIB_RECORDS_ONLY, Programme};
@@ -58,7 +64,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: EngineName::ALL,
     tiers: Tier::ALL,
     file_systems: true,
-    seconds: Scaled { quick: 5, normal: 45, full: 900 },
+    seconds: Scaled { quick: 7, normal: 90, full: 1800 },
     run,
 };
 
@@ -113,13 +119,50 @@ const PARAMETERS: &[Parameter] = &[
         "segment.bytes of both",
     ),
     number("cost_batch_bytes", same(65_536), (100, 1 << 20), "bytes", "batches of both"),
+    Parameter {
+        name: "part",
+        kind: Kind::Choice { default: "all", of: &["all", "startup", "syncs"] },
+        unit: "",
+        help: "only start-up as clients see it, or only what background syncs cost",
+    },
+    numbers(
+        "startup_partitions",
+        Scaled { quick: &[8], normal: &[1, 1000], full: &[1, 100, 1000, 10_000] },
+        (1, 10_000),
+        "",
+        "partitions of a timed start",
+    ),
+    numbers(
+        "startup_bytes",
+        Scaled {
+            quick: &[4 << 20],
+            normal: &[1_000_000_000],
+            full: &[1_000_000_000, 20_000_000_000],
+        },
+        (1, 1 << 40),
+        "bytes",
+        "data in all of them together",
+    ),
+    Parameter {
+        name: "drop_caches",
+        kind: Kind::Flag { default: false },
+        unit: "",
+        help: "a cold start drops all caches of the host, inodes too (needs root)",
+    },
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    if context.parameters.choice("part") != "all" {
+        return startup::run(context, recorder);
+    }
     let programme = asked(context)?;
     cases::run(context, &programme, recorder)?;
     outage::run(context, recorder)?;
-    if context.parameters.flag("cost") { cost::run(context, recorder) } else { Ok(()) }
+    if context.parameters.flag("cost") {
+        cost::run(context, recorder)?;
+        startup::run(context, recorder)?;
+    }
+    Ok(())
 }
 
 fn asked(context: &Context) -> Result<Programme, Failure> {

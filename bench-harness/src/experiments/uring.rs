@@ -88,6 +88,10 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
+fn join<T>(thread: std::thread::JoinHandle<Result<T, Failure>>) -> Result<T, Failure> {
+    thread.join().unwrap_or_else(|_| Err(Failure::Wrong("a thread panicked".to_owned())))
+}
+
 type Part = fn(&Context, &mut Recorder) -> Result<(), Failure>;
 
 const PARTS: [(&str, Part); 7] = [

@@ -6,7 +6,8 @@
 //!   machine.json       host, kernel, processor, memory, file systems, versions, revision, settings
 //!   noise.jsonl        the calibration loop before, between and after the cells
 //!   results.json       all figures, a JSON list, one figure a line
-//!   report.md          the report, its pictures in pictures/*.svg
+//!   report.md          the page, with appendix/*.md and pictures/*.svg
+//!   report.html        the page with its pictures in one file
 //!   EXPERIMENT/
 //!     record.jsonl     checks, tables, notes, pictures declared, and which histograms there are
 //!     series.jsonl     per-second series, events (rolls, retention passes) and counters

@@ -1,6 +1,7 @@
 //! A picture as plain data: what is drawn where, before anything is drawn.
 
-use crate::experiments::measure::{f64_of, u64_of};
+/// Fewer ticks don't show how an axis runs.
+const TICKS_MIN: usize = 3;
 
 /// What an axis counts, which decides how its marks are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,6 +12,10 @@ pub enum Scale {
     Seconds,
     /// 1/(1-q), written as a percentile.
     Percentile,
+    /// Bytes a second.
+    Throughput,
+    /// A ratio; its axis holds 1.
+    Factor,
     /// Anything else.
     Plain,
 }
@@ -18,14 +23,20 @@ pub enum Scale {
 impl Scale {
     /// For values of a unit.
     pub fn of_unit(unit: &str) -> Scale {
-        if unit == "ns" { Scale::Time } else { Scale::Plain }
+        match unit {
+            "ns" => Scale::Time,
+            "bytes/s" => Scale::Throughput,
+            _ => Scale::Plain,
+        }
     }
 
     /// A value as people write it.
     pub fn shown(self, value: f64) -> String {
         match self {
             Scale::Time => time(value),
-            Scale::Seconds => format!("{} s", number(value)),
+            Scale::Seconds => format!("{} s", rounded(value, 6)),
+            Scale::Throughput => throughput(value),
+            Scale::Factor => format!("{}×", factor(value)),
             Scale::Percentile => percentile(value),
             Scale::Plain => number(value),
         }
@@ -42,6 +53,21 @@ fn time(ns: f64) -> String {
     format!("{} {unit}", digits(ns / divisor))
 }
 
+fn throughput(bytes: f64) -> String {
+    let (divisor, unit) = match bytes {
+        ..1e3 => (1.0, "B/s"),
+        1e3..1e6 => (1e3, "kB/s"),
+        1e6..1e9 => (1e6, "MB/s"),
+        _ => (1e9, "GB/s"),
+    };
+    format!("{} {unit}", digits(bytes / divisor))
+}
+
+/// A ratio, to the percent where it is near 1.
+pub fn factor(ratio: f64) -> String {
+    if (0.1..1.0).contains(&ratio) { rounded(ratio, 2) } else { digits(ratio) }
+}
+
 fn number(value: f64) -> String {
     let (divisor, unit) = match value.abs() {
         ..1e4 => (1.0, ""),
@@ -55,10 +81,18 @@ fn number(value: f64) -> String {
 /// Three significant digits, without zeros that say nothing.
 pub fn digits(value: f64) -> String {
     let decimals = match value.abs() {
-        ..10.0 => 2,
+        ..0.001 => 7,
+        0.001..0.01 => 5,
+        0.01..0.1 => 4,
+        0.1..1.0 => 3,
+        1.0..10.0 => 2,
         10.0..100.0 => 1,
         _ => 0,
     };
+    rounded(value, decimals)
+}
+
+fn rounded(value: f64, decimals: usize) -> String {
     let text = format!("{value:.decimals$}");
     match text.contains('.') {
         true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
@@ -70,7 +104,7 @@ fn percentile(inverse: f64) -> String {
     match inverse {
         ..1.5 => "0 %".to_owned(),
         ..5.0 => "50 %".to_owned(),
-        _ => format!("{} %", 100.0 - 100.0 / inverse),
+        _ => format!("{} %", rounded(100.0 - 100.0 / inverse, 8)),
     }
 }
 
@@ -99,7 +133,7 @@ pub struct Point {
 /// A line through points.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Curve {
-    /// In the legend.
+    /// Beside it.
     pub label: String,
     /// Decides the colour.
     pub engine: String,
@@ -117,9 +151,9 @@ pub struct Patch {
 /// A bar with its range.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Bar {
-    /// Below the group that it stands in.
+    /// Above the group that it stands in.
     pub group: String,
-    /// In the legend.
+    /// Beside it.
     pub label: String,
     /// Decides the colour.
     pub engine: String,
@@ -146,6 +180,8 @@ pub struct Panel {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Chart {
     pub title: String,
+    /// How it was measured, for a picture that is passed on alone.
+    pub subtitle: String,
     pub panels: Vec<Panel>,
 }
 
@@ -175,11 +211,8 @@ impl Panel {
         unique(bars.chain(curves))
     }
 
-    /// Least and greatest x; the bars of the first group stand between 0 and 1, and so on.
+    /// Least and greatest x.
     pub fn x_range(&self) -> (f64, f64) {
-        if !self.bars.is_empty() {
-            return (0.0, f64_of(u64_of(self.groups().len())));
-        }
         let points = self.curves.iter().flat_map(|it| &it.points).map(|it| it.x);
         let patches = self.patches.iter().flat_map(|it| [it.x.0, it.x.1]);
         let marks = self.x.marks.iter().map(|it| it.0);
@@ -192,11 +225,13 @@ impl Panel {
         let points = points.flat_map(|it| [it.low, it.y, it.high]);
         let patches = self.patches.iter().flat_map(|it| [it.y.0, it.y.1]);
         let bars = self.bars.iter().flat_map(|it| [it.low, it.value, it.high]);
-        range(points.chain(patches).chain(bars), &self.y)
+        let around_one = [0.5, 2.0].into_iter().filter(|_| self.y.scale == Scale::Factor);
+        range(points.chain(patches).chain(bars).chain(around_one), &self.y)
     }
 }
 
-fn unique<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+/// Each once, in the order in which they come first.
+pub fn unique<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut kept = Vec::new();
     for item in items {
         if !kept.contains(&item) {
@@ -215,6 +250,9 @@ fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
         let is_fine = first.is_finite() && first < most;
         return if is_fine { (first, most) } else { (0.0, 1.0) };
     }
+    if axis.scale == Scale::Percentile {
+        return (1.0, most.max(10.0) * 1.1);
+    }
     if !axis.is_log {
         return (0.0, if 0.0 < most { most * 1.05 } else { 1.0 });
     }
@@ -231,6 +269,7 @@ impl Axis {
     pub fn of_unit(unit: &str) -> Axis {
         match Scale::of_unit(unit) {
             Scale::Time => Axis::linear("time taken", Scale::Time),
+            Scale::Throughput => Axis::linear("throughput", Scale::Throughput),
             scale => Axis::linear(unit, scale),
         }
     }
@@ -251,6 +290,12 @@ impl Axis {
         Axis { is_log: true, ..Axis::linear(label, scale) }
     }
 
+    /// What is written along it.
+    pub fn title(&self) -> String {
+        let is_log = self.is_log && self.scale != Scale::Percentile;
+        format!("{}{}", self.label, if is_log { " (log scale)" } else { "" })
+    }
+
     /// Where a value lies between the ends of a range, from 0 to 1.
     pub fn share(&self, value: f64, (from, to): (f64, f64)) -> f64 {
         let share = match self.is_log {
@@ -262,6 +307,9 @@ impl Axis {
 
     /// Marks within a range, and what stands at each.
     pub fn ticks(&self, (from, to): (f64, f64)) -> Vec<(f64, String)> {
+        if TICKS_MIN <= self.marks.len() {
+            return self.marks.clone();
+        }
         let computed = match self.is_log {
             // Half of all is the one that everybody looks for.
             true if self.scale == Scale::Percentile => {
@@ -285,7 +333,12 @@ impl Axis {
 
 /// About five round numbers.
 fn linear_ticks(from: f64, to: f64) -> Vec<f64> {
-    let rough = (to - from) / 5.0;
+    let ticks = round_numbers(from, to, 5.0);
+    if ticks.len() < TICKS_MIN { round_numbers(from, to, 8.0) } else { ticks }
+}
+
+fn round_numbers(from: f64, to: f64, steps_max: f64) -> Vec<f64> {
+    let rough = (to - from) / steps_max;
     let decade = 10f64.powf(rough.log10().floor());
     let step = [1.0, 2.0, 5.0, 10.0].map(|it| it * decade).into_iter().find(|it| rough <= *it);
     let step = step.unwrap_or(decade);
@@ -296,14 +349,15 @@ fn linear_ticks(from: f64, to: f64) -> Vec<f64> {
 /// Powers of ten; with 2 and 5 between them when there are few, every second or third when many.
 fn log_ticks(from: f64, to: f64) -> Vec<f64> {
     let decades = (to / from).log10();
-    let between: &[f64] = if decades < 2.5 { &[1.0, 2.0, 5.0] } else { &[1.0] };
+    let between: &[f64] = if decades < 3.0 { &[1.0, 2.0, 5.0] } else { &[1.0] };
     let every = if decades <= 10.0 { 1 } else { 3 };
     let (first, last) = (from.log10().floor(), to.log10().ceil());
     let exponents = (0u32..64).map(|number| first + f64::from(number * every));
     let ticks = exponents
         .take_while(|it| *it <= last)
         .flat_map(|exponent| between.iter().map(move |it| it * 10f64.powf(exponent)));
-    ticks.filter(|it| from <= *it && *it <= to).collect()
+    let ticks: Vec<f64> = ticks.filter(|it| from <= *it && *it <= to).collect();
+    if ticks.len() < TICKS_MIN { linear_ticks(from, to) } else { ticks }
 }
 
 #[cfg(test)]
@@ -346,6 +400,25 @@ mod tests {
         let percentiles = Axis::log("", Scale::Percentile);
         assert_eq!(places(percentiles.ticks((0.9, 60.0))), [1.0, 5.0, 10.0, 20.0, 50.0, 2.0]);
         assert_eq!(places(percentiles.ticks((0.9, 1100.0))), [1.0, 10.0, 100.0, 1000.0, 2.0]);
+    }
+
+    #[test]
+    fn every_axis_has_three_ticks_that_read_differently() {
+        let axes = [
+            Axis::log("", Scale::Plain),
+            Axis::linear("", Scale::Plain),
+            Axis::linear("", Scale::Seconds),
+            Axis::log("", Scale::Percentile),
+        ];
+        for axis in axes {
+            for from in (-20..60).map(|it| 1.37f64.powi(it)) {
+                for factor in [1.0, 1.01, 1.3, 2.2, 4.0, 9.0, 400.0, 1e5] {
+                    let ticks = axis.ticks(range([from, from * factor].into_iter(), &axis));
+                    let texts = unique(ticks.iter().map(|it| &it.1));
+                    assert!(TICKS_MIN <= texts.len(), "{from} x {factor}: {ticks:?}");
+                }
+            }
+        }
     }
 
     #[test]

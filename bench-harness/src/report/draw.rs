@@ -1,332 +1,227 @@
-//! Charts as SVG. Everything is laid out here; plotters writes the elements.
+//! Lays charts out. Lines and bars carry their names; nothing is told by colour alone.
 
-use plotters::coord::Shift;
-use plotters::prelude::*;
-use plotters::style::text_anchor::{HPos, Pos, VPos};
+use super::chart::{Axis, Bar, Chart, Curve, Panel, Scale, unique};
+use super::svg::{At, COLOURS, LINE, Svg, WIDTH, count, width, wrapped};
 
-use super::chart::{Bar, Chart, Curve, Panel, Scale};
-use crate::experiments::Failure;
-
-const WIDTH: i32 = 900;
-const TITLE_HEIGHT: i32 = 34;
-/// Of the plotting area of a chart's only panel, and of one among several.
-const HEIGHT_ALONE: i32 = 380;
-const HEIGHT_AMONG: i32 = 220;
-/// Around the plotting area.
-const LEFT: i32 = 86;
-const RIGHT: i32 = 24;
-const ABOVE: i32 = 24;
-const BELOW: i32 = 50;
-const LEGEND_LINE: i32 = 20;
-const TEXT: i32 = 13;
-/// Roughly, of a letter of ordinary text.
-const LETTER_WIDTH: i32 = 7;
-const FONT: &str = "sans-serif";
-
-const INK: RGBColor = RGBColor(40, 40, 40);
-const GRID: RGBColor = RGBColor(225, 225, 225);
-const EVENT: RGBColor = RGBColor(150, 60, 60);
-
-/// A colour for each engine that can be told apart by everybody, and more for other names.
-const COLOURS: [(&str, RGBColor); 7] = [
-    ("uring", RGBColor(0, 114, 178)),
-    ("plain-file", RGBColor(213, 94, 0)),
-    ("kafka", RGBColor(0, 158, 115)),
-    ("", RGBColor(204, 121, 167)),
-    ("", RGBColor(230, 159, 0)),
-    ("", RGBColor(86, 180, 233)),
-    ("", RGBColor(0, 0, 0)),
-];
-
-type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Drawn = Result<(), Box<dyn std::error::Error>>;
+const MARGIN: f64 = 12.0;
+/// Room for the ticks of a y axis.
+const LEFT: f64 = 66.0;
+/// Room for the ticks and the label of an x axis.
+const BELOW: f64 = 52.0;
+/// Between a plot and the names of its lines.
+const LEADER: f64 = 30.0;
+/// Of the plot of a chart's only panel, and of one among several.
+const HEIGHT_ALONE: f64 = 260.0;
+const HEIGHT_AMONG: f64 = 170.0;
+/// More markers than this hide their line.
+const MARKERS_MAX: usize = 40;
+/// These have the same colour in every picture.
+const ENGINES: [&str; 3] = ["uring", "plain-file", "kafka"];
 
 /// The chart as the text of an SVG file.
-///
-/// # Errors
-/// When plotters refuses an element.
-pub fn svg(chart: &Chart) -> Result<String, Failure> {
-    let mut text = String::new();
-    draw(chart, &mut text).map_err(|error| Failure::Wrong(format!("drawing: {error}")))?;
-    Ok(text)
-}
-
-fn draw(chart: &Chart, text: &mut String) -> Drawn {
-    let plot_height = if chart.panels.len() == 1 { HEIGHT_ALONE } else { HEIGHT_AMONG };
-    let heights = chart.panels.iter().map(|panel| height(panel, plot_height));
-    let whole = TITLE_HEIGHT + heights.sum::<i32>();
-    let size = (WIDTH.unsigned_abs(), whole.unsigned_abs());
-    let area = SVGBackend::with_string(text, size).into_drawing_area();
-    area.fill(&WHITE)?;
-    write(&area, &chart.title, (WIDTH / 2, 10), (HPos::Center, VPos::Top, 17))?;
-    let mut top = TITLE_HEIGHT;
+pub fn svg(chart: &Chart) -> String {
+    let (mut svg, mut top) = (Svg::default(), 20.0);
+    for line in wrapped(&chart.title, 72) {
+        svg.text("title", (MARGIN, top), &line);
+        top += 20.0;
+    }
+    for line in wrapped(&chart.subtitle, 100) {
+        svg.text("faint", (MARGIN, top), &line);
+        top += LINE;
+    }
+    top += 10.0;
+    let height = if chart.panels.len() == 1 { HEIGHT_ALONE } else { HEIGHT_AMONG };
     for panel in &chart.panels {
-        let frame = Frame::new(panel, top, plot_height);
-        frame.draw(&area)?;
-        top += height(panel, plot_height);
-    }
-    area.present()?;
-    Ok(())
-}
-
-fn height(panel: &Panel, plot: i32) -> i32 {
-    let lines = i32::try_from(legend_lines(panel).len()).expect("legends are short");
-    ABOVE + plot + BELOW + LEGEND_LINE * lines
-}
-
-/// Legend entries, as many in a line as fit.
-fn legend_lines(panel: &Panel) -> Vec<Vec<(&str, &str)>> {
-    let mut lines: Vec<Vec<(&str, &str)>> = Vec::new();
-    let mut used = WIDTH;
-    for entry in panel.legend() {
-        let width = entry_width(entry.0);
-        if WIDTH - LEFT - RIGHT < used + width || lines.is_empty() {
-            lines.push(Vec::new());
-            used = 0;
+        if !panel.title.is_empty() {
+            svg.text("bold", (MARGIN, top), &panel.title);
+            top += LINE + 2.0;
         }
-        used += width;
-        lines.last_mut().expect("there is one now").push(entry);
+        let bottom = match panel.bars.is_empty() {
+            true => plot(&mut svg, panel, top, height),
+            false => bars(&mut svg, panel, top),
+        };
+        top = bottom + BELOW + 6.0;
     }
-    lines
+    svg.finish(&chart.title, top - 8.0)
 }
 
-fn entry_width(label: &str) -> i32 {
-    44 + LETTER_WIDTH * i32::try_from(label.chars().count()).expect("labels are short")
+/// An axis with its place in the picture.
+struct Ruler<'a> {
+    axis: &'a Axis,
+    range: (f64, f64),
+    from: f64,
+    to: f64,
 }
 
-/// A panel with its place in the picture.
-struct Frame<'a> {
-    panel: &'a Panel,
-    top: i32,
-    bottom: i32,
-    x: (f64, f64),
-    y: (f64, f64),
-}
-
-impl Frame<'_> {
-    fn new(panel: &Panel, top: i32, plot_height: i32) -> Frame<'_> {
-        let (x, y) = (panel.x_range(), panel.y_range());
-        let top = top + ABOVE;
-        Frame { panel, top, bottom: top + plot_height, x, y }
+impl Ruler<'_> {
+    fn at(&self, value: f64) -> f64 {
+        self.from + self.axis.share(value, self.range) * (self.to - self.from)
     }
 
-    fn draw(&self, area: &Area<'_>) -> Drawn {
-        write(area, &self.panel.title, (LEFT, self.top - 5), (HPos::Left, VPos::Bottom, TEXT))?;
-        self.axes(area)?;
-        self.patches(area)?;
-        self.bars(area)?;
-        for curve in &self.panel.curves {
-            self.curve(area, curve, self.colour(&curve.engine, &curve.label))?;
-        }
-        self.events(area)?;
-        let corners = [(LEFT, self.top), (WIDTH - RIGHT, self.bottom)];
-        area.draw(&Rectangle::new(corners, ShapeStyle::from(INK).stroke_width(1)))?;
-        self.legend(area)
-    }
-
-    fn x_at(&self, value: f64) -> i32 {
-        LEFT + part(self.panel.x.share(value, self.x), WIDTH - LEFT - RIGHT)
-    }
-
-    fn y_at(&self, value: f64) -> i32 {
-        self.bottom - part(self.panel.y.share(value, self.y), self.bottom - self.top)
-    }
-
-    fn axes(&self, area: &Area<'_>) -> Drawn {
-        for (value, text) in self.panel.y.ticks(self.y) {
-            let at = self.y_at(value);
-            area.draw(&PathElement::new([(LEFT, at), (WIDTH - RIGHT, at)], GRID))?;
-            write(area, &text, (LEFT - 6, at), (HPos::Right, VPos::Center, TEXT))?;
-        }
-        if self.panel.bars.is_empty() {
-            for (value, text) in self.panel.x.ticks(self.x) {
-                let at = self.x_at(value);
-                area.draw(&PathElement::new([(at, self.top), (at, self.bottom)], GRID))?;
-                write(area, &text, (at, self.bottom + 6), (HPos::Center, VPos::Top, TEXT))?;
+    fn draw_below(&self, svg: &mut Svg, top: f64, bottom: f64) {
+        let mut ticks = self.axis.ticks(self.range);
+        ticks.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let mut free_from = 0.0;
+        for (value, text) in ticks {
+            let at = self.at(value);
+            svg.path("thin grid", &[(at, top), (at, bottom + 4.0)]);
+            if free_from <= at - width(&text) / 2.0 {
+                svg.text("middle x", (at, bottom + 14.0), &text);
+                free_from = at + width(&text) / 2.0 + 6.0;
             }
         }
-        let middle = (LEFT + WIDTH - RIGHT) / 2;
-        let below = (middle, self.bottom + 26);
-        write(area, &self.panel.x.label, below, (HPos::Center, VPos::Top, TEXT))?;
-        let style = (FONT, TEXT).into_font().transform(FontTransform::Rotate270).color(&INK);
-        let style = style.pos(Pos::new(HPos::Center, VPos::Top));
-        let beside = (8, (self.top + self.bottom) / 2);
-        area.draw(&Text::new(self.panel.y.label.clone(), beside, style))?;
-        Ok(())
-    }
-
-    fn patches(&self, area: &Area<'_>) -> Drawn {
-        for patch in &self.panel.patches {
-            let corners = [
-                (self.x_at(patch.x.0), self.y_at(patch.y.1)),
-                (self.x_at(patch.x.1), self.y_at(patch.y.0)),
-            ];
-            area.draw(&Rectangle::new(corners, heat(patch.heat).filled()))?;
-        }
-        Ok(())
-    }
-
-    fn bars(&self, area: &Area<'_>) -> Drawn {
-        let groups = self.panel.groups();
-        for (number, group) in groups.iter().enumerate() {
-            let bars: Vec<&Bar> = self.panel.bars.iter().filter(|it| it.group == *group).collect();
-            let count = f64_of(bars.len());
-            let start = f64_of(number) + 0.1;
-            for (place, bar) in bars.iter().enumerate() {
-                let from = start + 0.8 * f64_of(place) / count;
-                self.bar(area, bar, (from, from + 0.76 / count))?;
-            }
-            let middle = self.x_at(f64_of(number) + 0.5);
-            write(area, group, (middle, self.bottom + 6), (HPos::Center, VPos::Top, TEXT))?;
-        }
-        Ok(())
-    }
-
-    fn bar(&self, area: &Area<'_>, bar: &Bar, (from, to): (f64, f64)) -> Drawn {
-        let colour = self.colour(&bar.engine, &bar.label);
-        let (left, right) = (self.x_at(from), self.x_at(to));
-        let corners = [(left, self.y_at(bar.value)), (right, self.bottom)];
-        area.draw(&Rectangle::new(corners, colour.filled()))?;
-        let middle = i32::midpoint(left, right);
-        self.whisker(area, middle, (bar.low, bar.high))?;
-        let text = self.panel.y.scale.shown(bar.value);
-        let above = (middle, self.y_at(bar.high) - 3);
-        write(area, &text, above, (HPos::Center, VPos::Bottom, TEXT - 2))
-    }
-
-    /// The range over the rounds, where there is one.
-    fn whisker(&self, area: &Area<'_>, x: i32, (low, high): (f64, f64)) -> Drawn {
-        let (low, high) = (self.y_at(low), self.y_at(high));
-        if low == high {
-            return Ok(());
-        }
-        for path in
-            [[(x, low), (x, high)], [(x - 4, low), (x + 4, low)], [(x - 4, high), (x + 4, high)]]
-        {
-            area.draw(&PathElement::new(path, INK))?;
-        }
-        Ok(())
-    }
-
-    fn curve(&self, area: &Area<'_>, curve: &Curve, colour: RGBColor) -> Drawn {
-        let places: Vec<_> =
-            curve.points.iter().map(|it| (self.x_at(it.x), self.y_at(it.y))).collect();
-        let style = ShapeStyle::from(colour).stroke_width(2);
-        area.draw(&PathElement::new(places.clone(), style))?;
-        // A dot shows where there is a value; a percentile's curve has no such places.
-        if places.len() <= 40 && self.panel.x.scale != Scale::Percentile {
-            for (place, point) in places.iter().zip(&curve.points) {
-                area.draw(&Circle::new(*place, 3, colour.filled()))?;
-                self.whisker(area, place.0, (point.low, point.high))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn events(&self, area: &Area<'_>) -> Drawn {
-        // Labels above each other become a smear: one for each stretch of the axis.
-        let mut free_from = i32::MIN;
-        for (value, text) in &self.panel.events {
-            let at = self.x_at(*value);
-            area.draw(&PathElement::new([(at, self.top), (at, self.bottom)], EVENT.mix(0.6)))?;
-            if free_from <= at {
-                let style = (FONT, TEXT - 2).into_font().color(&EVENT);
-                area.draw(&Text::new(text.clone(), (at + 3, self.top + 3), style))?;
-                let letters = i32::try_from(text.chars().count()).expect("labels are short");
-                free_from = at + LETTER_WIDTH * letters;
-            }
-        }
-        Ok(())
-    }
-
-    fn legend(&self, area: &Area<'_>) -> Drawn {
-        let mut y = self.bottom + BELOW;
-        for line in legend_lines(self.panel) {
-            let mut x = LEFT;
-            for (label, engine) in line {
-                let colour = self.colour(engine, label);
-                area.draw(&Rectangle::new([(x, y - 2), (x + 24, y + 3)], colour.filled()))?;
-                write(area, label, (x + 30, y), (HPos::Left, VPos::Center, TEXT))?;
-                x += entry_width(label);
-            }
-            y += LEGEND_LINE;
-        }
-        Ok(())
-    }
-
-    /// The engine's colour, lighter for each further label of that engine.
-    fn colour(&self, engine: &str, label: &str) -> RGBColor {
-        let legend = self.panel.legend();
-        let mut engines: Vec<&str> = Vec::new();
-        for (_, other) in &legend {
-            if !engines.contains(other) {
-                engines.push(other);
-            }
-        }
-        let known = COLOURS.iter().position(|it| it.0 == engine);
-        let place = engines.iter().position(|it| *it == engine).unwrap_or_default();
-        let base = COLOURS[known.unwrap_or((3 + place) % COLOURS.len())].1;
-        let same: Vec<_> = legend.iter().filter(|it| it.1 == engine).collect();
-        let shade = same.iter().position(|it| it.0 == label).unwrap_or_default();
-        lighter(base, f64_of(shade) / f64_of(same.len().max(1)) * 0.75)
+        svg.path("thin faint", &[(self.from, bottom), (self.to, bottom)]);
+        let middle = f64::midpoint(self.from, self.to);
+        svg.text("middle faint", (middle, bottom + 33.0), &self.axis.title());
     }
 }
 
-fn f64_of(count: usize) -> f64 {
-    f64::from(u32::try_from(count).expect("pictures show few things"))
+/// Curves or a heat map; returns where the plot ends.
+fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
+    svg.text("faint", (MARGIN, top), &panel.y.title());
+    let curves: Vec<&Curve> = panel.curves.iter().filter(|it| !it.points.is_empty()).collect();
+    let names: Vec<_> = curves.iter().map(|it| wrapped(&it.label, 30)).collect();
+    let heights: Vec<f64> = names.iter().map(|it| LINE * count(it.len()) + 3.0).collect();
+    let top = top + 18.0;
+    let bottom = top + height.max(heights.iter().sum());
+    let right = WIDTH - MARGIN - LEADER - widest(names.iter().flatten());
+    let x = Ruler { axis: &panel.x, range: panel.x_range(), from: LEFT, to: right };
+    let y = Ruler { axis: &panel.y, range: panel.y_range(), from: bottom, to: top };
+    for (value, text) in panel.y.ticks(y.range) {
+        svg.path("thin grid", &[(LEFT, y.at(value)), (right, y.at(value))]);
+        svg.text("end y", (LEFT - 6.0, y.at(value)), &text);
+    }
+    x.draw_below(svg, top, bottom);
+    for it in &panel.patches {
+        let corners = [(x.at(it.x.0), y.at(it.y.1)), (x.at(it.x.1), y.at(it.y.0))];
+        svg.rectangle("c0", corners, 0.1 + 0.9 * it.heat);
+    }
+    events(svg, panel, &x, (top, bottom));
+    let last = curves.iter().filter_map(|it| it.points.last());
+    let ends: Vec<At> = last.map(|it| (x.at(it.x), y.at(it.y))).collect();
+    let wanted: Vec<_> = ends.iter().map(|it| it.1).zip(heights).collect();
+    for (number, level) in apart(&wanted, (top, bottom)).into_iter().enumerate() {
+        let (colour, end) = (colour(panel, &curves[number].engine), ends[number]);
+        curve(svg, curves[number], (&x, &y), (&colour, number));
+        let name = &curves[number].label;
+        let is_near = |it: &&At| (it.0 - end.0).abs() < width(name) && (it.1 - end.1).abs() < LINE;
+        // A long leader would read as more of the line, so one that ends early is named in place.
+        if right - end.0 < 2.0 * LEADER {
+            svg.path("thin leader faint", &[end, (right, end.1), (right + 14.0, level)]);
+        } else if end.0 + width(name) < right && ends.iter().filter(is_near).count() == 1 {
+            svg.text(&colour, (end.0 + 6.0, end.1 - 11.0), name);
+            continue;
+        }
+        svg.marker(&colour, (right + 20.0, level), number);
+        svg.block(&colour, (right + LEADER, level), &names[number]);
+    }
+    bottom
 }
 
-/// A share of a length in pixels.
-fn part(share: f64, length: i32) -> i32 {
-    #[expect(clippy::cast_possible_truncation, reason = "a share of a picture's size")]
-    let pixels = (share * f64::from(length)).round() as i32;
-    pixels
+/// The median as a line, in a band that holds all rounds.
+fn curve(svg: &mut Svg, of: &Curve, (x, y): (&Ruler, &Ruler), (colour, number): (&str, usize)) {
+    if of.points.iter().any(|it| it.low < it.high) {
+        let upper = of.points.iter().map(|it| (x.at(it.x), y.at(it.high)));
+        let lower = of.points.iter().rev().map(|it| (x.at(it.x), y.at(it.low)));
+        let class = if of.points.len() == 1 { "thin" } else { "band" };
+        svg.path(&format!("{class} {colour}"), &upper.chain(lower).collect::<Vec<_>>());
+    }
+    let places: Vec<At> = of.points.iter().map(|it| (x.at(it.x), y.at(it.y))).collect();
+    svg.path(&format!("line {colour} d{}", number % 4), &places);
+    let has_all = places.len() <= MARKERS_MAX && x.axis.scale != Scale::Percentile;
+    for place in places.iter().rev().take(if has_all { MARKERS_MAX } else { 1 }) {
+        svg.marker(colour, *place, number);
+    }
 }
 
-fn lighter(RGBColor(red, green, blue): RGBColor, by: f64) -> RGBColor {
-    let white = (255, 255, 255);
-    blended((red, green, blue), white, by)
+/// Levels for labels, each given with the level that it wants and its height, such that none covers
+/// another.
+fn apart(wanted: &[(f64, f64)], (mut top, mut bottom): (f64, f64)) -> Vec<f64> {
+    let mut order: Vec<usize> = (0..wanted.len()).collect();
+    order.sort_by(|one, other| wanted[*one].0.total_cmp(&wanted[*other].0));
+    let mut levels = vec![0.0; wanted.len()];
+    for &at in &order {
+        levels[at] = wanted[at].0.max(top + wanted[at].1 / 2.0);
+        top = levels[at] + wanted[at].1 / 2.0;
+    }
+    for &at in order.iter().rev() {
+        levels[at] = levels[at].min(bottom - wanted[at].1 / 2.0);
+        bottom = levels[at] - wanted[at].1 / 2.0;
+    }
+    levels
 }
 
-/// From a pale yellow to a dark blue.
-fn heat(share: f64) -> RGBColor {
-    const STOPS: [(u8, u8, u8); 4] = [(255, 247, 188), (254, 178, 76), (200, 50, 60), (60, 10, 90)];
-    let at = share.clamp(0.0, 1.0) * 2.999;
-    let stop = STOPS.len() - 2;
-    let stop = (0..stop).find(|it| at < f64_of(it + 1)).unwrap_or(stop);
-    blended(STOPS[stop], STOPS[stop + 1], at - f64_of(stop))
+fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, (top, bottom): (f64, f64)) {
+    // Labels above each other become a smear: one for each stretch of the axis.
+    let mut free_from = 0.0;
+    for (value, text) in &panel.events {
+        let at = x.at(*value);
+        svg.path("thin faint d2", &[(at, top), (at, bottom)]);
+        let left = at.min(WIDTH - MARGIN - width(text));
+        if free_from <= left && !text.is_empty() {
+            svg.text("faint", (left, top - 5.0), text);
+            free_from = left + width(text) + 6.0;
+        }
+    }
 }
 
-/// A share of the way from one colour to another.
-fn blended(from: (u8, u8, u8), to: (u8, u8, u8), by: f64) -> RGBColor {
-    let channel = |from: u8, to: u8| {
-        let between = f64::from(from) + (f64::from(to) - f64::from(from)) * by.clamp(0.0, 1.0);
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "it lies between two colour values"
-        )]
-        let rounded = between.round() as u8;
-        rounded
-    };
-    RGBColor(channel(from.0, to.0), channel(from.1, to.1), channel(from.2, to.2))
+/// Bars lie on their side, where names of any length fit; returns where they end.
+fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
+    let (top, mut rows) = (top - 6.0, Vec::new());
+    let mut bottom = top;
+    for group in panel.groups() {
+        if !group.is_empty() {
+            svg.text("bold", (MARGIN, bottom + 12.0), format!("{} {group}", panel.x.label).trim());
+            bottom += 22.0;
+        }
+        for bar in panel.bars.iter().filter(|it| it.group == group) {
+            let name = wrapped(&bar.label, 46);
+            let height = LINE * count(name.len().max(1)) + 6.0;
+            rows.push((bar, name, bottom + height / 2.0));
+            bottom += height;
+        }
+    }
+    let heads = panel.groups().into_iter().map(|it| width(&format!("{} {it}", panel.x.label)));
+    let names = heads.fold(widest(rows.iter().flat_map(|it| &it.1)), f64::max);
+    let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
+    let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
+    ruler.draw_below(svg, top, bottom);
+    events(svg, panel, &ruler, (top, bottom));
+    for (of, name, level) in rows {
+        svg.block("end", (from - 8.0, level), &name);
+        bar(svg, of, &ruler, (&colour(panel, &of.engine), level));
+    }
+    bottom
 }
 
-fn write(
-    area: &Area<'_>,
-    text: &str,
-    at: (i32, i32),
-    (horizontal, vertical, size): (HPos, VPos, i32),
-) -> Drawn {
-    let style = (FONT, size).into_font().color(&INK).pos(Pos::new(horizontal, vertical));
-    area.draw(&Text::new(text.to_owned(), at, style))?;
-    Ok(())
+fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, (colour, level): (&str, f64)) {
+    let [low, value, high] = [bar.low, bar.value, bar.high].map(|it| ruler.at(it));
+    // A length says nothing on an axis without a zero.
+    match ruler.axis.is_log {
+        true => svg.marker(colour, (value, level), 0),
+        false => svg.rectangle(colour, [(ruler.from, level - 7.0), (value, level + 7.0)], 0.7),
+    }
+    if low < high {
+        let end = |x: f64| [(x, level), (x, level - 3.0), (x, level + 3.0), (x, level)];
+        svg.path("thin", &[end(low), end(high)].concat());
+    }
+    let beside = if ruler.axis.is_log { ruler.to } else { high };
+    svg.text("", (beside + 8.0, level), &ruler.axis.scale.shown(bar.value));
+}
+
+fn widest<'a>(lines: impl Iterator<Item = &'a String>) -> f64 {
+    lines.map(|it| width(it)).fold(0.0, f64::max)
+}
+
+fn colour(panel: &Panel, engine: &str) -> String {
+    let all = unique(ENGINES.into_iter().chain(panel.legend().into_iter().map(|it| it.1)));
+    format!("c{}", all.iter().position(|it| *it == engine).unwrap_or_default() % COLOURS)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::chart::{Axis, Patch, Point};
+    use crate::report::chart::{Patch, Point};
 
     /// One panel of each kind: what is told must be in the text.
     #[test]
@@ -347,21 +242,18 @@ mod tests {
         let (group, label) = ("one".to_owned(), "kafka".to_owned());
         let engine = label.clone();
         bars.bars.push(Bar { group, label, engine, low: 1.0, value: 2.0, high: 3.0 });
-        let title = "A title".to_owned();
-        let text = svg(&Chart { title, panels: vec![lines, heat, bars] }).expect("a picture");
+        let (title, subtitle) = ("A title".to_owned(), "<b>".to_owned());
+        let text = svg(&Chart { title, subtitle, panels: vec![lines, heat, bars] });
         let parts = ["<svg", "A title", "uring", "plain-file &amp; more", "roll", "of uring"];
-        for part in parts.iter().chain(&["latency", "kafka", "one", "0072B2", "2 us", "</svg>"]) {
+        for part in parts.iter().chain(&["latency", "kafka", "size one", "&lt;b", "2 us"]) {
             assert!(text.contains(part), "{part} is not in {text}");
         }
-        assert!(1 < text.matches("<circle").count());
+        assert_eq!(text.matches("\"band c").count(), 2);
     }
 
     #[test]
-    fn colours_stay_within_their_ends() {
-        assert_eq!(heat(0.0), RGBColor(255, 247, 188));
-        assert_eq!(heat(-1.0), heat(0.0));
-        let RGBColor(red, ..) = heat(1.0);
-        assert!(red.abs_diff(60) < 3);
-        assert_eq!(lighter(RGBColor(0, 100, 200), 1.0), RGBColor(255, 255, 255));
+    fn labels_make_room_for_each_other_within_the_plot() {
+        let wanted = [(99.0, 10.0), (0.0, 10.0), (98.0, 20.0), (40.0, 10.0)];
+        assert_eq!(apart(&wanted, (0.0, 100.0)), [95.0, 5.0, 80.0, 40.0]);
     }
 }

@@ -30,6 +30,8 @@ pub struct Run {
     pub noise: Vec<Noise>,
     /// All of them.
     pub figures: Vec<Figure>,
+    /// Experiments that the report was told to leave out.
+    pub left_out: Vec<String>,
     /// Lines by experiment.
     pub lines: BTreeMap<String, Vec<Line>>,
 }
@@ -68,6 +70,11 @@ impl Run {
                 folder.display()
             )));
         }
+        let packed = folder.join(format!("{RESULTS_FILE}.xz"));
+        if packed.exists() && !folder.join(RESULTS_FILE).exists() {
+            let text = format!("unpack {} first, with xz --decompress --keep", packed.display());
+            return Err(Failure::Usage(text));
+        }
         let figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
         let mut lines = BTreeMap::new();
         for entry in fs::read_dir(folder).doing_to("list", folder)? {
@@ -87,8 +94,15 @@ impl Run {
             machine: whole(&folder.join(MACHINE_FILE))?,
             noise: each_line(&folder.join(NOISE_FILE))?,
             figures,
+            left_out: Vec::new(),
             lines,
         })
+    }
+
+    /// Names of its experiments, some more than once.
+    pub fn experiments(&self) -> impl Iterator<Item = &String> {
+        let cells = self.state.cells.iter().map(|it| &it.place.experiment);
+        self.lines.keys().chain(cells).filter(|it| !self.left_out.contains(it))
     }
 
     /// Lines of an experiment.

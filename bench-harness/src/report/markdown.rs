@@ -1,4 +1,4 @@
-//! The report's text.
+//! The text of the appendix, and how any text is kept from becoming markup.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,35 @@ use crate::registry::EXPERIMENTS;
 use crate::run::machine::MachineRecord;
 use crate::run::noise::Noise;
 
+/// Text that stays text, on one line, in a table too.
+pub fn plain(text: &str) -> String {
+    let letters: Vec<char> = text.chars().collect();
+    let is_word = |at: usize| letters.get(at).is_some_and(|it| it.is_alphanumeric());
+    let mut escaped = String::new();
+    for (at, letter) in letters.iter().copied().enumerate() {
+        let is_emphasis = letter == '_' && !(is_word(at.wrapping_sub(1)) && is_word(at + 1));
+        if is_emphasis || "\\`*[]<>|&~#$".contains(letter) {
+            escaped.push('\\');
+        }
+        escaped.push(if letter.is_control() { ' ' } else { letter });
+    }
+    escaped
+}
+
+/// Commands as a block, one a line.
+pub fn fenced(commands: &[&str]) -> String {
+    let lines = commands.iter().map(|it| format!("$ {}\n", it.replace(char::is_control, " ")));
+    format!("```console\n{}```\n", lines.collect::<String>())
+}
+
 /// What was run on what, what is missing, and how noisy it was.
 pub fn head(runs: &[Run]) -> String {
-    let mut text = "# Partition log experiments\n\n".to_owned();
+    let mut text = "# Runs\n\n".to_owned();
     text += "Medians with their range over the rounds, unless said otherwise. Every figure stands \
              in `results.json`, every histogram and series beside it.\n\n";
     for run in runs {
         if 1 < runs.len() {
-            text += &format!("## Run {}\n\n", run.label);
+            text += &format!("## Run {}\n\n", plain(&run.label));
         }
         text += &state(run);
         text += &machine(&run.machine);
@@ -45,13 +66,16 @@ fn state(run: &Run) -> String {
             );
         }
     }
-    text += &format!("```\n{}\n```\n\n", run.state.command);
+    text += &(fenced(&[&run.state.command]) + "\n");
+    for name in &run.left_out {
+        text += &format!("- left out of this report: {}\n", plain(name));
+    }
     for skipped in &run.state.skipped {
         text += &format!("- skipped: {skipped}\n");
     }
     for cell in run.state.cells.iter().filter(|it| it.state != "done") {
-        let reason = cell.reason.as_deref().unwrap_or_default();
-        text += &format!("- {}: **{}**: {reason}\n", cell.place.shown(), cell.state);
+        let reason = plain(cell.reason.as_deref().unwrap_or_default());
+        text += &format!("- {}: **{}**: {reason}\n", plain(&cell.place.shown()), cell.state);
     }
     text + "\n"
 }
@@ -65,7 +89,7 @@ fn machine(machine: &MachineRecord) -> String {
         machine.io_uring
     );
     for it in &machine.file_systems {
-        text += &format!("- file system **{}**: {}; {}\n", it.label, it.kind, it.device);
+        text += &format!("- file system **{}**: {}; {}\n", plain(&it.label), it.kind, it.device);
     }
     let MachineRecord { version, revision, rustc, build, .. } = machine;
     text += &format!("- uringlog {version}, revision {revision}, {build} build, {rustc}\n");
@@ -93,7 +117,7 @@ fn noise(noise: &[Noise]) -> String {
     for label in file_systems {
         let here = noise.iter().filter(|it| it.file_system == label);
         let syncs = here.map(|it| f64_of(it.sync_ns)).collect();
-        rows.push((format!("4 KiB and fdatasync on {label}"), syncs));
+        rows.push((format!("4 KiB and fdatasync on {}", plain(label)), syncs));
     }
     let mut text =
         "Noise: what the same work took before, between and after the cells.\n\n".to_owned();
@@ -115,7 +139,12 @@ fn f64_of(count: u64) -> f64 {
 pub fn experiment(runs: &[Run], name: &str, drawn: &[Drawn]) -> String {
     let known = EXPERIMENTS.iter().find(|it| it.name == name);
     let question = known.map_or("", |it| it.question);
-    let mut text = format!("## {name}\n\n{question}\n\n");
+    let mut text = format!("# {}\n\n{question}\n\n", plain(name));
+    for run in runs.iter().filter(|it| it.experiments().any(|it| it == name)) {
+        let (label, revision) = (plain(&run.label), plain(&run.machine.revision));
+        text += &format!("[Run {label}](runs.md), revision {revision}:\n\n");
+        text += &(fenced(&[&run.state.command]) + "\n");
+    }
     text += &tables::checks(runs, name);
     text += &tables::recorded(runs, name);
     for picture in drawn {
@@ -127,21 +156,19 @@ pub fn experiment(runs: &[Run], name: &str, drawn: &[Drawn]) -> String {
 }
 
 fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
-    let Drawn { picture, setting, path } = drawn;
+    let Drawn { picture, setting, path, .. } = drawn;
     let cells = runs.iter().flat_map(|it| &it.state.cells).map(|it| &it.place);
     let here = cells.filter(|it| {
         it.experiment == name && it.tier == setting.tier && it.file_system == setting.file_system
     });
     let rounds = here.map(|it| it.round + 1).max().unwrap_or_default();
-    let commands: Vec<_> = runs.iter().map(|it| format!("`{}`", it.state.command)).collect();
     format!(
-        "![{title}]({path})\n\n{see}\n\n*{title}. Tier: {tier}; file system: {file_system}; \
-         rounds: {rounds}; {commands}*\n\n",
+        "![{title}](../{path})\n\n{see}\n\n*{title}. Tier: {tier}; file system: {file_system}; \
+         rounds: {rounds}*\n\n",
         title = picture.title,
         see = picture.see,
         tier = setting.tier,
-        file_system = setting.file_system,
-        commands = commands.join("; "),
+        file_system = plain(&setting.file_system),
     )
 }
 
@@ -163,6 +190,7 @@ fn notes(runs: &[Run], name: &str) -> String {
 /// What is marked or cut short is so in one cell, which is named; the rest holds for all.
 fn of_cell(note: &str, place: &Place) -> String {
     let Place { engine, tier, file_system, round, .. } = place;
+    let file_system = plain(file_system);
     for word in ["Mark: ", "Partial: "] {
         if let Some(rest) = note.strip_prefix(word) {
             return format!("{word}{engine}, {tier}, {file_system}, round {round}: {rest}");

@@ -1,11 +1,17 @@
-//! The report: Markdown with SVG pictures, made from the recorded files of one or several runs.
+//! The report, made from the recorded files of one or several runs: one page, as Markdown and as
+//! HTML, and an appendix with a file for each experiment.
 
-mod chart;
+pub mod chart;
+mod derived;
 mod draw;
+mod html;
 pub mod load;
 mod markdown;
+mod page;
+pub mod ranks;
 mod select;
 pub mod stats;
+mod svg;
 mod tables;
 
 use std::fs;
@@ -16,43 +22,128 @@ use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::Run;
 
-/// Beside the report.
-const PICTURES: &str = "pictures";
+/// What `report` takes.
+#[derive(clap::Args, Default)]
+pub struct Options {
+    /// Folders of runs.
+    #[arg(value_name = "DIR", required = true)]
+    pub folders: Vec<PathBuf>,
+    /// The page's file; its HTML form, appendix and pictures go beside it [default: report.md in
+    /// the folder; required for several].
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+    /// What readers should know and the data doesn't say; it stands at the top.
+    #[arg(long, value_name = "TEXT")]
+    pub note: Option<String>,
+    /// Leave an experiment out, of all runs or of the one in the folder named RUN; may be repeated.
+    #[arg(long, value_name = "[RUN/]EXPERIMENT")]
+    pub without: Vec<String>,
+}
 
 /// A picture that was drawn.
 struct Drawn {
     picture: Picture,
     setting: select::Setting,
-    /// From the report's folder.
+    /// From the page's folder.
     path: String,
+    svg: String,
 }
 
-/// Makes the report of the runs in these folders, and its pictures beside it; returns its path.
+/// Where the files beside the page go.
+struct Layout {
+    folder: PathBuf,
+    /// Keeps two reports in one folder apart; empty for `report.md`.
+    prefix: String,
+}
+
+impl Layout {
+    fn beside(page: &Path) -> Layout {
+        let stem = page.file_stem().unwrap_or_default().to_string_lossy();
+        let prefix = if stem == "report" { String::new() } else { file_name(&stem) + "-" };
+        Layout { folder: page.parent().map_or_else(PathBuf::new, Path::to_owned), prefix }
+    }
+
+    fn appendix(&self, name: &str) -> String {
+        format!("{}appendix/{}.md", self.prefix, file_name(name))
+    }
+
+    fn picture(&self, name: &str) -> String {
+        format!("pictures/{}{}.svg", self.prefix, file_name(name))
+    }
+
+    fn write(&self, path: &str, text: &str) -> Result<(), Failure> {
+        let path = self.folder.join(path);
+        let folder = path.parent().expect("it was joined to one");
+        fs::create_dir_all(folder).doing_to("make the folder", folder)?;
+        fs::write(&path, text).doing_to("write", &path)
+    }
+}
+
+/// Makes the report; returns the path of its page.
 ///
 /// # Errors
 /// A folder without a run, several without `out`, and files that can't be written.
-pub fn write(folders: &[PathBuf], out: Option<&Path>) -> Result<PathBuf, Failure> {
-    let path = match (out, folders) {
-        (Some(path), _) => path.to_owned(),
+pub fn write(options: &Options) -> Result<PathBuf, Failure> {
+    let path = match (&options.out, options.folders.as_slice()) {
+        (Some(path), _) if path.is_dir() => path.join("report.md"),
+        (Some(path), _) if path.extension() == Some("html".as_ref()) => path.with_extension("md"),
+        (Some(path), _) => path.clone(),
         (None, [folder]) => folder.join("report.md"),
         (None, _) => {
             let text = "several runs have no report of their own; name its file with --out FILE";
             return Err(Failure::Usage(text.to_owned()));
         }
     };
-    let runs: Result<Vec<Run>, Failure> = folders.iter().map(|it| Run::load(it)).collect();
+    let (runs, layout) = (runs(options)?, Layout::beside(&path));
+    layout.write(&layout.appendix("runs"), &markdown::head(&runs))?;
+    let mut spare = Vec::new();
+    for name in names(&runs) {
+        let mut drawn = draw_all(&runs, &name, &layout)?;
+        layout.write(&layout.appendix(&name), &markdown::experiment(&runs, &name, &drawn))?;
+        drawn.dedup_by(|one, other| one.picture.name == other.picture.name);
+        spare.extend(drawn.into_iter().enumerate());
+    }
+    // Every experiment's first picture comes before any second one.
+    spare.sort_by_key(|it| it.0);
+    let spare = spare.into_iter().map(|(_, Drawn { picture, path, svg, .. })| page::Shown {
+        path,
+        svg,
+        title: picture.title,
+        caption: picture.see,
+    });
+    let note = options.note.as_deref().unwrap_or_default();
+    let (text, shown) = page::of(&runs, &layout, note, spare.collect());
+    for picture in &shown {
+        layout.write(&picture.path, &picture.svg)?;
+    }
+    fs::write(&path, &text).doing_to("write", &path)?;
+    let html = path.with_extension("html");
+    fs::write(&html, html::of(&text, &shown)).doing_to("write", &html)?;
+    Ok(path)
+}
+
+fn runs(options: &Options) -> Result<Vec<Run>, Failure> {
+    let runs: Result<Vec<Run>, Failure> = options.folders.iter().map(|it| Run::load(it)).collect();
     let mut runs = runs?;
     tell_apart(&mut runs);
-    let beside = path.parent().map_or_else(PathBuf::new, Path::to_owned);
-    let pictures = beside.join(PICTURES);
-    fs::create_dir_all(&pictures).doing_to("make the folder", &pictures)?;
-    let mut text = markdown::head(&runs);
-    for experiment in names(&runs) {
-        let drawn = draw_all(&runs, &experiment, &beside)?;
-        text += &markdown::experiment(&runs, &experiment, &drawn);
+    for what in &options.without {
+        let (label, name) = what.rsplit_once('/').unwrap_or(("", what));
+        let has = |run: &Run| {
+            (label.is_empty() || run.label == label) && run.experiments().any(|it| it == name)
+        };
+        if !runs.iter().any(has) {
+            return Err(Failure::Usage(format!("--without {what}: no run has that")));
+        }
+        for run in runs.iter_mut().filter(|it| has(it)) {
+            run.lines.remove(name);
+            run.figures.retain(|it| it.place.experiment != name);
+            run.left_out.push(name.to_owned());
+        }
     }
-    fs::write(&path, text).doing_to("write", &path)?;
-    Ok(path)
+    for run in &mut runs {
+        derived::add(&mut run.figures);
+    }
+    Ok(runs)
 }
 
 /// Folders of different hosts may have the same name.
@@ -67,29 +158,22 @@ fn tell_apart(runs: &mut [Run]) {
 
 /// Experiments of the runs, in the registry's order; those that it doesn't know any more are last.
 fn names(runs: &[Run]) -> Vec<String> {
-    let mut there: Vec<String> = Vec::new();
-    for run in runs {
-        let cells = run.state.cells.iter().map(|it| it.place.experiment.clone());
-        there.extend(run.lines.keys().cloned().chain(cells));
-    }
+    let mut there: Vec<String> = runs.iter().flat_map(Run::experiments).cloned().collect();
     let place = |name: &String| EXPERIMENTS.iter().position(|it| it.name == name);
     there.sort_by_key(|name| (place(name).unwrap_or(usize::MAX), name.clone()));
     there.dedup();
     there
 }
 
-fn draw_all(runs: &[Run], experiment: &str, beside: &Path) -> Result<Vec<Drawn>, Failure> {
+fn draw_all(runs: &[Run], experiment: &str, layout: &Layout) -> Result<Vec<Drawn>, Failure> {
     let mut drawn = Vec::new();
     for picture in pictures(runs, experiment) {
         for (setting, chart) in select::charts(runs, experiment, &picture) {
-            let name = format!(
-                "{experiment}-{}-{}-{}.svg",
-                picture.name, setting.tier, setting.file_system
-            );
-            let path = format!("{PICTURES}/{}", file_name(&name));
-            let file = beside.join(&path);
-            fs::write(&file, draw::svg(&chart)?).doing_to("write", &file)?;
-            drawn.push(Drawn { picture: picture.clone(), setting, path });
+            let name =
+                format!("{experiment}-{}-{}-{}", picture.name, setting.tier, setting.file_system);
+            let (path, svg) = (layout.picture(&name), draw::svg(&chart));
+            layout.write(&path, &svg)?;
+            drawn.push(Drawn { picture: picture.clone(), setting, path, svg });
         }
     }
     Ok(drawn)

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde_json::Value;
 
-use super::chart::{Axis, Bar, Chart, Curve, Panel, Patch, Point, Scale};
+use super::chart::{Axis, Bar, Chart, Curve, Panel, Patch, Point, Scale, unique};
 use super::load::{LatencyFile, Run};
 use super::stats::spread;
 use crate::experiments::measure::f64_of;
 use crate::parameters::shown;
 use crate::record::latency::{Slice, total};
 use crate::record::{Figure, Kind, Line, Picture, Place};
+use crate::registry::EXPERIMENTS;
 
 /// More lines than this can't be told apart.
 const CURVES_MAX: usize = 12;
@@ -41,7 +42,8 @@ pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting
         let panels = source.panels();
         let panels: Vec<Panel> = panels.into_iter().filter(|it| !it.is_empty()).collect();
         if !panels.is_empty() {
-            drawn.push((setting, Chart { title: picture.title.clone(), panels }));
+            let subtitle = source.subtitle();
+            drawn.push((setting, Chart { title: picture.title.clone(), subtitle, panels }));
         }
     }
     drawn
@@ -87,6 +89,33 @@ impl Source<'_> {
         }
     }
 
+    fn subtitle(&self) -> String {
+        let what = match self.picture.draw {
+            Kind::Percentiles { .. } => "All rounds together",
+            Kind::Timeline { .. } => "First round",
+            Kind::HeatMap { .. } => "First round; the stronger the colour, the more requests",
+            Kind::Scaling { .. } | Kind::Bars { .. } => "Median and range of the rounds",
+        };
+        match self.setting.tier.as_str() {
+            "none" => format!("{what}; {}", self.setting.file_system),
+            tier => format!("{what}; {}, {tier} tier", self.setting.file_system),
+        }
+    }
+
+    /// A parameter in words, with its unit unless its name has it.
+    fn worded(&self, parameter: &str) -> String {
+        let known = EXPERIMENTS.iter().filter(|it| it.name == self.experiment);
+        let known = known.flat_map(|it| it.parameters).find(|it| it.name == parameter);
+        let name = parameter.trim_start_matches("cost_").trim_start_matches("sweep_");
+        match (name, known.map_or("", |it| it.unit)) {
+            ("rate" | "fixed_rate", _) => "offered requests/s".to_owned(),
+            ("percent", _) => "percent of the maximum".to_owned(),
+            ("depth", _) => "operations in flight".to_owned(),
+            (_, unit) if name.contains(unit) => name.replace('_', " "),
+            (_, unit) => format!("{}, {unit}", name.replace('_', " ")),
+        }
+    }
+
     fn is_here(&self, place: &Place, parameters: &Parameters) -> bool {
         let Setting { tier, file_system } = self.setting;
         place.experiment == self.experiment
@@ -113,6 +142,7 @@ impl Source<'_> {
         let labels = labels(&grouped.iter().map(|it| &it.0).collect::<Vec<_>>());
         let x = Axis::log("percentile", Scale::Percentile);
         let mut panel = Panel::new(x, Axis::log("latency", Scale::Time));
+        panel.title = left_out(grouped.len());
         for ((key, histograms), label) in grouped.into_iter().zip(labels).take(CURVES_MAX) {
             let points = percentile_points(&total(histograms.iter()));
             panel.curves.push(Curve { label, engine: key.engine, points });
@@ -195,10 +225,11 @@ impl Source<'_> {
         let grouped = grouped(keyed);
         let labels = labels(&grouped.iter().map(|it| &it.0).collect::<Vec<_>>());
         let unit = figures.first().map_or("", |it| it.1.unit.as_str());
-        let against = against.replace('_', " ");
+        let against = self.worded(against);
         let x = Axis { marks: stretched.marks(), ..Axis::log(&against, Scale::Plain) };
         let mut panel = Panel::new(x, Axis::of_unit(unit).logarithmic());
         panel.events = self.marks_within(&xs);
+        panel.title = left_out(grouped.len());
         for ((key, values), label) in grouped.into_iter().zip(labels).take(CURVES_MAX) {
             let points = scaling_points(&values, &stretched);
             panel.curves.push(Curve { label, engine: key.engine, points });
@@ -213,7 +244,12 @@ impl Source<'_> {
     }
 
     fn bars(&self, names: &[String], by: Option<&str>) -> Panel {
-        let figures = self.figures(names);
+        let mut figures = self.figures(names);
+        let has_group =
+            |it: &(&Run, &Figure)| by.is_some_and(|by| it.1.parameters.contains_key(by));
+        if figures.iter().any(has_group) {
+            figures.retain(has_group);
+        }
         let keyed = figures.iter().filter_map(|(run, it)| {
             let key = key(run, &it.place, &it.figure, &it.parameters, &[]);
             Some((key, it.number()?))
@@ -227,7 +263,7 @@ impl Source<'_> {
         let keys: Vec<Key> = grouped.iter().map(|it| without(&it.0)).collect();
         let labels = labels(&keys.iter().collect::<Vec<_>>());
         let unit = figures.first().map_or("", |it| it.1.unit.as_str());
-        let x = Axis::linear(&by.unwrap_or_default().replace('_', " "), Scale::Plain);
+        let x = Axis::linear(&by.map(|it| self.worded(it) + ":").unwrap_or_default(), Scale::Plain);
         let mut panel = Panel::new(x, Axis::of_unit(unit));
         for ((key, values), label) in grouped.into_iter().zip(labels) {
             let Some(of) = spread(&values) else { continue };
@@ -243,6 +279,13 @@ impl Source<'_> {
         }
         panel
     }
+}
+
+fn left_out(curves: usize) -> String {
+    if curves <= CURVES_MAX {
+        return String::new();
+    }
+    format!("The first {CURVES_MAX} of {curves} lines")
 }
 
 fn group_name(value: &Value) -> String {
@@ -282,11 +325,13 @@ fn grouped<T>(keyed: impl Iterator<Item = (Key, T)>) -> Vec<(Key, Vec<T>)> {
 fn labels(keys: &[&Key]) -> Vec<String> {
     let differs =
         |of: &dyn Fn(&Key) -> String| keys.windows(2).any(|pair| of(pair[0]) != of(pair[1]));
-    let names: Vec<&String> = keys.iter().flat_map(|it| it.parameters.keys()).collect();
+    let names = unique(keys.iter().flat_map(|it| it.parameters.keys()));
     let mut varied: Vec<&String> = Vec::new();
     for name in names {
         let value = |key: &Key| key.parameters.get(name).map(shown).unwrap_or_default();
-        if !varied.contains(&name) && differs(&value) {
+        // What differs only from run to run is told by the run's name.
+        let within = |it: &[&Key]| it[0].run == it[1].run && value(it[0]) != value(it[1]);
+        if keys.windows(2).any(within) {
             varied.push(name);
         }
     }

@@ -1,11 +1,12 @@
 //! Tables of the report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::chart::Scale;
 use super::load::Run;
+use super::markdown::plain;
 use super::stats::spread;
 use crate::parameters::shown;
 use crate::record::{Figure, Line, Place};
@@ -78,7 +79,7 @@ fn cell(runs: &[Run], run: &Run, place: &Place) -> String {
     let Place { engine, tier, file_system, .. } = place;
     let parts = [engine, tier, file_system].into_iter().filter(|it| *it != "none");
     let cell = parts.cloned().collect::<Vec<_>>().join(", ");
-    if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell }
+    plain(&if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell })
 }
 
 /// How many cells there are that a reader tells apart.
@@ -113,7 +114,7 @@ fn brief(value: &Value) -> String {
 }
 
 /// What a figure is, without its engine, run and round.
-#[derive(Clone, PartialEq, PartialOrd, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Row<'a> {
     tier: &'a str,
     file_system: &'a str,
@@ -130,18 +131,19 @@ pub fn figures(runs: &[Run], name: &str) -> String {
     let varied = varied(&all().map(|it| it.1).collect::<Vec<_>>());
     let mut columns: Vec<String> = Vec::new();
     let mut rows: Vec<(Row<'_>, BTreeMap<usize, Vec<&Figure>>)> = Vec::new();
+    let mut places = BTreeMap::new();
     for (run, figure) in all() {
         let engine = &figure.place.engine;
         let column = match runs.len() {
             1 => engine.clone(),
-            _ => format!("{}: {engine}", run.label),
+            _ => format!("{}: {engine}", plain(&run.label)),
         };
         let at = columns.iter().position(|it| *it == column).unwrap_or_else(|| {
             columns.push(column);
             columns.len() - 1
         });
         let row = row(figure, &varied);
-        let place = rows.iter().position(|it| it.0 == row).unwrap_or_else(|| {
+        let place = *places.entry(row.clone()).or_insert_with(|| {
             rows.push((row, BTreeMap::new()));
             rows.len() - 1
         });
@@ -159,7 +161,7 @@ pub fn figures(runs: &[Run], name: &str) -> String {
             .map(|at| cells.get(&at).map_or_else(|| "-".to_owned(), |of| value(of)))
             .collect();
         let Row { tier, file_system, figure, parameters } = row;
-        let values = values.join(" | ");
+        let (values, file_system) = (values.join(" | "), plain(file_system));
         text += &format!("| {figure} | {parameters} | {tier} | {file_system} | {values} |\n");
     }
     text + "\n</details>\n\n"
@@ -179,14 +181,11 @@ fn row<'a>(figure: &'a Figure, varied: &[String]) -> Row<'a> {
 
 /// Parameters that not all figures have alike.
 fn varied(figures: &[&Figure]) -> Vec<String> {
-    let mut names: Vec<String> =
-        figures.iter().flat_map(|it| it.parameters.keys().cloned()).collect();
-    names.sort();
-    names.dedup();
+    let names: BTreeSet<&String> = figures.iter().flat_map(|it| it.parameters.keys()).collect();
     let differs = |name: &String| {
         figures.windows(2).any(|it| it[0].parameters.get(name) != it[1].parameters.get(name))
     };
-    names.into_iter().filter(differs).collect()
+    names.into_iter().filter(|it| differs(it)).cloned().collect()
 }
 
 fn constant(figures: &[&Figure], varied: &[String]) -> String {
@@ -206,7 +205,7 @@ fn value(figures: &[&Figure]) -> String {
     };
     // Exact ones are integers, and all of their digits count.
     let shown = |number: f64| match (Scale::of_unit(unit), first.value.is_u64()) {
-        (Scale::Time, _) => Scale::Time.shown(number),
+        (scale @ (Scale::Time | Scale::Throughput), _) => scale.shown(number),
         (_, true) => format!("{number:.0} {unit}"),
         (scale, false) => format!("{} {unit}", scale.shown(number)),
     };

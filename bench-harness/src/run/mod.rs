@@ -25,7 +25,7 @@ use crate::experiments::{Doing, DoingTo, Failure};
 use crate::parameters::{Parameters, Scale, check_keys};
 use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State};
 use crate::record::{Figure, Output, Place, Recorder};
-use crate::registry;
+use crate::{registry, report};
 
 /// Folders of cells begin like this; a kill leaves one.
 const CELL_PREFIX: &str = "bench-harness-";
@@ -268,7 +268,8 @@ impl Run {
         self.state.state = if is_whole { State::Complete } else { State::Partial };
         self.state.ended = Some(clock::now());
         self.output.write_state(&self.state)?;
-        let report = crate::report::write(&[self.output.folder().to_owned()], None)?;
+        let folders = vec![self.output.folder().to_owned()];
+        let report = report::write(&report::Options { folders, ..Default::default() })?;
         self.terminal.print(&format!("report: {}", report.display()));
         let failed = self.state.cells.iter().filter(|it| it.state == "failed").count();
         match (self.interrupt.is_set(), failed) {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnRespon
 
 use crate::broker::api::transactions::{fenced_as, producer};
 use crate::broker::coordinators::{Kind, find, internal_topic};
-use crate::broker::errors::of_transaction;
+use crate::broker::metadata::errors::of_transaction;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,

@@ -16,17 +16,20 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 
+use crate::broker::api::shown;
 use crate::broker::api::transactions::{existing, fenced_as, producer};
-use crate::broker::errors::of_transaction;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::errors::of_transaction;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
+use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
 /// First version with many transactions.
-const MANY_FROM: i16 = 4;
+pub(super) const MANY_FROM: i16 = 4;
 
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -34,6 +37,7 @@ const FENCED_FROM: i16 = 2;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: AddPartitionsToTxnRequest,
     version: i16,
 ) -> AddPartitionsToTxnResponse {
@@ -44,12 +48,12 @@ pub async fn answer(
             .with_producer_id(request.v3_and_below_producer_id)
             .with_producer_epoch(request.v3_and_below_producer_epoch)
             .with_topics(request.v3_and_below_topics);
-        let results = add(node, &only, version).await;
+        let results = add(node, caller, &only, version).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
     let mut results = Vec::with_capacity(request.transactions.len());
     for transaction in request.transactions {
-        let topics = add(node, &transaction, version).await;
+        let topics = add(node, caller, &transaction, version).await;
         let result = AddPartitionsToTxnResult::default()
             .with_transactional_id(transaction.transactional_id)
             .with_topic_results(topics);
@@ -60,13 +64,25 @@ pub async fn answer(
 
 async fn add(
     node: &Node,
+    caller: Caller<'_>,
     transaction: &AddPartitionsToTxnTransaction,
     version: i16,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
+    // Brokers have been admitted for all topics.
+    let names = transaction.topics.iter().map(|topic| topic.name.as_str());
+    let names = names.filter(|_| version < MANY_FROM);
+    let denied: BTreeSet<&str> = names
+        .filter(|it| caller.check(Operation::Write, Resource::Topic(it)).is_err())
+        .map(shown)
+        .collect();
+    let writable = |topic: &str, number| match denied.contains(shown(topic)) {
+        true => Err(ErrorCode::TopicAuthorizationFailed),
+        false => writable(node, topic, number),
+    };
     let (mut partitions, mut is_whole) = (BTreeSet::new(), true);
     for topic in &transaction.topics {
         for number in &topic.partitions {
-            match writable(node, topic.name.0.as_str(), *number) {
+            match writable(topic.name.0.as_str(), *number) {
                 Ok(partition) => drop(partitions.insert(partition)),
                 Err(_) => is_whole = false,
             }
@@ -74,7 +90,7 @@ async fn add(
     }
     if !is_whole {
         return results(&transaction.topics, |topic, number| {
-            let refused = writable(node, topic, number).err();
+            let refused = writable(topic, number).err();
             refused.unwrap_or(ErrorCode::OperationNotAttempted)
         });
     }

@@ -13,25 +13,31 @@ use kafka_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use crate::broker::alterations::{self, Alteration, kind};
-use crate::broker::api::describe_configs::log_levels;
+use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::text;
+use crate::broker::authorization::Caller;
 use crate::broker::config::ServerConfig;
-use crate::broker::errors::Refusal;
-use crate::broker::image::{Image, Overrides};
 use crate::broker::mail::Decide;
+use crate::broker::metadata::alterations::{self, Alteration, kind};
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::{Image, Overrides};
+use crate::broker::metadata::settings::Settings;
 use crate::broker::node::{Node, Shared};
-use crate::broker::settings::Settings;
+use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
     node.served().await;
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.into_iter().map(alteration).collect();
-    let outcomes = alter(node, (names, wanted), request.validate_only).await;
+    let outcomes = alter(node, caller, (names, wanted), request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -78,6 +84,7 @@ type Wanted = (Vec<(i8, String)>, Vec<Result<Alteration, Refusal>>);
 /// is answered.
 pub(super) async fn alter(
     node: &Node,
+    caller: Caller<'_>,
     (names, wanted): Wanted,
     is_trial: bool,
 ) -> Vec<((i8, String), Result<(), Refusal>)> {
@@ -91,7 +98,16 @@ pub(super) async fn alter(
             let message = "Each resource must appear at most once.";
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         } else {
-            wanted.and_then(|alteration| find(node, name, (alteration, is_trial)))
+            wanted.and_then(|alteration| {
+                authorize(caller, Operation::AlterConfigs, (name.0, &name.1))?;
+                find(node, name, (alteration, is_trial))
+            })
+        };
+        let found = match found {
+            Ok(Some(change @ (ConfigResource::Broker(_), _))) => {
+                try_listeners(node, &change).await.map(|()| Some(change))
+            }
+            other => other,
         };
         decided.push(found.map(|change| {
             let change = change.map(|(resource, alteration)| {
@@ -121,9 +137,27 @@ fn find(
         log_levels(node, name)?.alter(levels, is_trial)?;
         return Ok(None);
     }
-    let is_ours = |id| node.shared.brokers.iter().any(|(known, _, _)| known.0 == id);
-    let resource = alterations::resource(*kind, name, is_ours, node.shared.node)?;
+    let resource = alterations::resource(*kind, name, node.shared.node)?;
     Ok(Some((resource, alteration)))
+}
+
+/// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
+/// too: setting the same path again is Kafka's way to have them reloaded.
+async fn try_listeners(
+    node: &Node,
+    (resource, alteration): &(ConfigResource, Alteration),
+) -> Result<(), Refusal> {
+    let (shared, image, before) = (node.shared.clone(), node.image(), node.config());
+    let records = alterations::decide(&image, &before, (resource, alteration.clone()))?;
+    let check = move || {
+        let mut settings = Settings::clone(image.settings());
+        records.iter().for_each(|record| settings.apply(record));
+        let (all, own) = settings.of_brokers(shared.node);
+        shared.listeners.reload();
+        shared.listeners.check(&before, &shared.config.changed(&all, &own))
+    };
+    let checked = tokio::task::spawn_blocking(check).await.expect("it doesn't panic");
+    checked.map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))
 }
 
 /// The settings of the metadata log, and the server's with them.

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments (45), versions 0 and 1. A partition's place follows from its id, so
-//! that the only assignment that can be asked for is the one that it has; nothing is ever moving
+//! AlterPartitionReassignments (45), versions 0 and 1. There is one broker, so
+//! that the only assignment that can be asked for is the one that there is; nothing is ever moving
 //! that could be cancelled (error 85).
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -10,11 +10,10 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 };
 
 use crate::broker::api::{shown, text};
-use crate::broker::errors::Refusal;
-use crate::broker::image::Topic;
+use crate::broker::control::topics;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Topic;
 use crate::broker::node::Node;
-use crate::broker::topics;
-use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
@@ -60,26 +59,13 @@ fn unknown(message: String) -> Refusal {
 
 fn check(node: &Node, topic: &Topic, wanted: &ReassignablePartition) -> Result<(), Refusal> {
     let index = wanted.partition_index;
-    let number = u32::try_from(index).ok().filter(|_| topic.has(index));
-    let number = number
-        .ok_or_else(|| unknown(format!("Unable to find partition {}:{index}.", topic.name)))?;
+    if !topic.has(index) {
+        return Err(unknown(format!("Unable to find partition {}:{index}.", topic.name)));
+    }
     let Some(replicas) = &wanted.replicas else {
         let message = "No partition reassignment is in progress.";
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, message));
     };
     let replicas: Vec<i32> = replicas.iter().map(|id| id.0).collect();
-    let ours: Vec<i32> = node.shared.brokers.iter().map(|(id, _, _)| id.0).collect();
-    topics::check_replicas(&replicas, &ours)?;
-    let leader = node.leader(topic.id, PartitionId(number)).0;
-    match replicas[..] == [leader] {
-        true => Ok(()),
-        false => Err(Refusal::new(
-            ErrorCode::InvalidReplicaAssignment,
-            format!(
-                "partition {}-{index} is on broker {leader} by its id; brokers here are shards of \
-                 one process, between which partitions can't be moved",
-                topic.name
-            ),
-        )),
-    }
+    topics::check_replicas(&replicas, &[node.shared.node.0])
 }

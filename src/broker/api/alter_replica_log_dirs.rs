@@ -26,16 +26,9 @@ pub async fn answer(
         for topic in wanted.topics {
             let found = node.topic(&TopicKey::Name(topic.name.0.clone()));
             let partitions = topic.partitions.iter().map(|index| {
-                let error = match (&found, is_own) {
-                    (_, false) => ErrorCode::LogDirNotFound,
-                    (Err(code), true) => *code,
-                    (Ok(topic), true) => match node.partition(topic, *index) {
-                        Ok(_) => ErrorCode::None,
-                        Err(it) if it.code == ErrorCode::NotLeaderOrFollower => {
-                            ErrorCode::ReplicaNotAvailable
-                        }
-                        Err(it) => it.code,
-                    },
+                let error = match is_own {
+                    true => node.home(found.as_deref(), *index).err().unwrap_or(ErrorCode::None),
+                    false => ErrorCode::LogDirNotFound,
                 };
                 AlterReplicaLogDirPartitionResult::default()
                     .with_partition_index(*index)

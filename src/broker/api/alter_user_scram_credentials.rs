@@ -1,47 +1,43 @@
 //! AlterUserScramCredentials (51), version 0: credentials are set and deleted. They are kept in the
-//! metadata log; nothing asks for them as long as every listener is a plain one.
+//! metadata log; connections that have logged in stay.
 //!
 //! A client sends the salted password; what is kept are the keys that follow from it (RFC 5802).
 
 use std::collections::BTreeMap;
 
-use hmac::{Hmac, Mac};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
 use kafka_protocol::messages::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
-use sha2::{Digest, Sha256, Sha512};
 
 use crate::broker::api::text;
-use crate::broker::errors::Refusal;
-use crate::broker::image::Image;
+use crate::broker::authorization::Caller;
 use crate::broker::mail::Decide;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Image;
+use crate::broker::metadata::settings::CREDENTIALS_MAX;
 use crate::broker::node::Node;
-use crate::broker::settings::CREDENTIALS_MAX;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
+use crate::security::protocol::Mechanism;
+use crate::security::scram::{self, ITERATIONS, Scram};
 use crate::wire::error::ErrorCode;
 
-const SHA_256: i8 = 1;
-const SHA_512: i8 = 2;
-
-/// Fewest and most iterations of both mechanisms (`ScramMechanism`, `ScramControlManager`).
-const ITERATIONS: std::ops::RangeInclusive<i32> = 4_096..=16_384;
-
 /// Longest name, salt and salted password, in bytes.
-const BYTES_MAX: usize = 1024;
+const BYTES_MAX: usize = scram::USER_BYTES_MAX;
 
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     node.served().await;
     let mut wanted: BTreeMap<String, Result<Change, Refusal>> = BTreeMap::new();
     let deletions = request.deletions.iter().map(|it| {
-        let change = check_name(&it.name, it.mechanism).map(|()| Change::Delete(it.mechanism));
+        let change = check_name(&it.name, it.mechanism).map(|_| Change::Delete(it.mechanism));
         (it.name.to_string(), change)
     });
     let upsertions = request.upsertions.iter().map(|it| (it.name.to_string(), upsertion(it)));
@@ -55,14 +51,18 @@ pub async fn answer(
     let mut users = Vec::new();
     for (user, change) in wanted {
         let change = change.map(|change| {
-            let user = user.clone();
+            let (user, deed) = (user.clone(), change.deed());
             changes.push(Box::new(move |image: &Image| decide(image, &user, change)));
+            deed
         });
         users.push((user, change));
     }
     let mut outcomes = node.change(changes, false).await.into_iter();
     let results = users.into_iter().map(|(user, change)| {
-        let outcome = change.and_then(|()| outcomes.next().expect("every change is answered"));
+        let outcome = change.and_then(|deed| {
+            let outcome = outcomes.next().expect("every change is answered");
+            outcome.map(|()| caller.log_change(&deed, &format_args!("User:{user}")))
+        });
         let result = AlterUserScramCredentialsResult::default().with_user(text(&user));
         match outcome {
             Ok(()) => result.with_error_message(None),
@@ -80,25 +80,35 @@ enum Change {
     Set(ScramRecord),
 }
 
+impl Change {
+    /// For the audit log: whoever sets a password can log in as that user.
+    fn deed(&self) -> String {
+        let (verb, code) = match self {
+            Change::Delete(code) => ("deleted", *code),
+            Change::Set(record) => ("set", record.mechanism),
+        };
+        let mechanism = Mechanism::Scram(Scram::of_code(code).expect("it was checked"));
+        format!("{verb} the {} password of", mechanism.name())
+    }
+}
+
 fn unacceptable(message: &str) -> Refusal {
     Refusal::new(ErrorCode::UnacceptableCredential, message)
 }
 
-fn check_name(name: &str, mechanism: i8) -> Result<(), Refusal> {
+fn check_name(name: &str, mechanism: i8) -> Result<Scram, Refusal> {
     if name.is_empty() {
         return Err(unacceptable("Username must not be empty"));
     }
     if BYTES_MAX < name.len() {
         return Err(unacceptable("Username is too long"));
     }
-    match mechanism {
-        SHA_256 | SHA_512 => Ok(()),
-        _ => Err(Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism")),
-    }
+    Scram::of_code(mechanism)
+        .ok_or_else(|| Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
 }
 
 fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
-    check_name(&wanted.name, wanted.mechanism)?;
+    let scram = check_name(&wanted.name, wanted.mechanism)?;
     if wanted.iterations < *ITERATIONS.start() {
         return Err(unacceptable("Too few iterations"));
     }
@@ -108,7 +118,7 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
     if BYTES_MAX < wanted.salt.len().max(wanted.salted_password.len()) {
         return Err(unacceptable("Salt or salted password is too long"));
     }
-    let (stored_key, server_key) = keys(wanted.mechanism, &wanted.salted_password);
+    let (stored_key, server_key) = scram.keys(&wanted.salted_password);
     Ok(Change::Set(ScramRecord {
         user: wanted.name.to_string(),
         mechanism: wanted.mechanism,
@@ -117,26 +127,6 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
         server_key,
         iterations: wanted.iterations,
     }))
-}
-
-/// `H(HMAC(salted password, "Client Key"))` and `HMAC(salted password, "Server Key")`.
-fn keys(mechanism: i8, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
-    const CLIENT: &[u8] = b"Client Key";
-    const SERVER: &[u8] = b"Server Key";
-    if mechanism == SHA_256 {
-        let sign = |text: &[u8]| {
-            let mac = Hmac::<Sha256>::new_from_slice(salted_password);
-            let mac = mac.expect("a key may have any length").chain_update(text);
-            mac.finalize().into_bytes().to_vec()
-        };
-        return (Sha256::digest(sign(CLIENT)).to_vec(), sign(SERVER));
-    }
-    let sign = |text: &[u8]| {
-        let mac = Hmac::<Sha512>::new_from_slice(salted_password);
-        let mac = mac.expect("a key may have any length").chain_update(text);
-        mac.finalize().into_bytes().to_vec()
-    };
-    (Sha512::digest(sign(CLIENT)).to_vec(), sign(SERVER))
 }
 
 fn decide(image: &Image, user: &str, change: Change) -> Result<Vec<MetadataRecord>, Refusal> {
@@ -175,12 +165,12 @@ mod tests {
     #[test]
     fn keys_are_those_of_rfc_7677() {
         let salted = "c4a49510323ab4f952cac1fa99441939e78ea74d6be81ddf7096e87513dc615d";
-        let (stored, server) = keys(SHA_256, &bytes(salted));
+        let (stored, server) = Scram::Sha256.keys(&bytes(salted));
         let expected = "586e5df283e6dceb5c3e791d8b8528ec191e664045ce971792e2e6b5bb13e2a6";
         assert_eq!(stored, bytes(expected));
         let expected = "c1f3cbc1c13a9d35a14c0990eed97629ea225863e566a4314ab99f3f00e5d9d5";
         assert_eq!(server, bytes(expected));
-        let (stored, server) = keys(SHA_512, &bytes(salted));
+        let (stored, server) = Scram::Sha512.keys(&bytes(salted));
         assert_eq!((stored.len(), server.len()), (64, 64));
     }
 
@@ -193,28 +183,28 @@ mod tests {
                 .with_iterations(iterations);
             upsertion(&wanted).map(drop).map_err(|refusal| refusal.message)
         };
-        assert_eq!(wanted("bob", SHA_256, 4_096), Ok(()));
-        assert_eq!(wanted("bob", SHA_512, 16_384), Ok(()));
-        assert_eq!(wanted("bob", SHA_256, 4_095), Err("Too few iterations".to_owned()));
-        assert_eq!(wanted("bob", SHA_256, 16_385), Err("Too many iterations".to_owned()));
-        assert_eq!(wanted("", SHA_256, 4_096), Err("Username must not be empty".to_owned()));
+        assert_eq!(wanted("bob", 1, 4_096), Ok(()));
+        assert_eq!(wanted("bob", 2, 16_384), Ok(()));
+        assert_eq!(wanted("bob", 1, 4_095), Err("Too few iterations".to_owned()));
+        assert_eq!(wanted("bob", 1, 16_385), Err("Too many iterations".to_owned()));
+        assert_eq!(wanted("", 1, 4_096), Err("Username must not be empty".to_owned()));
         assert_eq!(wanted("bob", 0, 4_096), Err("Unknown SCRAM mechanism".to_owned()));
     }
 
     #[test]
     fn only_what_is_there_can_be_deleted() {
         let mut image = Image::default();
-        let gone = decide(&image, "bob", Change::Delete(SHA_256)).map_err(|it| it.code);
+        let gone = decide(&image, "bob", Change::Delete(1)).map_err(|it| it.code);
         assert_eq!(gone, Err(ErrorCode::ResourceNotFound));
         let wanted = ScramCredentialUpsertion::default()
             .with_name(text("bob"))
-            .with_mechanism(SHA_256)
+            .with_mechanism(1)
             .with_iterations(4_096);
         let change = upsertion(&wanted).map_err(|refusal| refusal.message).expect("legal");
         for record in decide(&image, "bob", change).expect("legal") {
             image.apply(&record).expect("it was decided on this image");
         }
-        let gone = decide(&image, "bob", Change::Delete(SHA_256)).expect("it is there");
+        let gone = decide(&image, "bob", Change::Delete(1)).expect("it is there");
         assert_eq!(gone.len(), 1);
     }
 }

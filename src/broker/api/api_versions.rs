@@ -12,11 +12,11 @@ use kafka_protocol::messages::api_versions_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::controller::{
+use crate::broker::control::controller::{
     GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
     TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
 };
-use crate::broker::image::Image;
+use crate::broker::metadata::image::Image;
 use crate::wire::control;
 use crate::wire::error::ErrorCode;
 

@@ -12,13 +12,13 @@ use kafka_protocol::messages::consumer_group_describe_response::{
 use uuid::Uuid;
 
 use crate::broker::api::groups::ask_named;
-use crate::broker::api::{
-    AUTHORIZED_OPERATIONS_NONE, GROUP_OPERATIONS, once, operations, text, topic_name,
-};
-use crate::broker::image::Image;
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::image::Image;
 use crate::broker::node::Node;
 use crate::coordinator::group::answer::{self, DescribedConsumer, DescribedConsumerGroup};
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// A member with the classic protocol.
@@ -29,6 +29,7 @@ const CONSUMER: i8 = 1;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::new();
@@ -37,11 +38,21 @@ pub async fn answer(
         let described = DescribedGroup::default()
             .with_group_id(group)
             .with_authorized_operations(AUTHORIZED_OPERATIONS_NONE);
+        if let Err(code) = caller.check(Operation::Describe, Resource::Group(&name)) {
+            groups.push(described.with_error_code(code.to_wire()));
+            continue;
+        }
         groups.push(match ask_named(node, &name, Request::ConsumerDescribe(name.clone())).await {
+            Ok(Answer::ConsumerDescribe(Some(found))) if !is_visible(node, caller, &found) => {
+                let message = "The group has topics that the client may not describe.";
+                described
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
+                    .with_error_message(Some(text(message)))
+            }
             Ok(Answer::ConsumerDescribe(Some(found))) => {
                 let asked = request.include_authorized_operations;
                 describe(described, found, &node.image())
-                    .with_authorized_operations(operations(asked, GROUP_OPERATIONS))
+                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
             }
             Ok(Answer::ConsumerDescribe(None)) => {
                 let is_there = ask_named(node, &name, Request::Describe(name.clone())).await;
@@ -60,6 +71,14 @@ pub async fn answer(
         });
     }
     ConsumerGroupDescribeResponse::default().with_groups(groups)
+}
+
+/// Whether the caller may know of all topics that members have or are to have.
+fn is_visible(node: &Node, caller: Caller<'_>, group: &DescribedConsumerGroup) -> bool {
+    let image = node.image();
+    let assigned = group.members.iter().flat_map(|it| it.assignment.iter().chain(&it.target));
+    let mut topics = assigned.filter_map(|(id, _)| image.topic_by_id(*id));
+    topics.all(|it| caller.check(Operation::Describe, Resource::Topic(it.name.as_str())).is_ok())
 }
 
 fn describe(

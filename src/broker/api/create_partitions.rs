@@ -1,8 +1,7 @@
 //! CreatePartitions (37), versions 0 to 3: topics get more partitions.
 //!
 //! - The answer leaves when every shard has made its new partitions.
-//! - An assignment names one broker of ours for each new partition. A partition's place follows
-//!   from its number, so any other broker than that one is error 39.
+//! - An assignment names this broker for each new partition; anything else is error 39.
 //! - The topics of coordinators stay as they are (error 37): which of their partitions has what a
 //!   group has committed follows from how many there are. Kafka makes more, and looks for the
 //!   offsets elsewhere from its next start on.
@@ -19,32 +18,42 @@ use kafka_protocol::messages::create_partitions_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::errors::Refusal;
-use crate::broker::image::Image;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::control::topics::{self, TOPIC_PARTITIONS_MAX};
 use crate::broker::mail::Decide;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Image;
 use crate::broker::node::{Node, Shared};
-use crate::broker::placement::{broker_of, shard_of};
-use crate::broker::topics::{self, TOPIC_PARTITIONS_MAX};
+use crate::format::acl::Operation;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::units::{PartitionId, u64_of};
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
     node.served().await;
     let mut seen = HashSet::new();
     let names = request.topics.iter().map(|topic| topic.name.clone());
     let twice: HashSet<_> = names.filter(|name| !seen.insert(name.clone())).collect();
     let mut results = Vec::with_capacity(request.topics.len());
+    let mut denied = Vec::new();
     let mut changes: Vec<Decide> = Vec::new();
     for topic in request.topics.into_iter().filter(|topic| !twice.contains(&topic.name)) {
+        if let Err(code) = caller.check(Operation::Alter, Resource::Topic(&topic.name)) {
+            denied.push((topic.name, Err(Refusal::denied(code))));
+            continue;
+        }
         results.push(topic.name.clone());
         let shared = node.shared.clone();
         changes.push(Box::new(move |image: &Image| decide(image, &shared, &topic)));
     }
     let outcomes = node.change(changes, request.validate_only).await;
     let repeated = || Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-    let refused = twice.into_iter().map(|name| (name, Err(repeated())));
+    let refused = twice.into_iter().map(|name| (name, Err(repeated()))).chain(denied);
     let results = refused.chain(results.into_iter().zip(outcomes)).map(|(name, outcome)| {
         let result = CreatePartitionsTopicResult::default().with_name(name);
         match outcome {
@@ -75,17 +84,8 @@ fn decide(
         );
         return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     }
-    let ours: Vec<i32> = shared.brokers.iter().map(|(id, _, _)| id.0).collect();
     let before = topic.partition_count();
-    let count = check(wanted, before, &ours)?;
-    for (number, assignment) in (before..count).zip(wanted.assignments.iter().flatten()) {
-        let shard = shard_of(topic.id, PartitionId(number), shared.shards);
-        let broker = assignment.broker_ids[0].0;
-        if broker_of(shared.node, shard).0 != broker {
-            let number = i32::try_from(number).expect("checked");
-            return Err(topics::not_in_turn(number, broker));
-        }
-    }
+    let count = check(wanted, before, &[shared.node.0])?;
     topics::check_total(image, u64::from(count - before), &shared.config)?;
     let record = |number| {
         let partition = PartitionId(number);

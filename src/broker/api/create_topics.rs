@@ -17,32 +17,48 @@ use kafka_protocol::messages::create_topics_response::{
 use uuid::Uuid;
 
 use crate::broker::api::text;
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::config;
-use crate::broker::errors::Refusal;
-use crate::broker::image::Overrides;
+use crate::broker::control::topics;
 use crate::broker::mail::NewTopic;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Overrides;
 use crate::broker::node::Node;
-use crate::broker::topics;
+use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 
 const REPLICATION_FACTOR: i16 = 1;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
     node.served().await;
     let twice = topics::duplicates(&request.topics);
     let once = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
+    let may_create = |topic: &&CreatableTopic| {
+        caller
+            .check_either(Operation::Create, Operation::Create, Resource::Topic(&topic.name))
+            .is_ok()
+    };
+    let allowed: Vec<_> = once.filter(may_create).collect();
+    let names: HashSet<_> = allowed.iter().map(|topic| &topic.name).collect();
     let config = node.config();
-    let fits = topics::check_request(once, config.partitions_default);
+    let fits = topics::check_request(allowed.into_iter(), config.partitions_default);
     let mut more = 0;
     let check = |topic: &CreatableTopic| {
         if twice.contains(topic.name.as_str()) {
             let message = "the request names this topic more than once";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
+        if !names.contains(&topic.name) {
+            return Err(Refusal::denied(ErrorCode::TopicAuthorizationFailed));
+        }
         fits.clone()?;
-        let new = topics::check(topic, &config, &node.shared.brokers)?;
+        let new = topics::check(topic, &config, node.shared.node)?;
         topics::admit(&new, &node.image(), &node.shared.config)?;
         // Those before it in the request count, whether they are made or only looked at.
         let total = more + u64::from(new.partitions);
@@ -58,7 +74,7 @@ pub async fn answer(node: &Node, request: CreateTopicsRequest) -> CreateTopicsRe
     let results = once.map(|(wanted, made)| {
         let result = CreatableTopicResult::default().with_name(wanted.name.clone());
         match made {
-            Ok(made) => describe(node, result, &made),
+            Ok(made) => describe(node, caller, result, &made),
             Err(refusal) => refuse(result, &refusal),
         }
     });
@@ -98,7 +114,16 @@ async fn make(node: &Node, checked: Vec<Result<NewTopic, Refusal>>) -> Vec<Resul
     checked.into_iter().map(outcome).collect()
 }
 
-fn describe(node: &Node, result: CreatableTopicResult, made: &Made) -> CreatableTopicResult {
+fn describe(
+    node: &Node,
+    caller: Caller<'_>,
+    result: CreatableTopicResult,
+    made: &Made,
+) -> CreatableTopicResult {
+    let result = result.with_error_message(None).with_topic_id(Uuid::from_bytes(made.id.0));
+    if !caller.may(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
+        return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.to_wire());
+    }
     let configs = config::describe_topic(&node.config(), &made.overrides);
     let configs = configs.into_iter().map(|entry| {
         CreatableTopicConfigs::default()
@@ -108,8 +133,6 @@ fn describe(node: &Node, result: CreatableTopicResult, made: &Made) -> Creatable
             .with_config_source(entry.source.code())
     });
     result
-        .with_error_message(None)
-        .with_topic_id(Uuid::from_bytes(made.id.0))
         .with_num_partitions(i32::try_from(made.partitions).expect("checked"))
         .with_replication_factor(REPLICATION_FACTOR)
         .with_configs(Some(configs.collect()))

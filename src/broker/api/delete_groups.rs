@@ -6,15 +6,25 @@ use kafka_protocol::messages::delete_groups_response::{
 };
 
 use crate::broker::api::groups::{ask, wire};
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Node;
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let name = group.0.to_string();
-        let error = match ask(node, &name, Request::Delete(name.clone())).await {
+        let answer = async {
+            caller.check(Operation::Delete, Resource::Group(&name))?;
+            ask(node, &name, Request::Delete(name.clone())).await
+        };
+        let error = match answer.await {
             Ok(Answer::Delete(outcome)) => wire(outcome),
             Ok(_) => unreachable!("a deletion is answered as one"),
             Err(code) => code.to_wire(),

@@ -4,14 +4,16 @@
 //! - A topic that is only compacted is error 44, an internal one 17.
 //! - Whole segments before the new start go with the next look of retention; what is left of the
 //!   start is kept in `log-start-offset-checkpoint`.
+//! - The answer waits for that file. Kafka's doesn't: it has other replicas to remember the start.
 
 use kafka_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 
-use crate::broker::image::Topic;
+use crate::broker::authorization::Caller;
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::log::Cursors;
 use crate::shard::Partition;
 use crate::units::Offset;
@@ -22,17 +24,30 @@ use crate::wire::topics::TopicKey;
 const HIGH_WATERMARK: i64 = -1;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     node.served().await;
+    let wanted = request.topics.iter().flat_map(|wanted| {
+        let topic = match caller.topic(Operation::Delete, &TopicKey::Name(wanted.name.0.clone())) {
+            Ok(topic) if topic.name.is_internal() => Err(ErrorCode::InvalidTopicException),
+            other => other,
+        };
+        wanted
+            .partitions
+            .iter()
+            .map(move |it| (node.home(topic.as_deref(), it.partition_index), it.offset))
+    });
+    let starts = node.visit(wanted, async |_, partition, to| advance(&partition, to)).await;
+    let starts = Vec::from_iter(starts);
+    let has_deleted = starts.iter().flatten().any(|start| Offset(0) < *start);
+    let kept = if has_deleted { keep_starts(node).await } else { Ok(()) };
+    let mut starts = starts.into_iter().map(|start| start.and_then(|it| kept.map(|()| it)));
     let topics = request.topics.into_iter().map(|wanted| {
-        let topic = node.topic(&TopicKey::Name(wanted.name.0.clone()));
-        let partitions = wanted.partitions.iter().map(|it| {
+        let partitions = wanted.partitions.iter().zip(&mut starts).map(|(it, outcome)| {
             let index = it.partition_index;
-            let found = match &topic {
-                Ok(topic) => find(node, topic, index),
-                Err(code) => Err(*code),
-            };
-            let outcome = found.and_then(|partition| advance(&partition, it.offset));
             let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
             match outcome {
                 Ok(log_start) => result.with_low_watermark(log_start.to_wire()),
@@ -45,11 +60,17 @@ pub async fn answer(node: &Node, request: DeleteRecordsRequest) -> DeleteRecords
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-fn find(node: &Node, topic: &Topic, index: i32) -> Result<Partition, ErrorCode> {
-    if topic.name.is_internal() {
-        return Err(ErrorCode::InvalidTopicException);
+async fn keep_starts(node: &Node) -> Result<(), ErrorCode> {
+    match node.checkpoint().await {
+        // Deleting records is how a full disk is freed.
+        Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
+            node.complain(|| {
+                format!("a crash may bring deleted records back: {}", refusal.message)
+            });
+            Ok(())
+        }
+        written => written.map_err(|refusal| refusal.code),
     }
-    node.partition(topic, index).map_err(|not_here| not_here.code)
 }
 
 fn advance(partition: &Partition, offset: i64) -> Result<Offset, ErrorCode> {

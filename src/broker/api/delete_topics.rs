@@ -10,9 +10,11 @@ use kafka_protocol::messages::delete_topics_response::{
 use uuid::Uuid;
 
 use crate::broker::api::{text, topic_name};
-use crate::broker::errors::Refusal;
-use crate::broker::image::{Image, Topic};
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 
@@ -22,13 +24,15 @@ const STATES_FROM: i16 = 6;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: DeleteTopicsRequest,
     version: i16,
 ) -> DeleteTopicsResponse {
     node.served().await;
-    let wanted = wanted(request, version);
+    let mut wanted = wanted(request, version);
     let image = node.image();
-    let mut found: Vec<_> = wanted.iter().map(|state| find(&image, state)).collect();
+    let mut found: Vec<_> =
+        wanted.iter_mut().map(|state| deletable(&image, caller, state)).collect();
     refuse_repeated(&mut found);
     let ids = found.iter().filter_map(|found| found.as_ref().ok()).map(|topic| topic.id);
     let mut outcomes = node.delete_topics(ids.collect()).await.into_iter();
@@ -65,6 +69,25 @@ fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTopicState> {
     }
     let by_name = |name| DeleteTopicState::default().with_name(Some(name));
     request.topic_names.into_iter().map(by_name).collect()
+}
+
+/// The topic, if the caller may delete it. Only who may describe it learns that a name exists, or
+/// which name an id has.
+fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) -> Wanted {
+    let check = |operation, name: &str| {
+        caller
+            .check_either(Operation::Delete, operation, Resource::Topic(name))
+            .map_err(Refusal::denied)
+    };
+    if let Some(name) = state.name.as_ref().filter(|_| state.topic_id.is_nil()) {
+        check(Operation::Describe, name)?;
+    }
+    let topic = find(image, state)?;
+    let right = check(Operation::Delete, topic.name.as_str());
+    if right.is_err() && caller.may(Operation::Describe, Resource::Topic(topic.name.as_str())) {
+        state.name = Some(topic_name(&topic.name));
+    }
+    right.map(|()| topic)
 }
 
 fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
@@ -104,7 +127,7 @@ fn refuse_repeated(found: &mut [Wanted]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::image::Overrides;
+    use crate::broker::metadata::image::Overrides;
     use crate::format::names::TopicName;
 
     fn topic(id: u8) -> Wanted {

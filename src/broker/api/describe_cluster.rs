@@ -1,4 +1,4 @@
-//! DescribeCluster (60), versions 0 to 2: the shards as brokers, the first one as controller.
+//! DescribeCluster (60), versions 0 to 2: this broker, which is the controller, too.
 //!
 //! Version 1 asks for brokers or controllers; the listener for controllers is not this one.
 
@@ -7,9 +7,8 @@ use kafka_protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
 
-use crate::broker::api::{
-    AUTHORIZED_OPERATIONS_NONE, CLUSTER_OPERATIONS, broker_id, operations, text,
-};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Shared;
 use crate::wire::error::ErrorCode;
 
@@ -17,7 +16,11 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Answers a request.
-pub fn answer(shared: &Shared, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+pub fn answer(
+    shared: &Shared,
+    caller: Caller<'_>,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
     match request.endpoint_type {
         BROKERS => {}
         CONTROLLERS => {
@@ -29,21 +32,19 @@ pub fn answer(shared: &Shared, request: &DescribeClusterRequest) -> DescribeClus
             return refuse(ErrorCode::UnsupportedEndpointType, message);
         }
     }
-    let brokers = shared.brokers.iter().map(|(id, host, port)| {
-        DescribeClusterBroker::default()
-            .with_broker_id(broker_id(id))
-            .with_host(text(host))
-            .with_port(i32::from(port))
-    });
+    let endpoint = shared.endpoint(caller.connection);
+    let broker = DescribeClusterBroker::default()
+        .with_broker_id(broker_id(shared.node))
+        .with_host(text(&endpoint.host))
+        .with_port(i32::from(endpoint.port));
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)
         .with_cluster_id(text(&shared.cluster_id))
         .with_controller_id(broker_id(shared.node))
-        .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(operations(
-            request.include_cluster_authorized_operations,
-            CLUSTER_OPERATIONS,
-        ))
+        .with_brokers(vec![broker])
+        .with_cluster_authorized_operations(
+            caller.operations(request.include_cluster_authorized_operations, Resource::Cluster),
+        )
 }
 
 fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {

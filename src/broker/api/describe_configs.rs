@@ -1,10 +1,10 @@
 //! DescribeConfigs (32), versions 1 to 4: settings of topics, of this broker, of groups and of
 //! subscriptions to clients' metrics; levels of what this broker logs.
 //!
-//! - A broker is named by its id; every shard's id means the one broker that they are. An empty
+//! - A broker is named by its id. An empty
 //!   name asks for what was set for all brokers.
 //! - Synonyms (where a value comes from, in the order of precedence) and documentation on demand.
-//! - No setting is secret.
+//! - Passwords and keys are marked as sensitive, and have no value.
 //! - A resource that is named again is described once. Kafka: as often as it is named.
 
 use std::collections::HashSet;
@@ -17,12 +17,14 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsSynonym,
 };
 
-use crate::broker::alterations::{self, kind};
 use crate::broker::api::text;
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::config::{self, ConfigSource, Described, Synonym};
-use crate::broker::errors::Refusal;
-use crate::broker::log_levels::LogLevels;
+use crate::broker::metadata::alterations::{self, kind};
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
 use crate::units::u64_of;
@@ -40,6 +42,7 @@ pub const DESCRIBED_CONFIGS_MAX: usize = 1_000_000;
 /// [`WireError::TooMany`] beyond [`DESCRIBED_CONFIGS_MAX`].
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, WireError> {
     node.served().await;
@@ -54,7 +57,7 @@ pub async fn answer(
             .with_error_message(Some(text("")))
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        results.push(match entries(node, resource) {
+        results.push(match entries(node, caller, resource) {
             Ok(entries) => {
                 let wanted = entries.iter().filter(|entry| is_wanted(resource, entry.name));
                 let configs: Vec<_> = wanted.map(|entry| describe(entry, &request)).collect();
@@ -82,9 +85,28 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
     }
 }
 
-fn entries(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
+/// Requires a right on what has configs: those of brokers, loggers and metrics are the cluster's.
+pub(super) fn authorize(
+    caller: Caller<'_>,
+    operation: Operation,
+    (kind, name): (i8, &str),
+) -> Result<(), Refusal> {
+    let resource = match kind {
+        kind::TOPIC => Resource::Topic(name),
+        kind::GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    };
+    caller.check(operation, resource).map_err(Refusal::denied)
+}
+
+fn entries(
+    node: &Node,
+    caller: Caller<'_>,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
+    authorize(caller, Operation::DescribeConfigs, (resource.resource_type, name))?;
     let image = node.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
     match resource.resource_type {
@@ -102,12 +124,9 @@ fn entries(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Descri
             Ok(config::describe_common(&set(ConfigResource::Broker(String::new()))))
         }
         kind::BROKER => {
-            let is_ours = |id| node.shared.brokers.iter().any(|(known, _, _)| known.0 == id);
-            alterations::resource(kind::BROKER, name, is_ours, node.shared.node)?;
+            alterations::resource(kind::BROKER, name, node.shared.node)?;
             let mut entries = config::describe_server(&node.config());
-            let mut brokers = node.shared.brokers.iter();
-            let named = brokers.find(|(id, _, _)| id.0.to_string() == name);
-            entries.extend(named.map(|(_, host, port)| config::describe_address(host, port)));
+            entries.extend(config::describe_listeners(&node.shared.config, &node.shared.endpoints));
             Ok(entries)
         }
         kind::CLIENT_METRICS if name.is_empty() => {
@@ -132,7 +151,7 @@ fn entries(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Descri
     }
 }
 
-/// The levels of the broker of this name: every shard's id means the one broker that they are.
+/// The levels of the broker of this name.
 ///
 /// # Errors
 /// INVALID_REQUEST: it is another broker's name or none; levels are the embedding program's.
@@ -141,7 +160,7 @@ pub(super) fn log_levels<'a>(node: &'a Node, name: &str) -> Result<&'a LogLevels
     let id: i32 = name
         .parse()
         .map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
-    if !node.shared.brokers.iter().any(|(known, _, _)| known.0 == id) {
+    if id != node.shared.node.0 {
         let expected = node.shared.node.0;
         return Err(invalid(format!("Unexpected node id. Expected {expected}, but received {id}")));
     }
@@ -175,6 +194,7 @@ fn describe(entry: &Described, request: &DescribeConfigsRequest) -> DescribeConf
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(entry.name))
         .with_value(entry.value.as_deref().map(text))
+        .with_is_sensitive(entry.is_sensitive())
         .with_read_only(entry.is_read_only)
         .with_config_source(entry.source.code())
         .with_synonyms(synonyms.collect())
@@ -186,7 +206,7 @@ fn describe(entry: &Described, request: &DescribeConfigsRequest) -> DescribeConf
 mod tests {
     use super::*;
     use crate::broker::config::ServerConfig;
-    use crate::broker::image::Overrides;
+    use crate::broker::metadata::image::Overrides;
 
     fn retention(server: &ServerConfig, own: Option<&str>) -> (i8, Vec<(&'static str, i8)>) {
         let own = own.map(|value| ("retention.ms".to_owned(), value.to_owned()));

@@ -11,10 +11,12 @@ use kafka_protocol::messages::describe_groups_response::{
 };
 
 use crate::broker::api::groups::ask_named;
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, GROUP_OPERATIONS, once, operations, text};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Node;
 use crate::coordinator::group::answer;
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// First version with an error for groups that are not there.
@@ -26,6 +28,7 @@ const DEAD: &str = "Dead";
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: DescribeGroupsRequest,
     version: i16,
 ) -> DescribeGroupsResponse {
@@ -35,16 +38,20 @@ pub async fn answer(
         let described = DescribedGroup::default()
             .with_group_id(group)
             .with_authorized_operations(AUTHORIZED_OPERATIONS_NONE);
+        if let Err(code) = caller.check(Operation::Describe, Resource::Group(&name)) {
+            groups.push(described.with_error_code(code.to_wire()));
+            continue;
+        }
         groups.push(match ask_named(node, &name, Request::Describe(name.clone())).await {
             Ok(Answer::Describe(Some(found))) => {
                 let asked = request.include_authorized_operations;
                 describe(described, found)
-                    .with_authorized_operations(operations(asked, GROUP_OPERATIONS))
+                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
             }
             Ok(Answer::Describe(None)) => {
                 let asked = request.include_authorized_operations && version < NOT_FOUND_FROM;
                 missing(described, &name, version)
-                    .with_authorized_operations(operations(asked, GROUP_OPERATIONS))
+                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
             }
             Ok(_) => unreachable!("a description is answered as one"),
             Err(code) => described.with_error_code(code.to_wire()),

@@ -1,7 +1,5 @@
-//! DescribeLogDirs (35), versions 1 to 5: sizes of this shard's partitions and of the file system.
+//! DescribeLogDirs (35), versions 1 to 5: sizes of partitions and of the file system.
 //!
-//! - A tool asks every broker, and each shard answers for its own partitions; the directory is the
-//!   same for all of them.
 //! - Null asks for all partitions.
 //! - Sizes of the file system from version 4 on, whether the directory is cordoned from 5 on (it
 //!   never is).
@@ -14,8 +12,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
-use crate::broker::api::text;
-use crate::broker::image::Topic;
+use crate::broker::api::{text, topic_name};
+use crate::broker::metadata::image::Topic;
 use crate::broker::node::Node;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -33,13 +31,12 @@ pub async fn answer(node: &Node, request: DescribeLogDirsRequest) -> DescribeLog
         }
         wanted
     });
-    let image = node.image();
-    let topics = image.topics().filter_map(|topic| describe(node, topic, &wanted));
+    let topics = describe(node, &wanted).await;
     let directory = std::path::absolute(&node.shared.directory);
     let directory = directory.unwrap_or_else(|_| node.shared.directory.clone());
     let result = DescribeLogDirsResult::default()
         .with_log_dir(text(&directory.display().to_string()))
-        .with_topics(topics.collect());
+        .with_topics(topics);
     let result = match space(&directory) {
         Ok((total, usable)) => result.with_total_bytes(total).with_usable_bytes(usable),
         Err(error) => {
@@ -50,29 +47,34 @@ pub async fn answer(node: &Node, request: DescribeLogDirsRequest) -> DescribeLog
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
-fn describe(node: &Node, topic: &Topic, wanted: &Wanted) -> Option<DescribeLogDirsTopic> {
-    let mut partitions = Vec::new();
-    let name = text(topic.name.as_str());
-    let of_topic = match wanted {
-        Some(wanted) => Some(wanted.get(&name)?),
-        None => None,
-    };
-    for number in topic.partitions() {
-        let index = i32::try_from(number.0).expect("31 bits");
-        let is_wanted = of_topic.is_none_or(|wanted| wanted.contains(&index));
-        let Some(partition) = node.open_partition(topic.id, number).filter(|_| is_wanted) else {
-            continue;
-        };
-        let size = i64::try_from(partition.size().0).unwrap_or(i64::MAX);
-        partitions.push(
-            DescribeLogDirsPartition::default()
-                .with_partition_index(index)
-                .with_partition_size(size),
-        );
+/// Partitions that aren't open, or whose shard is away, are left out.
+async fn describe(node: &Node, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
+    let image = node.image();
+    let asked: Vec<_> = image.topics().map(|topic| (&**topic, numbers(topic, wanted))).collect();
+    let homes = asked.iter().flat_map(|(topic, numbers)| {
+        numbers.iter().map(|number| (node.home(Ok(topic), *number), ()))
+    });
+    let mut sizes = node.visit(homes, async |_, partition, ()| Ok(partition.size())).await;
+    let topics = asked.into_iter().map(|(topic, numbers)| {
+        let partitions = numbers.into_iter().zip(&mut sizes).filter_map(|(number, size)| {
+            let partition = DescribeLogDirsPartition::default().with_partition_index(number);
+            Some(partition.with_partition_size(i64::try_from(size.ok()?.0).unwrap_or(i64::MAX)))
+        });
+        DescribeLogDirsTopic::default()
+            .with_name(topic_name(&topic.name))
+            .with_partitions(partitions.collect())
+    });
+    topics.filter(|topic| !topic.partitions.is_empty()).collect()
+}
+
+/// The partitions of a topic that are asked for.
+fn numbers(topic: &Topic, wanted: &Wanted) -> Vec<i32> {
+    let all = 0..i32::try_from(topic.partition_count()).expect("31 bits");
+    match wanted.as_ref().map(|wanted| wanted.get(&text(topic.name.as_str()))) {
+        None => all.collect(),
+        Some(None) => Vec::new(),
+        Some(Some(wanted)) => all.filter(|number| wanted.contains(number)).collect(),
     }
-    let name = kafka_protocol::messages::TopicName(name);
-    let topic = DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions);
-    (!topic.partitions.is_empty()).then_some(topic)
 }
 
 /// Size of the file system and what of it an ordinary user may still fill, in bytes.

@@ -1,4 +1,4 @@
-//! DescribeProducers (61), version 0: what partitions of this shard know of producers, each
+//! DescribeProducers (61), version 0: what partitions know of producers, each
 //! once however often it is named.
 
 use std::collections::{HashMap, HashSet};
@@ -9,7 +9,9 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 
 use crate::broker::api::text;
+use crate::broker::authorization::Caller;
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::format::producer_snapshot::ProducerEntry;
 use crate::wire::StrBytes;
@@ -17,40 +19,43 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: &DescribeProducersRequest) -> DescribeProducersResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    mut request: DescribeProducersRequest,
+) -> DescribeProducersResponse {
     node.served().await;
     let mut seen: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
-    let of_topic = |wanted: &kafka_protocol::messages::describe_producers_request::TopicRequest| {
-        let of_partition = |number: &i32| {
-            let name = wanted.name.0.as_str();
-            let answer = PartitionResponse::default().with_partition_index(*number);
-            match producers(node, name, *number) {
-                Ok(producers) => answer.with_active_producers(producers).with_error_message(None),
-                Err((code, message)) => answer
-                    .with_error_code(code.to_wire())
-                    .with_error_message(message.map(|it| text(&it))),
-            }
-        };
+    for wanted in &mut request.topics {
         let seen = seen.entry(wanted.name.0.clone()).or_default();
-        let numbers = wanted.partition_indexes.iter().filter(|number| seen.insert(**number));
-        TopicResponse::default()
-            .with_name(wanted.name.clone())
-            .with_partitions(numbers.map(of_partition).collect())
-    };
-    DescribeProducersResponse::default().with_topics(request.topics.iter().map(of_topic).collect())
-}
-
-fn producers(
-    node: &Node,
-    topic: &str,
-    number: i32,
-) -> Result<Vec<ProducerState>, (ErrorCode, Option<String>)> {
-    let name = TopicName::new(topic);
-    name.map_err(|error| (ErrorCode::InvalidTopicException, Some(error.to_string())))?;
-    let key = TopicKey::Name(text(topic));
-    let found = node.topic(&key).map_err(|code| (code, None))?;
-    let partition = node.partition(&found, number).map_err(|it| (it.code, None))?;
-    Ok(partition.producers().iter().map(state).collect())
+        wanted.partition_indexes.retain(|number| seen.insert(*number));
+    }
+    let wanted = request.topics.iter().flat_map(|wanted| {
+        let name = TopicName::new(&wanted.name).map_err(|_| ErrorCode::InvalidTopicException);
+        let topic = name
+            .and_then(|_| caller.topic(Operation::Read, &TopicKey::Name(wanted.name.0.clone())));
+        wanted.partition_indexes.iter().map(move |it| (node.home(topic.as_deref(), *it), ()))
+    });
+    let mut found = node.visit(wanted, async |_, partition, ()| Ok(partition.producers())).await;
+    let topics = request.topics.into_iter().map(|wanted| {
+        let message = TopicName::new(&wanted.name).err().map(|error| text(&error.to_string()));
+        let partitions = wanted.partition_indexes.iter().zip(&mut found).map(|(number, found)| {
+            let answer = PartitionResponse::default()
+                .with_partition_index(*number)
+                .with_error_message(message.clone());
+            match found {
+                Ok(producers) => {
+                    answer.with_active_producers(producers.iter().map(state).collect())
+                }
+                Err(code @ ErrorCode::TopicAuthorizationFailed) => answer
+                    .with_error_code(code.to_wire())
+                    .with_error_message(Some(text("Topic authorization failed."))),
+                Err(code) => answer.with_error_code(code.to_wire()),
+            }
+        });
+        TopicResponse::default().with_partitions(partitions.collect()).with_name(wanted.name)
+    });
+    DescribeProducersResponse::default().with_topics(topics.collect())
 }
 
 fn state(it: &ProducerEntry) -> ProducerState {

@@ -1,7 +1,6 @@
 //! DescribeQuorum (55), versions 0 to 2: the metadata log with its one voter, which leads it.
 //!
-//! The voter is the first shard, where the controller lives; it is reached where clients reach that
-//! shard.
+//! The voter is this broker; it is reached where clients reach it.
 
 use kafka_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_response::{
@@ -12,17 +11,19 @@ use uuid::Uuid;
 use crate::broker::api::{broker_id, text};
 use crate::broker::node::Node;
 use crate::format::names::CLUSTER_METADATA;
+use crate::net::ConnectionInfo;
 use crate::shard::now;
 use crate::wire::error::ErrorCode;
-
-/// Name of the listener, as Kafka's default names it.
-const LISTENER: &str = "PLAINTEXT";
 
 /// The metadata log has had one leader since it was made.
 const LEADER_EPOCH: i32 = 1;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub async fn answer(
+    node: &Node,
+    connection: &ConnectionInfo,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
     node.served().await;
     let is_ours = |name: &str, index: i32| name == CLUSTER_METADATA && index == 0;
     let all_ours = request.topics.len() == 1
@@ -42,7 +43,7 @@ pub async fn answer(node: &Node, request: DescribeQuorumRequest) -> DescribeQuor
     let topics = topics.collect();
     let answer =
         DescribeQuorumResponse::default().with_error_message(Some(text(""))).with_topics(topics);
-    if all_ours { answer.with_nodes(voters(node)) } else { answer }
+    if all_ours { answer.with_nodes(voters(node, connection)) } else { answer }
 }
 
 fn refuse(data: PartitionData) -> PartitionData {
@@ -65,12 +66,11 @@ fn describe(node: &Node, data: PartitionData) -> PartitionData {
         .with_current_voters(vec![voter])
 }
 
-fn voters(node: &Node) -> Vec<VoterNode> {
-    let first = node.shared.brokers.iter().next();
-    let voter = first.map(|(id, host, port)| {
-        let listener =
-            Listener::default().with_name(text(LISTENER)).with_host(text(host)).with_port(port);
-        VoterNode::default().with_node_id(broker_id(id)).with_listeners(vec![listener])
-    });
-    voter.into_iter().collect()
+fn voters(node: &Node, connection: &ConnectionInfo) -> Vec<VoterNode> {
+    let endpoint = node.shared.endpoint(connection);
+    let listener = Listener::default()
+        .with_name(text(&node.shared.listeners.all[connection.entrance().number].name))
+        .with_host(text(&endpoint.host))
+        .with_port(endpoint.port);
+    vec![VoterNode::default().with_node_id(broker_id(endpoint.id)).with_listeners(vec![listener])]
 }

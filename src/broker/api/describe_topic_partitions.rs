@@ -14,9 +14,11 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use uuid::Uuid;
 
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, TOPIC_OPERATIONS, broker_id, text};
-use crate::broker::image::{Image, Topic};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::units::{PartitionId, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
@@ -27,6 +29,7 @@ const PARTITIONS_MAX: i32 = 2_000;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     node.served().await;
@@ -34,8 +37,9 @@ pub async fn answer(
     let limit = request.response_partition_limit.clamp(1, PARTITIONS_MAX);
     let limit = u32::try_from(limit).expect("it is positive");
     let wants_all = request.topics.is_empty();
+    let is_visible = |name: &String| caller.may(Operation::Describe, Resource::Topic(name));
     let wanted: BTreeSet<String> = match wants_all {
-        true => image.topics().map(|topic| topic.name.to_string()).collect(),
+        true => image.topics().map(|topic| topic.name.to_string()).filter(is_visible).collect(),
         false => request.topics.iter().map(|topic| topic.name.to_string()).collect(),
     };
     let cursor = match request.cursor {
@@ -44,13 +48,24 @@ pub async fn answer(
             let name = cursor.topic_name.to_string();
             match u32::try_from(cursor.partition_index) {
                 Ok(from) if wants_all || wanted.contains(&name) => Some((name, from)),
-                _ => return refuse(&wanted),
+                _ => {
+                    return DescribeTopicPartitionsResponse::default()
+                        .with_topics(refuse(&wanted, ErrorCode::InvalidRequest));
+                }
             }
         }
     };
+    let start = cursor.as_ref().map_or("", |(name, _)| name);
+    let (wanted, denied): (BTreeSet<_>, _) = wanted
+        .into_iter()
+        .filter(|name| start <= name.as_str())
+        .partition(|name| caller.check(Operation::Describe, Resource::Topic(name)).is_ok());
     let page = page(&image, (&wanted, wants_all), cursor, limit);
-    let topics = page.topics.iter().map(|(name, found)| describe(node, name, found.as_ref()));
-    let topics = topics.collect();
+    let topics = page.topics.iter().map(|(name, found)| {
+        describe(node, name, found.as_ref())
+            .with_topic_authorized_operations(caller.operations(true, Resource::Topic(name)))
+    });
+    let topics = topics.chain(refuse(&denied, ErrorCode::TopicAuthorizationFailed)).collect();
     let next = page.next.map(|(name, index)| {
         Cursor::default()
             .with_topic_name(kafka_protocol::messages::TopicName(text(&name)))
@@ -59,16 +74,15 @@ pub async fn answer(
     DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next)
 }
 
-/// A cursor that makes no sense: the only place for an error is every topic's.
-fn refuse(wanted: &BTreeSet<String>) -> DescribeTopicPartitionsResponse {
+/// The only place for an error is every topic's, also where the cursor makes no sense.
+fn refuse(wanted: &BTreeSet<String>, code: ErrorCode) -> Vec<DescribeTopicPartitionsResponseTopic> {
     let topic = |name: &String| {
         DescribeTopicPartitionsResponseTopic::default()
             .with_name(Some(kafka_protocol::messages::TopicName(text(name))))
-            .with_error_code(ErrorCode::InvalidRequest.to_wire())
+            .with_error_code(code.to_wire())
             .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
     };
-    let topics = wanted.iter().map(topic).collect();
-    DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(None)
+    wanted.iter().map(topic).collect()
 }
 
 /// A topic with the partitions of it that come in this page; `None` when there is no such topic.
@@ -120,8 +134,7 @@ fn describe(
     found: Option<&(std::sync::Arc<Topic>, std::ops::Range<u32>)>,
 ) -> DescribeTopicPartitionsResponseTopic {
     let answer = DescribeTopicPartitionsResponseTopic::default()
-        .with_name(Some(kafka_protocol::messages::TopicName(text(name))))
-        .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE);
+        .with_name(Some(kafka_protocol::messages::TopicName(text(name))));
     let Some((topic, range)) = found else {
         let error = match TopicName::new(name) {
             Ok(_) => ErrorCode::UnknownTopicOrPartition,
@@ -131,7 +144,7 @@ fn describe(
     };
     let mut partitions = Vec::with_capacity(usize_of(u64_of(range.len())));
     for number in range.clone() {
-        let leader = broker_id(node.leader(topic.id, PartitionId(number)));
+        let leader = broker_id(node.shared.node);
         let epoch = topic.leader_epoch(PartitionId(number)).expect("a partition of the topic");
         partitions.push(
             DescribeTopicPartitionsResponsePartition::default()
@@ -148,7 +161,6 @@ fn describe(
         .with_topic_id(Uuid::from_bytes(topic.id.0))
         .with_is_internal(topic.name.is_internal())
         .with_partitions(partitions)
-        .with_topic_authorized_operations(TOPIC_OPERATIONS)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! DescribeTransactions (65), version 0: transactional ids that this shard coordinates, each
+//! DescribeTransactions (65), version 0: transactional ids, each
 //! once however often it is named.
 
 use kafka_protocol::messages::TransactionalId;
@@ -8,30 +8,39 @@ use kafka_protocol::messages::describe_transactions_response::{
 };
 
 use crate::broker::api::{once, text, topic_name};
-use crate::broker::errors::of_transaction;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::errors::of_transaction;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, Request, Transaction};
+use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     node.served().await;
     let mut states = Vec::new();
     for id in once(request.transactional_ids) {
-        let state = match describe(node, &id).await {
+        let mut state = match describe(node, caller, &id).await {
             Ok(transaction) => state(&transaction),
             Err(code) => TransactionState::default().with_error_code(code.to_wire()),
         };
+        state.topics.retain(|it| caller.may(Operation::Describe, Resource::Topic(&it.topic)));
         states.push(state.with_transactional_id(id));
     }
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
-async fn describe(node: &Node, id: &TransactionalId) -> Result<Box<Transaction>, ErrorCode> {
+async fn describe(
+    node: &Node,
+    caller: Caller<'_>,
+    id: &TransactionalId,
+) -> Result<Box<Transaction>, ErrorCode> {
     let id = id.0.as_str();
+    caller.check(Operation::Describe, Resource::TransactionalId(id))?;
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }

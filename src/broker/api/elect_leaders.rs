@@ -7,8 +7,8 @@ use kafka_protocol::messages::elect_leaders_response::{
 };
 
 use crate::broker::api::{shown, text};
-use crate::broker::errors::Refusal;
-use crate::broker::image::Image;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Image;
 use crate::broker::node::Node;
 use crate::wire::error::ErrorCode;
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::end_txn_request::EndTxnRequest;
 use kafka_protocol::messages::end_txn_response::EndTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer, refusal};
-use crate::broker::errors::Refusal;
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, End, Producer, Request, TransactionVersion};
 use crate::wire::error::ErrorCode;

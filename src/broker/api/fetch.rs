@@ -7,7 +7,8 @@
 //!   request's; the first one with anything to read gives at least one whole batch.
 //! - The answer leaves when there are `min_bytes`, any partition has an error or is read in an
 //!   older segment, or `max_wait` is over. In between the request sleeps on the ends of its
-//!   partitions; whatever moves one wakes it, and it reads again from the start.
+//!   partitions; whatever moves one has that shard's share read again.
+//! - Each shard reads its `share`, all at the same time; here they are joined and cut to the limit.
 //! - The end is the high watermark, or the last stable offset for readers of committed records.
 //!   They are also told of the aborted transactions in what they get.
 //! - Topics by id from version 13; leader epochs are checked from version 9; whether the client's
@@ -15,32 +16,51 @@
 //! - A read that fails on our side is error 56, and error 6 for the versions below 6 that don't
 //!   know it. CORRUPT_MESSAGE would end the consumer.
 
-use std::future::{Future, poll_fn};
+mod rights;
+
+mod share;
+
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use smallvec::SmallVec;
+use tokio::time::{Instant, timeout_at};
 
-use crate::broker::api::fetch_end::Asker;
-use crate::broker::errors;
-use crate::broker::node::{Node, NotHere};
-use crate::log::Cursors;
-use crate::log::producers::Ended;
-use crate::shard::{Answer, AnswerPart, AnswerParts, ConnectionInfo, Partition, ReadSlice};
-use crate::units::{ByteCount, LeaderEpoch, Offset};
+pub(super) use self::share::check_epoch;
+use self::share::{Handed, Limits, Reading, Share, Wanted};
+use crate::broker::authorization::Caller;
+use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
+use crate::broker::clients::sessions::{Context, NONE};
+use crate::broker::homes::AWAY;
+use crate::broker::node::Node;
+use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::units::{Offset, byte_count};
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{
-    AbortedTransaction, EpochEnd, FetchAnswer, FetchPartition, FetchRequest, Part, PartitionAnswer,
-    Records,
-};
+use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer, Records};
 use crate::wire::frame::RequestHeader;
+use crate::wire::topics::{TopicGroup, TopicGroups};
 
 /// First version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
 
+/// First version whose topics are named by id.
+const BY_ID_FROM: i16 = 13;
+
 const READ_COMMITTED: i8 = 1;
+
+/// Bytes of an answer besides its partitions, and of a partition besides its records; byte rates
+/// are not that exact.
+const ANSWER_BYTES: u64 = 40;
+const PARTITION_BYTES: u64 = 50;
+
+type Readings = Vec<Reading<AnswerPart>>;
+
+/// A share that is being read, or waited for and then read.
+type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
 
 /// Answers a request.
 pub async fn answer(
@@ -51,297 +71,288 @@ pub async fn answer(
     let asker = Asker { node: &node, header: &header, connection: &connection };
     let session = match asker.begin(&mut request) {
         Ok(session) => session,
-        Err(error) => return refuse(&node, &header, error),
+        Err(error) => return asker.refuse(error),
     };
-    let reader = Reader { node: &node, version: header.version, request: &request };
     // No longer than a connection may be idle: whoever asked for more is gone by then.
     let idle_ms = node.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
     let patience_ms = u64::try_from(request.wait_max_ms).unwrap_or(0).min(idle_ms);
-    let patience = Duration::from_millis(patience_ms);
-    let deadline = Instant::now() + patience;
-    loop {
-        let round = reader.read().await;
-        let now = Instant::now();
-        if round.is_due || deadline <= now {
-            return asker.end(request, session, round);
-        }
-        // Nothing is held while the request sleeps: the slices of this round are dropped.
-        let parked = round.parked;
-        drop(round.slices);
-        let changes = any_changes(parked, reader.is_committed());
-        let _ = tokio::time::timeout(deadline - now, changes).await;
+    let deadline = Instant::now() + Duration::from_millis(patience_ms);
+
+    let caller = Caller::new(&node, &connection, header.api_key);
+    let acls_version = node.acls().version();
+    let mut round = Round::of(&node, caller, &request);
+    connection.wants(round.shares.iter().map(|share| share.shard));
+    round.read(patience_ms == 0).await;
+    let waits = patience_ms != 0 && !round.is_due();
+    let is_late = waits && timeout_at(deadline, round.wait()).await.is_err();
+    if is_late || round.readings.iter().any(|it| it.records.is_none() && it.length().0 != 0) {
+        round.read(true).await;
     }
+    round.cut_to_limit(&request).await;
+    if acls_version != node.acls().version() {
+        rights::check_again(&node, caller, &request, &mut round.readings);
+    }
+    asker.end(&request, session, round.readings)
 }
 
-/// A partition that may give more later, and the end that it had for this reader.
-type Parked = SmallVec<[(Partition, Offset); 2]>;
-
-/// One pass over the partitions of a request.
-pub(super) struct Round {
-    pub answers: SmallVec<[PartitionAnswer; 2]>,
-    /// By the place of the partition in the request.
-    pub slices: SmallVec<[Option<ReadSlice>; 2]>,
-    parked: Parked,
-    is_due: bool,
-}
-
-/// What a pass reads with.
-struct Reader<'a> {
+/// A request, taken apart by shards, and what they have found.
+struct Round<'a> {
     node: &'a Node,
-    version: i16,
-    request: &'a FetchRequest,
+    limits: Limits,
+    shares: Vec<Arc<Share>>,
+    /// By the place of the partition in the request.
+    readings: Readings,
 }
 
-impl Reader<'_> {
-    fn is_committed(&self) -> bool {
-        self.request.isolation_level == READ_COMMITTED
-    }
-
-    async fn read(&self) -> Round {
-        let mut limits = Limits::new(self.request, self.node.shared.config.fetch_bytes_max);
-        let mut round = Round {
-            answers: SmallVec::new(),
-            slices: SmallVec::new(),
-            parked: SmallVec::new(),
-            is_due: self.request.partitions.is_empty(),
-        };
-        let mut partitions = self.request.partitions.iter();
-        for group in &self.request.topics {
-            let topic = self.node.topic(&group.key);
-            for wanted in partitions.by_ref().take(group.partitions) {
-                let found = match &topic {
-                    Ok(topic) => self.node.partition(topic, wanted.index),
-                    Err(code) => Err(NotHere::from(*code)),
-                };
-                match found {
-                    Ok(partition) => {
-                        self.read_one(&partition, wanted, &mut limits, &mut round).await
-                    }
-                    Err(not_here) => round.refuse(wanted.index, self.of(not_here)),
+impl<'a> Round<'a> {
+    fn of(node: &'a Node, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
+        let limits = Limits::new(request, node.shared.config.fetch_bytes_max);
+        let is_committed = request.isolation_level == READ_COMMITTED;
+        let mut by_shard = vec![Vec::new(); node.shared.shards];
+        let mut readings = Vec::with_capacity(request.partitions.len());
+        for group in &request.topics {
+            let topic = rights::topic(node, caller, request, &group.key);
+            for asked in request.partitions[readings.len()..][..group.partitions].iter().copied() {
+                let home = node.home(topic.as_deref(), asked.index);
+                if let Ok(home) = home {
+                    by_shard[home.shard].push(Wanted { place: readings.len(), home, asked });
                 }
+                readings.push(Reading::refused(asked.index, home.err().unwrap_or(AWAY)));
             }
         }
-        round.is_due |= limits.is_enough();
-        round
+        let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
+        let share = |(shard, wanted)| Arc::new(Share { shard, wanted, limits, is_committed });
+        Round { node, limits, shares: shares.map(share).collect(), readings }
     }
 
-    async fn read_one(
-        &self,
-        partition: &Partition,
-        wanted: &FetchPartition,
-        limits: &mut Limits,
-        round: &mut Round,
-    ) {
-        let cursors = partition.cursors();
-        let offset = match check(wanted, partition.leader_epoch(), &cursors) {
-            Ok(offset) => offset,
-            Err(code) => return round.refuse(wanted.index, NotHere::from(code)),
-        };
-        let stable = partition.last_stable();
-        let mut answer = self.empty(wanted.index, &cursors, stable);
-        match diverging(wanted, partition) {
-            Ok(None) => {}
-            Ok(end) => {
-                answer.diverging = end;
-                round.is_due = true;
-                return round.push(answer, None);
-            }
-            Err(code) => return round.refuse(wanted.index, NotHere::from(code)),
-        }
-        let (bytes_max, at_least_one) = limits.of(wanted);
-        let located = if bytes_max.0 == 0 && !at_least_one {
-            Ok(None)
-        } else if self.is_committed() {
-            partition.locate_stable((offset, stable), bytes_max, at_least_one).await
-        } else {
-            partition.locate(offset, bytes_max, at_least_one).await
-        };
-        match located {
-            Ok(slice) => {
-                let length = slice.as_ref().map_or(ByteCount(0), |slice| slice.length);
-                limits.take(length);
-                round.is_due |= slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-                if length.0 > 0 {
-                    answer.records = Records::Slice(length);
-                }
-                let end = if self.is_committed() { stable } else { cursors.high_watermark };
-                round.parked.push((partition.clone(), end));
-                if let (Some(slice), Some(aborted)) = (&slice, &mut answer.aborted) {
-                    aborted.extend(partition.aborted_in(offset, slice).iter().map(aborted_answer));
-                }
-                round.push(answer, slice);
-            }
-            Err(error) => {
-                self.node.complain(|| format!("{}: {error}", partition.directory().display()));
-                round.refuse(wanted.index, self.of(errors::of_read(&error).into()));
-            }
+    fn is_due(&self) -> bool {
+        self.readings.is_empty() || self.limits.is_due(&self.readings)
+    }
+
+    /// Reads all shares. `is_last`: the answer leaves whatever they find.
+    async fn read(&mut self, is_last: bool) {
+        let visits = self.shares.iter().map(|share| Some(self.visit(share.clone(), None, is_last)));
+        let mut visits: Vec<_> = visits.collect();
+        while visits.iter().any(Option::is_some) {
+            self.take_in(&mut visits).await;
         }
     }
 
-    /// The answer as long as there are no records.
-    fn empty(&self, index: i32, cursors: &Cursors, stable: Offset) -> PartitionAnswer {
-        PartitionAnswer {
-            index,
+    /// Sleeps on all shares until the answer is due; only one that has moved is read again.
+    async fn wait(&mut self) {
+        let mut visits: Vec<_> = self.shares.iter().map(|_| None).collect();
+        while !self.is_due() {
+            // No file is held while the request sleeps.
+            self.readings.iter_mut().for_each(|reading| reading.records = None);
+            for (visit, share) in visits.iter_mut().zip(&self.shares) {
+                visit.get_or_insert_with(|| {
+                    self.visit(share.clone(), Some(self.ends(share)), false)
+                });
+            }
+            self.take_in(&mut visits).await;
+        }
+    }
+
+    /// Where the partitions of a share ended for this reader.
+    fn ends(&self, share: &Share) -> Vec<Offset> {
+        let answers = share.wanted.iter().map(|wanted| &self.readings[wanted.place].answer);
+        let ends =
+            answers.map(|it| if share.is_committed { it.last_stable } else { it.high_watermark });
+        ends.map(|end| Offset::from_wire(end).expect("an error ends the wait")).collect()
+    }
+
+    /// Waits until a visit is over, and takes in all that are.
+    async fn take_in(&mut self, visits: &mut [Option<Visit<'a>>]) {
+        poll_fn(|context| {
+            let mut outcome = Poll::Pending;
+            for (visit, share) in visits.iter_mut().zip(&self.shares) {
+                let polled = visit.as_mut().map(|visit| visit.as_mut().poll(context));
+                let Some(Poll::Ready(readings)) = polled else { continue };
+                for (wanted, reading) in share.wanted.iter().zip(readings) {
+                    self.readings[wanted.place] = reading;
+                }
+                (*visit, outcome) = (None, Poll::Ready(()));
+            }
+            outcome
+        })
+        .await;
+    }
+
+    /// Reads a share on its shard; with `ends`, once it has moved beyond them.
+    fn visit(&self, share: Arc<Share>, ends: Option<Vec<Offset>>, is_last: bool) -> Visit<'a> {
+        let node = self.node;
+        if share.shard == node.shard {
+            return Box::pin(async move {
+                if let Some(ends) = ends {
+                    share.changed(node, ends).await;
+                }
+                let readings = share.read(node).await.into_iter();
+                readings.map(|it| it.map(|slice| Some(AnswerPart::Slice(slice)))).collect()
+            });
+        }
+        let theirs = share.clone();
+        let errand = move |node: Rc<Node>| async move {
+            if let Some(ends) = ends {
+                theirs.changed(&node, ends).await;
+            }
+            theirs.read_for_other(&node, is_last).await
+        };
+        Box::pin(async move {
+            let Ok(readings) = node.peers.ask_while_wanted(share.shard, errand).await else {
+                return share
+                    .wanted
+                    .iter()
+                    .map(|it| Reading::refused(it.asked.index, AWAY))
+                    .collect();
+            };
+            let part = |handed| match handed {
+                Handed::Lent(lent) => Some(AnswerPart::Slice(node.engine.borrow_slice(lent))),
+                Handed::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
+            };
+            readings.into_iter().map(|reading| reading.map(part)).collect()
+        })
+    }
+
+    /// Each share was read as if it were alone. In the request's order, the partition that crosses
+    /// the limit is read again with what is left, and those behind it give what still fits whole.
+    async fn cut_to_limit(&mut self, request: &FetchRequest) {
+        let (mut limits, mut is_crossed) = (self.limits, false);
+        for (place, asked) in request.partitions.iter().enumerate() {
+            let ((bytes_max, is_first), length) = (limits.of(asked), self.readings[place].length());
+            if bytes_max < length && !is_first {
+                // What exceeds the partition's own limit is one batch, which can't be cut.
+                if !is_crossed && length <= self.limits.of(asked).0 {
+                    is_crossed = true;
+                    self.readings[place] = self.read_again(place, limits).await;
+                } else {
+                    let Reading { answer, records, .. } = &mut self.readings[place];
+                    (answer.records, *records) = (Records::Empty, None);
+                    answer.aborted.iter_mut().for_each(Vec::clear);
+                }
+            }
+            limits.take(self.readings[place].length());
+        }
+    }
+
+    async fn read_again(&self, place: usize, limits: Limits) -> Reading<AnswerPart> {
+        let alone = self.shares.iter().find_map(|share| {
+            let wanted = share.wanted.iter().find(|wanted| wanted.place == place)?;
+            Some(Share { wanted: vec![*wanted], limits, ..**share })
+        });
+        self.visit(Arc::new(alone.expect("it was read before")), None, true).await.remove(0)
+    }
+}
+
+/// Who asks: sessions, byte rates, and what the request's version can carry.
+struct Asker<'a> {
+    node: &'a Node,
+    header: &'a RequestHeader,
+    connection: &'a ConnectionInfo,
+}
+
+impl Asker<'_> {
+    fn by_id(&self) -> bool {
+        BY_ID_FROM <= self.header.version
+    }
+
+    /// Finds the request's session and asks for all of its partitions; bounds the bytes by what the
+    /// client's rate can give at once.
+    fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
+        if let Some(bytes) =
+            self.node.bytes_at_once(CONSUMER_BYTE_RATE, self.header, self.connection)
+        {
+            request.bytes_max = request.bytes_max.min(bytes);
+        }
+        self.node.sessions.borrow_mut().begin(request, self.by_id(), self.node.uptime_ms())
+    }
+
+    /// Makes the answer of what was read.
+    fn end(&self, request: &FetchRequest, context: Context, mut readings: Readings) -> Answer {
+        let copies = Vec::from_iter(
+            readings.iter_mut().filter_map(|it| Some((it.meter.take()?, it.length()))),
+        );
+        let (mut answers, mut records): (Vec<_>, Vec<_>) =
+            readings.into_iter().map(|it| (it.answer, it.records)).unzip();
+        self.translate_errors(request, &mut answers);
+        let chosen = self.node.sessions.borrow().select(context, request, &answers);
+        let chosen = match chosen {
+            Ok(chosen) => chosen,
+            Err(error) => return self.refuse(error),
+        };
+        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
+        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
+        let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
+        let throttle_ms = self.node.fetched(self.header, ANSWER_BYTES + bytes, self.connection);
+        if throttle_ms != 0 {
+            let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
+            return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
+        }
+        for (meter, length) in copies {
+            meter.fetch_add(length.0, Ordering::Relaxed);
+            self.node.engine.core.stats.bytes_out.add(length.0);
+        }
+        // A random number costs a system call.
+        let new_id = if context == Context::Full { self.node.new_session_id() } else { NONE };
+        let new = (new_id, self.by_id(), self.node.uptime_ms());
+        let session_id = self.node.sessions.borrow_mut().commit(context, (request, &answers), new);
+        self.connection.session().set(session_id);
+        let topics = chosen.map(|chosen| {
+            retain_chosen(&mut answers, &chosen);
+            retain_chosen(&mut records, &chosen);
+            chosen_topics(request, &chosen)
+        });
+        let topics = topics.as_ref().unwrap_or(&request.topics);
+        join(&FetchAnswer { session_id, topics, partitions: &answers, ..self.empty() }, records)
+    }
+
+    /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.
+    fn translate_errors(&self, request: &FetchRequest, answers: &mut [PartitionAnswer]) {
+        let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
+        for (PartitionAnswer { error, .. }, key) in answers.iter_mut().zip(keys) {
+            if *error == ErrorCode::KafkaStorageError && self.header.version < STORAGE_ERROR_FROM {
+                *error = ErrorCode::NotLeaderOrFollower;
+            } else if *error == ErrorCode::UnknownTopicOrPartition && self.by_id() {
+                *error = self.node.topic(key).err().unwrap_or(*error);
+            }
+        }
+    }
+
+    fn refuse(&self, error: ErrorCode) -> Answer {
+        self.node.complain(|| format!("Fetch: {error}"));
+        join(&FetchAnswer { error, ..self.empty() }, Vec::new())
+    }
+
+    fn empty(&self) -> FetchAnswer<'static> {
+        FetchAnswer {
+            version: self.header.version,
+            correlation_id: self.header.correlation_id,
+            throttle_ms: 0,
             error: ErrorCode::None,
-            high_watermark: cursors.high_watermark.to_wire(),
-            last_stable: stable.to_wire(),
-            log_start: cursors.log_start.to_wire(),
-            aborted: self.is_committed().then(Vec::new),
-            preferred_replica: -1,
-            diverging: None,
-            leader: None,
-            records: Records::Empty,
-        }
-    }
-
-    /// The refusal as the request's version can carry it.
-    fn of(&self, not_here: NotHere) -> NotHere {
-        match not_here.code {
-            ErrorCode::KafkaStorageError if self.version < STORAGE_ERROR_FROM => {
-                NotHere::from(ErrorCode::NotLeaderOrFollower)
-            }
-            _ => not_here,
+            session_id: NONE,
+            topics: &[],
+            partitions: &[],
+            nodes: &[],
         }
     }
 }
 
-impl Round {
-    fn push(&mut self, answer: PartitionAnswer, slice: Option<ReadSlice>) {
-        self.answers.push(answer);
-        self.slices.push(slice);
-    }
-
-    fn refuse(&mut self, index: i32, not_here: NotHere) {
-        self.is_due = true;
-        let answer = PartitionAnswer::refused(index, not_here.code);
-        // Kafka has an empty list for a partition that there isn't, and none for others.
-        let is_unknown =
-            matches!(not_here.code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
-        let aborted = is_unknown.then(Vec::new);
-        self.push(PartitionAnswer { leader: not_here.leader, aborted, ..answer }, None);
-    }
+fn retain_chosen<T>(all: &mut Vec<T>, chosen: &[bool]) {
+    let mut chosen = chosen.iter();
+    all.retain(|_| chosen.next() == Some(&true));
 }
 
-/// The byte limits of a request, and what has been used of them.
-struct Limits {
-    bytes_min: ByteCount,
-    left: ByteCount,
-    taken: ByteCount,
+/// The topics of the partitions that the answer names.
+fn chosen_topics(request: &FetchRequest, chosen: &[bool]) -> TopicGroups {
+    let mut left = chosen.iter();
+    let named = request.topics.iter().filter_map(|group| {
+        let partitions = left.by_ref().take(group.partitions).filter(|it| **it).count();
+        (partitions != 0).then(|| TopicGroup { key: group.key.clone(), partitions })
+    });
+    named.collect()
 }
 
-impl Limits {
-    fn new(request: &FetchRequest, broker_bytes_max: ByteCount) -> Limits {
-        let left = bytes(request.bytes_max).min(broker_bytes_max);
-        let bytes_min = bytes(request.bytes_min).min(left);
-        Limits { bytes_min, left, taken: ByteCount(0) }
-    }
-
-    /// How much a partition may give, and whether its first batch comes whatever its size.
-    fn of(&self, wanted: &FetchPartition) -> (ByteCount, bool) {
-        (bytes(wanted.bytes_max).min(self.left), self.taken.0 == 0)
-    }
-
-    fn take(&mut self, length: ByteCount) {
-        self.left = ByteCount(self.left.0.saturating_sub(length.0));
-        self.taken += length;
-    }
-
-    fn is_enough(&self) -> bool {
-        self.bytes_min <= self.taken
-    }
-}
-
-/// A limit off the wire; a negative one is none of anything.
-fn bytes(limit: i32) -> ByteCount {
-    ByteCount(u64::try_from(limit).unwrap_or(0))
-}
-
-/// Checks epoch and offset against where the partition stands, and returns the offset.
-fn check(
-    wanted: &FetchPartition,
-    epoch: LeaderEpoch,
-    cursors: &Cursors,
-) -> Result<Offset, ErrorCode> {
-    check_epoch(wanted.leader_epoch, epoch)?;
-    let offset = Offset::from_wire(wanted.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
-    let readable = cursors.log_start..=cursors.log_end;
-    if readable.contains(&offset) { Ok(offset) } else { Err(ErrorCode::OffsetOutOfRange) }
-}
-
-/// Checks the leader epoch that a client believes in, if it names one.
-///
-/// # Errors
-/// FENCED_LEADER_EPOCH for an old one, UNKNOWN_LEADER_EPOCH for one that is yet to come.
-pub(super) fn check_epoch(believed: LeaderEpoch, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-    if believed == LeaderEpoch::NONE || believed == epoch {
-        Ok(())
-    } else if believed < epoch {
-        Err(ErrorCode::FencedLeaderEpoch)
-    } else {
-        Err(ErrorCode::UnknownLeaderEpoch)
-    }
-}
-
-/// Where the client's log departs from ours, if it says what its last record's epoch is.
-fn diverging(
-    wanted: &FetchPartition,
-    partition: &Partition,
-) -> Result<Option<EpochEnd>, ErrorCode> {
-    let last = wanted.last_fetched_epoch;
-    if last == LeaderEpoch::NONE {
-        return Ok(None);
-    }
-    let (epoch, end) = partition.end_offset_for_epoch(last);
-    let end = end.ok_or(ErrorCode::OffsetOutOfRange)?.to_wire();
-    let departs = epoch < last || end < wanted.offset;
-    Ok(departs.then_some(EpochEnd { epoch, end_offset: end }))
-}
-
-/// Waits until one of the partitions moves.
-async fn any_changes(parked: Parked, is_committed: bool) {
-    type Change = Pin<Box<dyn Future<Output = ()>>>;
-    let change = |(partition, beyond): (Partition, Offset)| -> Change {
-        if is_committed {
-            Box::pin(async move { partition.changed_stable(beyond).await })
-        } else {
-            Box::pin(async move { partition.changed(beyond).await })
-        }
-    };
-    let mut changes: SmallVec<[Change; 2]> = parked.into_iter().map(change).collect();
-    poll_fn(|context| {
-        let is_over = |change: &mut Change| change.as_mut().poll(context).is_ready();
-        if changes.iter_mut().any(is_over) { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-}
-
-fn aborted_answer(ended: &Ended) -> AbortedTransaction {
-    AbortedTransaction {
-        producer_id: ended.producer_id.0,
-        first_offset: ended.first_offset.to_wire(),
-    }
-}
-
-pub(super) fn refuse(node: &Node, header: &RequestHeader, error: ErrorCode) -> Answer {
-    let answer = FetchAnswer {
-        version: header.version,
-        correlation_id: header.correlation_id,
-        throttle_ms: 0,
-        error,
-        session_id: 0,
-        topics: &[],
-        partitions: &[],
-        nodes: &[],
-    };
-    node.complain(|| format!("Fetch: {error}"));
-    join(&answer, SmallVec::new())
-}
-
-/// Encodes the answer and puts the slices into its holes.
-pub(super) fn join(
-    answer: &FetchAnswer<'_>,
-    mut slices: SmallVec<[Option<ReadSlice>; 2]>,
-) -> Answer {
+/// Encodes the answer and puts the records into its holes.
+fn join(answer: &FetchAnswer<'_>, mut records: Vec<Option<AnswerPart>>) -> Answer {
     let parts = match answer.encode() {
         Ok(parts) => parts,
         Err(error) => return Answer::Close(format!("Fetch: {error}")),
@@ -349,71 +360,10 @@ pub(super) fn join(
     let fill = |part| match part {
         Part::Bytes(bytes) => AnswerPart::Bytes(bytes),
         Part::Slice(hole) => {
-            let slice = slices[hole.owner].take().expect("a hole for every slice, once");
-            assert_eq!(slice.length, hole.length);
-            AnswerPart::Slice(slice)
+            let part = records[hole.owner].take().expect("records for every hole, once");
+            assert_eq!(byte_count(part.length()), hole.length);
+            part
         }
     };
-    Answer::Parts(parts.into_iter().map(fill).collect::<AnswerParts>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn wanted(offset: i64, epoch: i32) -> FetchPartition {
-        FetchPartition {
-            index: 0,
-            leader_epoch: LeaderEpoch(epoch),
-            offset,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            log_start: -1,
-            bytes_max: 1_000,
-        }
-    }
-
-    fn cursors() -> Cursors {
-        Cursors {
-            log_start: Offset(10),
-            high_watermark: Offset(20),
-            log_end: Offset(30),
-            next: Offset(30),
-            durable_end: Offset(20),
-            recovery_point: Offset(10),
-        }
-    }
-
-    #[test]
-    fn offsets_between_log_start_and_log_end_are_in_range() {
-        let outcome = |offset| check(&wanted(offset, -1), LeaderEpoch(3), &cursors());
-        for inside in [10, 20, 30] {
-            assert_eq!(outcome(inside).map(Offset::to_wire), Ok(inside));
-        }
-        for outside in [-1, 0, 9, 31, i64::MAX] {
-            assert_eq!(outcome(outside), Err(ErrorCode::OffsetOutOfRange), "{outside}");
-        }
-    }
-
-    #[test]
-    fn epochs_are_checked_when_they_are_named() {
-        let outcome = |epoch| check(&wanted(10, epoch), LeaderEpoch(3), &cursors());
-        assert_eq!(outcome(2), Err(ErrorCode::FencedLeaderEpoch));
-        assert_eq!(outcome(3), Ok(Offset(10)));
-        assert_eq!(outcome(4), Err(ErrorCode::UnknownLeaderEpoch));
-    }
-
-    #[test]
-    fn the_first_partition_with_records_ignores_the_limits_and_the_others_share_them() {
-        let mut limits =
-            Limits { bytes_min: ByteCount(1), left: ByteCount(1_500), taken: ByteCount(0) };
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
-        limits.take(ByteCount(0));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
-        assert!(!limits.is_enough());
-        limits.take(ByteCount(1_200));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(300), false));
-        assert!(limits.is_enough());
-        limits.take(ByteCount(400));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(0), false));
-    }
+    Answer::Parts(parts.into_iter().map(fill).collect())
 }

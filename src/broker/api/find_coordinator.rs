@@ -1,6 +1,6 @@
 //! FindCoordinator (10), versions 0 to 6.
 //!
-//! - A key belongs to a partition of an internal topic; the shard that owns it is the coordinator.
+//! - A key belongs to a partition of an internal topic; this broker coordinates all of them.
 //!   The topic is made when somebody first asks. Kafka's answer is COORDINATOR_NOT_AVAILABLE until
 //!   it has leaders; ours names the coordinator already.
 //! - A key may be empty, as in Kafka.
@@ -12,9 +12,11 @@ use kafka_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
 use crate::broker::api::{broker_id, text};
-use crate::broker::coordinators::{Kind, find};
-use crate::broker::errors::Refusal;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::coordinators::{Kind, internal_topic};
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -28,6 +30,7 @@ const TRANSACTION: i8 = 1;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: FindCoordinatorRequest,
     version: i16,
 ) -> FindCoordinatorResponse {
@@ -36,14 +39,15 @@ pub async fn answer(
     if version >= KEYS_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            coordinators.push(coordinator(node, &kind, key).await);
+            coordinators.push(coordinator(node, caller, &kind, key).await);
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(node, &kind, request.key).await;
+    let found = coordinator(node, caller, &kind, request.key).await;
     // Before there were several keys Kafka named the lack of an error, too.
     let message = match found.error_code {
         0 => Some(text("NONE")),
+        _ if found.error_message.as_deref() == Some("") => Some(text("Authorization failed.")),
         _ => found.error_message,
     };
     FindCoordinatorResponse::default()
@@ -65,9 +69,24 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
     }
 }
 
-async fn coordinator(node: &Node, kind: &Result<Kind, Refusal>, key: StrBytes) -> Coordinator {
+async fn coordinator(
+    node: &Node,
+    caller: Caller<'_>,
+    kind: &Result<Kind, Refusal>,
+    key: StrBytes,
+) -> Coordinator {
+    let right = match kind {
+        Ok(Kind::Groups) => caller.check(Operation::Describe, Resource::Group(&key)),
+        Ok(Kind::Transactions) => {
+            caller.check(Operation::Describe, Resource::TransactionalId(&key))
+        }
+        Err(_) => Ok(()),
+    };
+    if let Err(code) = right {
+        return nobody(key, &Refusal::new(code, ""));
+    }
     let found = match kind {
-        Ok(kind) => endpoint(node, *kind, key.as_str()).await,
+        Ok(kind) => endpoint(node, caller, *kind).await,
         Err(refusal) => Err(refusal.clone()),
     };
     match found {
@@ -79,21 +98,23 @@ async fn coordinator(node: &Node, kind: &Result<Kind, Refusal>, key: StrBytes) -
             .with_error_message(Some(text(""))),
         Err(refused) => {
             node.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
-            Coordinator::default()
-                .with_key(key)
-                .with_node_id((-1).into())
-                .with_port(-1)
-                .with_error_code(refused.code.to_wire())
-                .with_error_message(Some(text(&refused.message)))
+            nobody(key, &refused)
         }
     }
 }
 
-async fn endpoint(node: &Node, kind: Kind, key: &str) -> Result<NodeEndpoint, Refusal> {
-    let id = find::coordinator_of(node, kind, key).await?;
-    node.shared.brokers.endpoint(id).ok_or_else(|| {
-        Refusal::new(ErrorCode::CoordinatorNotAvailable, "the coordinator has no address")
-    })
+fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {
+    Coordinator::default()
+        .with_key(key)
+        .with_node_id((-1).into())
+        .with_port(-1)
+        .with_error_code(refused.code.to_wire())
+        .with_error_message(Some(text(&refused.message)))
+}
+
+async fn endpoint(node: &Node, caller: Caller<'_>, kind: Kind) -> Result<NodeEndpoint, Refusal> {
+    internal_topic::get_or_make(node, kind).await?;
+    Ok(node.shared.endpoint(caller.connection).clone())
 }
 
 #[cfg(test)]

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 
+use crate::broker::authorization::audit::java_address;
 use crate::broker::node::Node;
 use crate::coordinator::group::request::{Client, Identity};
 use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::net::ConnectionInfo;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -95,20 +97,14 @@ pub(super) fn identity(
 }
 
 /// Who sends a request.
-pub fn client(id: Option<&StrBytes>, address: IpAddr) -> Client {
+pub fn client(id: Option<&StrBytes>, connection: &ConnectionInfo) -> Client {
     let id = id.map(|id| id.to_string()).unwrap_or_default();
-    Client { id, host: host(address) }
+    Client { id, host: host(connection.peer.ip()), principal: connection.principal() }
 }
 
 /// An address as Java prints one: a slash before it, and no part of it left out.
 fn host(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => format!("/{address}"),
-        IpAddr::V6(address) => {
-            let parts = address.segments().map(|part| format!("{part:x}"));
-            format!("/{}", parts.join(":"))
-        }
-    }
+    format!("/{}", java_address(address))
 }
 
 #[cfg(test)]

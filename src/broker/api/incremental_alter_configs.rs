@@ -8,10 +8,11 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use crate::broker::alterations::{self, Alteration, Operation};
 use crate::broker::api::alter_configs::{alter, null_values, repeated_keys};
 use crate::broker::api::text;
-use crate::broker::errors::Refusal;
+use crate::broker::authorization::Caller;
+use crate::broker::metadata::alterations::{self, Alteration, Operation};
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
 use crate::wire::error::ErrorCode;
 
@@ -23,13 +24,14 @@ const SUBTRACT: i8 = 3;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     node.served().await;
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.iter().map(alteration).collect();
-    let outcomes = alter(node, (names, wanted), request.validate_only).await;
+    let outcomes = alter(node, caller, (names, wanted), request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)

@@ -13,7 +13,7 @@ use kafka_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use kafka_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
 use crate::broker::api::transactions::{fenced_as, refusal};
-use crate::broker::errors::Refusal;
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, Init, Producer, Request};
 use crate::units::{ProducerEpoch, ProducerId};

@@ -12,8 +12,8 @@ use kafka_protocol::messages::list_config_resources_response::{
     ConfigResource as Listed, ListConfigResourcesResponse,
 };
 
-use crate::broker::alterations::kind;
 use crate::broker::api::text;
+use crate::broker::metadata::alterations::kind;
 use crate::broker::node::Node;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;
@@ -58,7 +58,7 @@ fn names(node: &Node, kind: i8) -> Vec<String> {
         | ConfigResource::Broker(_)
         | ConfigResource::Topic(_) => None,
     };
-    let brokers = || node.shared.brokers.iter().map(|(id, _, _)| id.0.to_string()).collect();
+    let brokers = || vec![node.shared.node.0.to_string()];
     match kind {
         kind::TOPIC => image.topics().map(|topic| topic.name.to_string()).collect(),
         kind::BROKER => brokers(),

@@ -1,4 +1,4 @@
-//! ListGroups (16), versions 0 to 5: the groups that this shard coordinates.
+//! ListGroups (16), versions 0 to 5: the groups of all shards.
 //!
 //! - By state from version 4 on and by type from 5 on, both without regard to case. A state or a
 //!   type that doesn't exist matches nothing.
@@ -8,15 +8,21 @@ use kafka_protocol::messages::list_groups_request::ListGroupsRequest;
 use kafka_protocol::messages::list_groups_response::{self, ListGroupsResponse};
 
 use crate::broker::api::text;
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Node;
 use crate::coordinator::group::answer::ListedGroup;
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 use crate::wire::StrBytes;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: ListGroupsRequest) -> ListGroupsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: ListGroupsRequest,
+) -> ListGroupsResponse {
     node.served().await;
-    let answers = match node.coordinators.groups.ask_all(|| Request::List).await {
+    let answers = match node.coordinators.groups.ask_all(node, || Request::List).await {
         Ok(answers) => answers,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };
@@ -24,9 +30,11 @@ pub async fn answer(node: &Node, request: ListGroupsRequest) -> ListGroupsRespon
         Answer::List(listed) => listed,
         _ => unreachable!("a list is answered as one"),
     });
+    let sees_all = caller.may(Operation::Describe, Resource::Cluster);
     let is_wanted = |group: &ListedGroup| {
         matches(&request.states_filter, group.state)
             && matches(&request.types_filter, group.kind.name())
+            && (sees_all || caller.may(Operation::Describe, Resource::Group(&group.group)))
     };
     let groups = listed.filter(is_wanted).map(|group| {
         list_groups_response::ListedGroup::default()

@@ -11,14 +11,16 @@
 
 use std::collections::{HashMap, HashSet};
 
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use kafka_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
 use crate::broker::api::fetch::check_epoch;
-use crate::broker::errors;
+use crate::broker::authorization::Caller;
+use crate::broker::metadata::errors;
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::shard::{FoundRecord, Partition, ReadError};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 use crate::wire::StrBytes;
@@ -57,32 +59,37 @@ impl Target {
 }
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: ListOffsetsRequest,
+    version: i16,
+) -> ListOffsetsResponse {
     node.served().await;
     let twice = repeated(&request);
     let is_committed = request.isolation_level == READ_COMMITTED;
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for wanted in request.topics {
-        let topic_name = wanted.name.0.clone();
-        let topic = node.topic(&TopicKey::Name(topic_name.clone()));
-        let twice = &twice[&topic_name];
-        let mut partitions = Vec::with_capacity(wanted.partitions.len());
-        for wanted in &wanted.partitions {
-            let partition = match &topic {
-                _ if twice.contains(&wanted.partition_index) => Err(ErrorCode::InvalidRequest),
-                Ok(topic) => node.partition(topic, wanted.partition_index).map_err(|it| it.code),
-                Err(code) => Err(*code),
+    let wanted = request.topics.iter().flat_map(|wanted| {
+        let topic = caller.topic(Operation::Describe, &TopicKey::Name(wanted.name.0.clone()));
+        let is_denied = matches!(topic, Err(ErrorCode::TopicAuthorizationFailed));
+        let twice = &twice[&wanted.name.0];
+        wanted.partitions.iter().map(move |it| {
+            let home = match twice.contains(&it.partition_index) && !is_denied {
+                true => Err(ErrorCode::InvalidRequest),
+                false => node.home(topic.as_deref(), it.partition_index),
             };
-            let found = match partition {
-                Ok(partition) => look(node, (&partition, is_committed), (wanted, version)).await,
-                Err(code) => Err(code),
-            };
-            partitions.push(describe(wanted.partition_index, found));
-        }
-        let topic = ListOffsetsTopicResponse::default().with_name(wanted.name);
-        topics.push(topic.with_partitions(partitions));
-    }
-    ListOffsetsResponse::default().with_topics(topics)
+            (home, (Target::of(it.timestamp, version), LeaderEpoch(it.current_leader_epoch)))
+        })
+    });
+    let mut found = node
+        .visit(wanted, async move |node, it, wanted| look(node, (&it, is_committed), wanted).await)
+        .await;
+    let topics = request.topics.into_iter().map(|wanted| {
+        let partitions = wanted.partitions.iter().zip(&mut found);
+        let partitions =
+            partitions.map(|(it, found)| describe(it.partition_index, found)).collect();
+        ListOffsetsTopicResponse::default().with_name(wanted.name).with_partitions(partitions)
+    });
+    ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
 /// Partitions of each topic that the request names more than once.
@@ -118,11 +125,11 @@ fn describe(
 async fn look(
     node: &Node,
     (partition, is_committed): (&Partition, bool),
-    (wanted, version): (&ListOffsetsPartition, i16),
+    (target, believed): (Option<Target>, LeaderEpoch),
 ) -> Result<Option<FoundRecord>, ErrorCode> {
-    let target = Target::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
+    let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
     let epoch = partition.leader_epoch();
-    check_epoch(LeaderEpoch(wanted.current_leader_epoch), epoch)?;
+    check_epoch(believed, epoch)?;
     let cursors = partition.cursors();
     let found = match target {
         Target::Latest => Ok(Some((Timestamp::NONE, end_of(partition, is_committed), epoch))),

@@ -1,4 +1,4 @@
-//! ListTransactions (66), versions 0 to 2: the transactional ids that this shard coordinates.
+//! ListTransactions (66), versions 0 to 2: the transactional ids of all shards.
 //!
 //! - States that nobody knows are named in the answer.
 //! - Only transactions that have been open for longer than `duration_filter` (version 1 on).
@@ -15,8 +15,10 @@ use kafka_protocol::messages::list_transactions_response::{
 use regex::{Regex, RegexBuilder};
 
 use crate::broker::api::text;
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, Filter, Listed, Request, State};
+use crate::format::acl::Operation;
 use crate::units::ProducerId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -25,15 +27,19 @@ use crate::wire::error::ErrorCode;
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: ListTransactionsRequest) -> ListTransactionsResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
     node.served().await;
     let pattern = match pattern(request.transactional_id_pattern.as_deref()) {
         Ok(pattern) => pattern,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };
     let (filter, unknown) = filter(&request);
-    let ask = || Request::List(filter.clone());
-    let answers = match node.coordinators.transactions.ask_all(ask).await {
+    let ask = move || Request::List(filter.clone());
+    let answers = match node.coordinators.transactions.ask_all(node, ask).await {
         Ok(answers) => answers,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };
@@ -41,6 +47,8 @@ pub async fn answer(node: &Node, request: ListTransactionsRequest) -> ListTransa
         Answer::Listed(listed) => listed,
         other => unreachable!("no answer to this question: {other:?}"),
     });
+    let listed =
+        listed.filter(|it| caller.may(Operation::Describe, Resource::TransactionalId(&it.id)));
     let matches = |it: &Listed| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.id));
     ListTransactionsResponse::default()
         .with_unknown_state_filters(unknown)

@@ -2,12 +2,11 @@
 //!
 //! - Topics: null means all; an empty list means all in version 0 and none later. By id from
 //!   version 10 in the answer and 12 in the request, where the name is then null.
-//! - Every shard is a broker; the one that a partition is placed on is its leader and, on the wire,
-//!   its only replica.
+//! - There is one broker, however many shards: the leader and only replica of every partition.
 //! - A topic asked for by name that isn't there is made, when the broker allows it and the request
 //!   doesn't forbid it (version 4 on). Unlike Kafka's, the answer already shows it. None is made
 //!   of those that would have more than 10,000 partitions together.
-//! - The controller is the first shard: without one admin clients wait until they time out.
+//! - It is the controller, too: without one admin clients wait until they time out.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,44 +17,59 @@ use kafka_protocol::messages::metadata_response::{
 };
 use uuid::Uuid;
 
-use crate::broker::api::{
-    AUTHORIZED_OPERATIONS_NONE, CLUSTER_OPERATIONS, TOPIC_OPERATIONS, broker_id, operations, text,
-    topic_name,
-};
-use crate::broker::image::{Image, Topic};
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text, topic_name};
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::control::topics;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::node::Node;
-use crate::broker::topics;
+use crate::format::acl::Operation;
 use crate::format::names::TopicName;
-use crate::units::{BrokerId, PartitionId, TopicId, u64_of};
+use crate::units::{PartitionId, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
+use crate::wire::topics::NodeEndpoint;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: MetadataRequest, version: i16) -> MetadataResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: MetadataRequest,
+    version: i16,
+) -> MetadataResponse {
     node.served().await;
     let of_topics = request.include_topic_authorized_operations;
     let of_cluster = request.include_cluster_authorized_operations;
-    let wanted = wanted(request.topics, version);
-    if request.allow_auto_topic_creation
-        && let Wanted::Listed(listed) = &wanted
-    {
-        create_missing(node, listed).await;
+    let mut wanted = wanted(request.topics, version);
+    let creates = request.allow_auto_topic_creation && node.shared.config.creates_topics;
+    let mut denied = Vec::new();
+    if let Wanted::Listed(listed) = &mut wanted {
+        let image = node.image();
+        denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
+        if creates {
+            create_missing(node, listed).await;
+        }
     }
     let image = node.image();
+    let is_visible =
+        |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
-        Wanted::All => image.topics().map(|topic| describe(node, topic)).collect(),
+        Wanted::All => {
+            image.topics().filter(is_visible).map(|topic| describe(node, topic)).collect()
+        }
         Wanted::Listed(listed) => {
             listed.into_iter().map(|topic| find(node, &image, topic)).collect()
         }
     };
     for topic in &mut topics {
-        topic.topic_authorized_operations = operations(of_topics, TOPIC_OPERATIONS);
+        let Some(name) = &topic.name else { continue };
+        topic.topic_authorized_operations = caller.operations(of_topics, Resource::Topic(name));
     }
+    topics.extend(denied.into_iter().map(deny));
     MetadataResponse::default()
-        .with_brokers(node.shared.brokers.iter().map(describe_broker).collect())
+        .with_brokers(vec![describe_broker(node.shared.endpoint(caller.connection))])
         .with_cluster_id(Some(text(&node.shared.cluster_id)))
         .with_controller_id(broker_id(node.shared.node))
         .with_topics(topics)
-        .with_cluster_authorized_operations(operations(of_cluster, CLUSTER_OPERATIONS))
+        .with_cluster_authorized_operations(caller.operations(of_cluster, Resource::Cluster))
 }
 
 /// Which topics a request wants to see.
@@ -79,12 +93,34 @@ fn once_each(mut listed: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
     listed
 }
 
+/// The right to know of a topic, and to make it if asking would.
+fn authorize(
+    image: &Image,
+    caller: Caller<'_>,
+    wanted: &MetadataRequestTopic,
+    creates: bool,
+) -> Result<(), ErrorCode> {
+    let by_id = || Some(image.topic_by_id(TopicId(wanted.topic_id.into_bytes()))?.name.as_str());
+    let Some(name) = wanted.name.as_ref().map(|it| it.as_str()).or_else(by_id) else {
+        return Ok(());
+    };
+    caller.check(Operation::Describe, Resource::Topic(name))?;
+    if creates && image.topic(name).is_none() {
+        caller.check_either(Operation::Create, Operation::Create, Resource::Topic(name))?;
+    }
+    Ok(())
+}
+
+/// Only what the request has said: no id for a name, no name for an id.
+fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
+    missing(ErrorCode::TopicAuthorizationFailed)
+        .with_name(wanted.name)
+        .with_topic_id(wanted.topic_id)
+}
+
 /// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
 /// answer, which looks again.
 async fn create_missing(node: &Node, listed: &[MetadataRequestTopic]) {
-    if !node.shared.config.creates_topics {
-        return;
-    }
     let image = node.image();
     let missing = listed.iter().filter_map(|topic| topic.name.as_ref()).filter_map(|name| {
         let is_missing = image.topic(name.as_str()).is_none();
@@ -153,7 +189,7 @@ fn describe_partition(
     topic: &Topic,
     partition: PartitionId,
 ) -> MetadataResponsePartition {
-    let leader = broker_id(node.leader(topic.id, partition));
+    let leader = broker_id(node.shared.node);
     let epoch = topic.leader_epoch(partition).expect("a partition of the topic");
     MetadataResponsePartition::default()
         .with_partition_index(i32::try_from(partition.0).expect("31 bits"))
@@ -163,11 +199,11 @@ fn describe_partition(
         .with_isr_nodes(vec![leader])
 }
 
-fn describe_broker((id, host, port): (BrokerId, &str, u16)) -> MetadataResponseBroker {
+fn describe_broker(NodeEndpoint { id, host, port }: &NodeEndpoint) -> MetadataResponseBroker {
     MetadataResponseBroker::default()
-        .with_node_id(broker_id(id))
+        .with_node_id(broker_id(*id))
         .with_host(text(host))
-        .with_port(i32::from(port))
+        .with_port(i32::from(*port))
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! One file per API: what a request means, what it is answered with, what differs by version.
 
+pub(super) mod admission;
+
+mod denied;
+
 pub mod api_versions;
 
 pub mod metadata;
@@ -7,8 +11,6 @@ pub mod metadata;
 pub mod produce;
 
 pub mod fetch;
-
-mod fetch_end;
 
 pub mod list_offsets;
 
@@ -42,6 +44,7 @@ pub mod create_acls;
 
 pub mod create_partitions;
 
+pub mod delegation_tokens;
 pub mod delete_acls;
 
 pub mod delete_records;
@@ -125,27 +128,12 @@ use std::hash::Hash;
 
 use kafka_protocol::messages;
 
-use crate::broker::node::Node;
 use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
 use crate::units::BrokerId;
 use crate::wire::StrBytes;
-use crate::wire::topics::{CurrentLeader, NodeEndpoint};
 
 /// What a client sees that didn't ask for, or can't be told, what it may do.
 const AUTHORIZED_OPERATIONS_NONE: i32 = crate::wire::control::NO_AUTHORIZED_OPERATIONS;
-
-/// What may be done with each kind of resource: everything there is, as nobody watches (Kafka's
-/// `AclEntry.supportedOperations`). Bits by `AclOperation`: READ is 3, WRITE 4, CREATE 5, DELETE 6,
-/// ALTER 7, DESCRIBE 8, CLUSTER_ACTION 9, DESCRIBE_CONFIGS 10, ALTER_CONFIGS 11, IDEMPOTENT_WRITE
-/// 12.
-const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
-const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-
-/// One of these, if the client asked for it.
-fn operations(is_asked: bool, all: i32) -> i32 {
-    if is_asked { all } else { AUTHORIZED_OPERATIONS_NONE }
-}
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -169,15 +157,4 @@ fn topic_name(name: &TopicName) -> messages::TopicName {
 
 fn broker_id(id: BrokerId) -> messages::BrokerId {
     messages::BrokerId(id.0)
-}
-
-/// Where the leaders that an answer names can be reached, each once.
-fn endpoints(node: &Node, leaders: impl Iterator<Item = CurrentLeader>) -> Vec<NodeEndpoint> {
-    let mut nodes: Vec<NodeEndpoint> = Vec::new();
-    for leader in leaders {
-        if !nodes.iter().any(|known| known.id == leader.id) {
-            nodes.extend(node.shared.brokers.endpoint(leader.id));
-        }
-    }
-    nodes
 }

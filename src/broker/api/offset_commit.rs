@@ -15,13 +15,16 @@ use kafka_protocol::messages::offset_commit_response::{
 
 use crate::broker::api::groups::{ask, code, identity, kept, wire};
 use crate::broker::api::topic_name;
-use crate::broker::image::{Image, Topic};
+use crate::broker::authorization::Caller;
+use crate::broker::metadata::image::Topic;
 use crate::broker::node::Node;
 use crate::coordinator::group::request::{Commit, NewOffset};
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
 use crate::wire::offsets::IDS_FROM;
+use crate::wire::topics::TopicKey;
 
 /// Last version that has a retention time.
 const RETENTION_UNTIL: i16 = 4;
@@ -31,17 +34,18 @@ const GROUP_ERRORS_FROM: i16 = 9;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: OffsetCommitRequest,
     version: i16,
 ) -> OffsetCommitResponse {
     node.served().await;
     let group = request.group_id.0.to_string();
     let member = (&request.member_id, request.group_instance_id.clone());
-    let image = node.image();
+
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut offsets = Vec::new();
     for topic in request.topics {
-        topics.push(look_up(&image, topic, (version, &mut offsets)));
+        topics.push(look_up(caller, topic, (version, &mut offsets)));
     }
     let outcomes = if offsets.is_empty() {
         Vec::new()
@@ -77,29 +81,26 @@ const PENDING: i16 = i16::MAX;
 
 /// The answer to a topic as far as the image decides it; what it doesn't goes to `offsets`.
 fn look_up(
-    image: &Image,
+    caller: Caller<'_>,
     wanted: OffsetCommitRequestTopic,
     (version, offsets): (i16, &mut Vec<NewOffset>),
 ) -> OffsetCommitResponseTopic {
-    let topic = match version {
-        IDS_FROM.. => image.topic_by_id(TopicId(wanted.topic_id.into_bytes())),
-        _ => image.topic(wanted.name.as_str()),
+    let key = match version {
+        IDS_FROM.. => TopicKey::Id(TopicId(wanted.topic_id.into_bytes())),
+        _ => TopicKey::Name(wanted.name.0.clone()),
     };
-    let unknown = match version {
-        IDS_FROM.. => ErrorCode::UnknownTopicId,
-        _ => ErrorCode::UnknownTopicOrPartition,
-    };
-    let name = topic.map_or(wanted.name, |topic| topic_name(&topic.name));
+    let topic = caller.topic(Operation::Read, &key);
+    let name = topic.as_ref().map_or(wanted.name, |topic| topic_name(&topic.name));
     let partitions = wanted.partitions.into_iter().map(|partition| {
         let index = partition.partition_index;
-        let error_code = match topic {
-            None => unknown.to_wire(),
-            Some(topic) if has(topic, index) => {
+        let error_code = match &topic {
+            Err(code) => code.to_wire(),
+            Ok(topic) if has(topic, index) => {
                 let topic_id = if version >= IDS_FROM { topic.id } else { TopicId::ZERO };
                 offsets.push(new_offset(topic, topic_id, partition));
                 PENDING
             }
-            Some(_) => ErrorCode::UnknownTopicOrPartition.to_wire(),
+            Ok(_) => ErrorCode::UnknownTopicOrPartition.to_wire(),
         };
         OffsetCommitResponsePartition::default()
             .with_partition_index(index)

@@ -9,27 +9,29 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 
 use crate::broker::api::groups::{ask_named, code, wire};
+use crate::broker::authorization::Caller;
 use crate::broker::node::Node;
 use crate::coordinator::group::request::DeleteOffsets;
 use crate::coordinator::group::{Answer, Request};
-use crate::units::PartitionId;
+use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
+use crate::wire::topics::TopicKey;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
     node.served().await;
     let group = request.group_id.0.to_string();
-    let image = node.image();
-    let is_there = |topic: &str, partition: i32| {
-        let number = u32::try_from(partition).map(PartitionId).ok();
-        let topic = image.topic(topic);
-        topic.zip(number).is_some_and(|(topic, it)| topic.leader_epoch(it).is_some())
-    };
+    let keys = request.topics.iter().map(|topic| TopicKey::Name(topic.name.0.clone()));
+    let found: Vec<_> = keys.map(|key| caller.topic(Operation::Read, &key)).collect();
     let mut partitions = Vec::new();
-    for topic in &request.topics {
+    for (topic, found) in request.topics.iter().zip(&found) {
         let name = topic.name.as_str();
         let numbers = topic.partitions.iter().map(|it| it.partition_index);
-        let there = numbers.filter(|number| is_there(name, *number));
+        let there = numbers.filter(|number| node.home(found.as_deref(), *number).is_ok());
         partitions.extend(there.map(|number| (name.to_owned(), number)));
     }
     let delete = DeleteOffsets { group: group.clone(), partitions };
@@ -40,12 +42,12 @@ pub async fn answer(node: &Node, request: OffsetDeleteRequest) -> OffsetDeleteRe
         Ok(_) => unreachable!("a deletion is answered as one"),
         Err(code) => return refused(code),
     };
-    let topics = request.topics.into_iter().map(|topic| {
+    let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let error = match is_there(topic.name.as_str(), index) {
-                true => wire(outcomes.next().expect("every offset has its outcome")),
-                false => ErrorCode::UnknownTopicOrPartition.to_wire(),
+            let error = match node.home(found.as_deref(), index) {
+                Ok(_) => wire(outcomes.next().expect("every offset has its outcome")),
+                Err(code) => code.to_wire(),
             };
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(index)

@@ -10,7 +10,7 @@
 //! - All offsets of a group are told once, however often a request asks for them.
 
 use std::collections::HashSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
@@ -22,11 +22,13 @@ use kafka_protocol::messages::offset_fetch_response::{
 
 use crate::broker::api::groups::{ask, code};
 use crate::broker::api::{text, topic_name};
-use crate::broker::image::Image;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::image::Image;
 use crate::broker::node::Node;
 use crate::coordinator::group::answer::FetchedOffset;
 use crate::coordinator::group::request::{Fetch, WantedOffset};
 use crate::coordinator::group::{Answer, Request};
+use crate::format::acl::Operation;
 use crate::format::group_records::CommittedOffset;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -40,7 +42,12 @@ const GROUPS_FROM: i16 = 8;
 const MEMBERS_FROM: i16 = 9;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: OffsetFetchRequest, version: i16) -> OffsetFetchResponse {
+pub async fn answer(
+    node: &Node,
+    caller: Caller<'_>,
+    request: OffsetFetchRequest,
+    version: i16,
+) -> OffsetFetchResponse {
     node.served().await;
     let stable = request.require_stable;
     if version >= GROUPS_FROM {
@@ -50,7 +57,7 @@ pub async fn answer(node: &Node, request: OffsetFetchRequest, version: i16) -> O
             if group.topics.is_none() && !seen.insert(group.group_id.clone()) {
                 continue;
             }
-            groups.push(fetch(node, group, (version, stable)).await);
+            groups.push(fetch(node, caller, group, (version, stable)).await);
         }
         return OffsetFetchResponse::default().with_groups(groups);
     }
@@ -64,7 +71,7 @@ pub async fn answer(node: &Node, request: OffsetFetchRequest, version: i16) -> O
     });
     let group =
         OffsetFetchRequestGroup::default().with_group_id(request.group_id).with_topics(topics);
-    of_one_group(fetch(node, group, (version, stable)).await)
+    of_one_group(fetch(node, caller, group, (version, stable)).await)
 }
 
 /// The answer as versions up to 7 have it.
@@ -90,22 +97,27 @@ fn of_one_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
 
 async fn fetch(
     node: &Node,
+    caller: Caller<'_>,
     group: OffsetFetchRequestGroup,
     (version, require_stable): (i16, bool),
 ) -> OffsetFetchResponseGroup {
     let image = node.image();
     let name = group.group_id.0.to_string();
     let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-    let wanted = group.topics.map(|topics| Wanted::look_up(&image, topics, version));
+    let wanted = group.topics.map(|topics| Wanted::look_up(&image, caller, topics, version));
     let offsets = wanted.as_ref().map(Wanted::offsets);
     // Version 8 on, where a member id that isn't sent is null.
     let member = group.member_id.filter(|_| version >= MEMBERS_FROM);
     let member = member.map(|member| (member.to_string(), group.member_epoch));
     let fetch = Fetch { group: name.clone(), member, wanted: offsets, require_stable };
-    match ask(node, &name, Request::Fetch(fetch)).await {
+    let fetched = async {
+        caller.check(Operation::Describe, Resource::Group(&name))?;
+        ask(node, &name, Request::Fetch(fetch)).await
+    };
+    match fetched.await {
         Ok(Answer::Fetch(Err(error))) => answer.with_error_code(code(error).to_wire()),
         Ok(Answer::Fetch(Ok(fetched))) => answer.with_topics(match wanted {
-            None => all(&image, fetched, version),
+            None => all(&image, caller, fetched, version),
             Some(wanted) => wanted.describe(fetched),
         }),
         Ok(_) => unreachable!("a fetch is answered as one"),
@@ -118,27 +130,36 @@ async fn fetch(
     }
 }
 
-/// The topics asked for; without a name when the id is that of none.
-struct Wanted(Vec<(OffsetFetchRequestTopics, bool)>);
+/// The topics asked for, each with why it is refused, if it is.
+struct Wanted(Vec<(OffsetFetchRequestTopics, Result<(), ErrorCode>)>);
 
 impl Wanted {
-    fn look_up(image: &Image, topics: Vec<OffsetFetchRequestTopics>, version: i16) -> Wanted {
+    fn look_up(
+        image: &Image,
+        caller: Caller<'_>,
+        topics: Vec<OffsetFetchRequestTopics>,
+        version: i16,
+    ) -> Wanted {
+        let checked = |topic: OffsetFetchRequestTopics| {
+            let right = caller.check(Operation::Describe, Resource::Topic(&topic.name));
+            (topic, right)
+        };
         let found = topics.into_iter().map(|topic| {
             if version < IDS_FROM {
-                return (topic, true);
+                return checked(topic);
             }
             match image.topic_by_id(TopicId(topic.topic_id.into_bytes())) {
-                Some(known) => (topic.with_name(topic_name(&known.name)), true),
-                None => (topic, false),
+                Some(known) => checked(topic.with_name(topic_name(&known.name))),
+                None => (topic, Err(ErrorCode::UnknownTopicId)),
             }
         });
         Wanted(found.collect())
     }
 
     fn offsets(&self) -> Vec<WantedOffset> {
-        let known = self.0.iter().filter(|(_, is_known)| *is_known);
+        let known = self.0.iter().filter(|(_, found)| found.is_ok());
         let offsets = known.flat_map(|(topic, _)| {
-            let name: Rc<str> = topic.name.as_str().into();
+            let name: Arc<str> = topic.name.as_str().into();
             topic.partition_indexes.iter().map(move |partition| WantedOffset {
                 topic: name.clone(),
                 topic_id: TopicId(topic.topic_id.into_bytes()),
@@ -150,10 +171,10 @@ impl Wanted {
 
     fn describe(self, fetched: Vec<FetchedOffset>) -> Vec<OffsetFetchResponseTopics> {
         let mut fetched = fetched.into_iter();
-        let topics = self.0.into_iter().map(|(topic, is_known)| {
-            let partitions = topic.partition_indexes.iter().map(|index| match is_known {
-                true => partition(fetched.next().expect("every offset is answered")),
-                false => nothing(*index).with_error_code(ErrorCode::UnknownTopicId.to_wire()),
+        let topics = self.0.into_iter().map(|(topic, found)| {
+            let partitions = topic.partition_indexes.iter().map(|index| match found {
+                Ok(()) => partition(fetched.next().expect("every offset is answered")),
+                Err(code) => nothing(*index).with_error_code(code.to_wire()),
             });
             let partitions = partitions.collect();
             OffsetFetchResponseTopics::default()
@@ -176,7 +197,12 @@ impl Wanted {
 }
 
 /// All offsets of a group; a topic that is no more has no id to be named by.
-fn all(image: &Image, fetched: Vec<FetchedOffset>, version: i16) -> Vec<OffsetFetchResponseTopics> {
+fn all(
+    image: &Image,
+    caller: Caller<'_>,
+    fetched: Vec<FetchedOffset>,
+    version: i16,
+) -> Vec<OffsetFetchResponseTopics> {
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     for offset in fetched {
         let id = image.topic(&offset.topic).map(|topic| Uuid::from_bytes(topic.id.0));
@@ -190,6 +216,7 @@ fn all(image: &Image, fetched: Vec<FetchedOffset>, version: i16) -> Vec<OffsetFe
         }
         topics.last_mut().expect("pushed just now").partitions.push(partition(offset));
     }
+    topics.retain(|topic| caller.may(Operation::Describe, Resource::Topic(&topic.name)));
     topics
 }
 

@@ -9,7 +9,9 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 
 use crate::broker::api::fetch::check_epoch;
+use crate::broker::authorization::{Caller, Resource};
 use crate::broker::node::Node;
+use crate::format::acl::Operation;
 use crate::shard::Partition;
 use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
@@ -18,25 +20,29 @@ use crate::wire::topics::TopicKey;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     node.served().await;
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for wanted in request.topics {
-        let topic = node.topic(&TopicKey::Name(wanted.topic.0.clone()));
-        let ends = wanted.partitions.iter().map(|wanted| {
-            let partition = match &topic {
-                Ok(topic) => node.partition(topic, wanted.partition).map_err(|it| it.code),
-                Err(code) => Err(*code),
-            };
-            let end = partition.and_then(|partition| look(&partition, wanted));
-            describe(wanted.partition, end)
-        });
-        let partitions = ends.collect();
-        let topic = OffsetForLeaderTopicResult::default().with_topic(wanted.topic);
-        topics.push(topic.with_partitions(partitions));
-    }
-    OffsetForLeaderEpochResponse::default().with_topics(topics)
+    let wanted = request.topics.iter().flat_map(|wanted| {
+        let right = caller.check_either(
+            Operation::ClusterAction,
+            Operation::Describe,
+            Resource::Topic(&wanted.topic),
+        );
+        let topic = right.and_then(|()| node.topic(&TopicKey::Name(wanted.topic.0.clone())));
+        wanted
+            .partitions
+            .iter()
+            .map(move |it| (node.home(topic.as_deref(), it.partition), it.clone()))
+    });
+    let mut ends = node.visit(wanted, async |_, partition, wanted| look(&partition, &wanted)).await;
+    let topics = request.topics.into_iter().map(|wanted| {
+        let partitions = wanted.partitions.iter().zip(&mut ends);
+        let partitions = partitions.map(|(it, end)| describe(it.partition, end)).collect();
+        OffsetForLeaderTopicResult::default().with_topic(wanted.topic).with_partitions(partitions)
+    });
+    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
 fn look(

@@ -1,11 +1,10 @@
 //! Produce (0), versions 3 to 13 (advertised from 0, see the version table).
 //!
-//! - The batches are appended before the call returns; the answer waits until all of them are as
-//!   durable as their partitions promise, for acks 1 and -1 alike.
+//! - The batches are appended, or on their way to their shards, before the call returns; the answer
+//!   waits until all of them are as durable as their partitions promise, for acks 1 and -1 alike.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
-//! - Topics by id from version 13. A partition of another shard is error 6, with its leader from
-//!   version 10 on.
+//! - Topics by id from version 13. A partition whose shard is away is error 7.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION to all but the client that calls itself
 //!   `__admin_client`, as in Kafka (`ReplicaManager#appendRecordsToLeader`).
 //! - zstd needs version 7, or it is error 76.
@@ -15,28 +14,35 @@
 
 mod vouch;
 
+mod parcel;
+
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout_at};
 
+use self::parcel::{Parcel, Pending};
 use self::vouch::{Question, Vouched};
-use crate::broker::api::endpoints;
-use crate::broker::errors::{self, Refusal};
-use crate::broker::node::{Node, NotHere};
+use crate::broker::authorization::Caller;
+use crate::broker::homes::Home;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Topic;
+use crate::broker::node::Node;
 use crate::coordinator::transactions::TopicPartition;
+use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
-use crate::format::names::TopicName;
-use crate::log::{AppendError, Appended};
-use crate::shard::{Answer, Partition, Reached, Reply};
-use crate::units::PartitionId;
+use crate::log::AppendError;
+use crate::net::{Answer, ConnectionInfo, Reply};
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
-use crate::wire::produce::{
-    PartitionAnswer, ProduceAnswer, ProduceFrame, ProducePartition, RecordError,
-};
+use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, ProducePartition};
 use crate::wire::topics::TopicGroups;
+use crate::wire::versions::api::PRODUCE;
 
 /// First version whose batches may be compressed with zstd.
 const ZSTD_FROM: i16 = 7;
@@ -44,211 +50,187 @@ const ZSTD_FROM: i16 = 7;
 /// The one client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// A partition's part of the answer, and what it waits for.
-struct Pending {
-    answer: PartitionAnswer,
-    due: Option<Reached>,
-}
-
 /// Nearly every request is for one or two partitions.
 type Pendings = SmallVec<[Pending; 2]>;
-
-type Answers = SmallVec<[PartitionAnswer; 2]>;
 
 /// Appends the batches of a request.
 pub fn answer(
     node: &Rc<Node>,
     (header, throttle_ms): (RequestHeader, i32),
+    connection: &ConnectionInfo,
     body: BytesMut,
 ) -> Reply {
+    if !node.is_serving() {
+        let (node, connection) = (node.clone(), connection.clone());
+        return Reply::Unsettled(Box::pin(async move {
+            node.served().await;
+            answer(&node, (header, throttle_ms), &connection, body)
+        }));
+    }
     let frame = match ProduceFrame::walk(body, header.version) {
         Ok(frame) => frame,
         Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
     };
-    let node = node.clone();
-    let asked = Asked { header, throttle_ms, acks: frame.acks, timeout_ms: frame.timeout_ms };
-    if !(-1..=1).contains(&frame.acks) {
-        let refused = refuse_all(frame, ErrorCode::InvalidRequiredAcks);
-        return Reply::Later(Box::pin(asked.answer(node, refused)));
+    let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
+    let (acks, deadline) = (frame.acks, Instant::now() + patience);
+    let request = Request { node: node.clone(), header, throttle_ms, acks, deadline };
+    if !(-1..=1).contains(&acks) {
+        return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
-    let appended = match Question::of(&node, asked.header.version, &frame) {
+    match Question::of(node, Caller::new(node, connection, PRODUCE), request.header.version, &frame)
+    {
+        Ok(None) => request.deliver(frame, &Vouched::default(), connection),
         Ok(Some(question)) => {
-            return Reply::Unsettled(Box::pin(async move {
-                let vouched = question.put(&node).await;
-                let appended = append(&node, &asked.header, frame, &vouched);
-                Reply::Later(Box::pin(asked.answer(node, appended)))
-            }));
+            let connection = connection.clone();
+            Reply::Unsettled(Box::pin(async move {
+                let vouched = question.put(&request.node).await;
+                request.deliver(frame, &vouched, &connection)
+            }))
         }
-        Ok(None) => append(&node, &asked.header, frame, &Vouched::default()),
-        Err(code) => refuse_all(frame, code),
-    };
-    Reply::Later(Box::pin(asked.answer(node, appended)))
+        Err(code) => request.refuse(frame, code),
+    }
 }
 
-/// How a request wants to be answered.
-struct Asked {
+/// A request without its batches.
+struct Request {
+    node: Rc<Node>,
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
-    timeout_ms: i32,
+    /// Counts from its arrival: the answers before it may have waited for the same shard.
+    deadline: Instant,
 }
 
-impl Asked {
-    async fn answer(self, node: Rc<Node>, (topics, pendings): (TopicGroups, Pendings)) -> Answer {
-        if self.acks == 0 {
-            return silent(pendings).await;
-        }
-        let (answers, late) = reached(pendings, self.timeout_ms).await;
-        match encode(&node, (self.header, self.throttle_ms), &topics, &answers) {
-            Answer::Parts(parts) if !late.is_empty() => {
-                Answer::Early(parts, Box::pin(all_over(late)))
+impl Request {
+    fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
+        let refused = frame.partitions.iter().map(|it| PartitionAnswer::refused(it.index, error));
+        Reply::Later(Box::pin(self.answer(frame.topics, refused.map(Pending::from).collect())))
+    }
+
+    /// Takes the request apart: each batch goes to its partition.
+    fn deliver(self, frame: ProduceFrame, vouched: &Vouched, connection: &ConnectionInfo) -> Reply {
+        let node = self.node.clone();
+        let vouched = frame.transactional_id.is_some().then_some(vouched);
+        let caller = Caller::new(&node, connection, PRODUCE);
+        let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+        let mut pendings = Pendings::with_capacity(frame.partitions.len());
+        let (mut partitions, mut shards) =
+            (frame.partitions.into_iter(), SmallVec::<[_; 8]>::new());
+        for group in &frame.topics {
+            let topic = match caller.topic(Operation::Write, &group.key) {
+                Ok(it) if it.name.is_internal() && !by_admin => {
+                    Err(ErrorCode::InvalidTopicException)
+                }
+                other => other,
+            };
+            for sent in partitions.by_ref().take(group.partitions) {
+                pendings.push(match (&topic, node.home(topic.as_deref(), sent.index)) {
+                    (Ok(topic), Ok(home)) => {
+                        if !shards.contains(&home.shard) {
+                            shards.push(home.shard);
+                        }
+                        self.deliver_one(sent, (topic, home), vouched)
+                    }
+                    (&Err(code), _) | (_, Err(code)) => {
+                        PartitionAnswer::refused(sent.index, code).into()
+                    }
+                });
             }
-            answer => answer,
+        }
+        connection.wants(shards.iter().copied());
+        let reply = Reply::Later(Box::pin(self.answer(frame.topics, pendings)));
+        shards.retain(|shard| *shard != node.shard && node.peers.post.is_full(*shard));
+        if shards.is_empty() {
+            return reply;
+        }
+        // The socket isn't read until the full mailboxes have been emptied.
+        Reply::Unsettled(Box::pin(async move {
+            node.peers.caught_up(shards.into_iter()).await;
+            reply
+        }))
+    }
+
+    /// Checks what needs no partition, the CRC above all, here where the bytes are warm. `vouched`
+    /// is of a request with a transactional id.
+    fn deliver_one(
+        &self,
+        ProducePartition { index, batch }: ProducePartition,
+        (topic, home): (&Topic, Home),
+        vouched: Option<&Vouched>,
+    ) -> Pending {
+        let batch = RecordBatch::decode(batch).map_err(AppendError::from);
+        let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
+        let name = || TopicPartition { topic: topic.name.clone(), partition: home.partition };
+        let stood = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
+            Err(zstd_refused(version))
+        } else if header.is_ok_and(BatchHeader::is_transactional) {
+            vouched.ok_or_else(no_transactional_id).and_then(|vouched| vouched.of(&name()))
+        } else {
+            Ok(None)
+        };
+        let refusal = match stood {
+            Ok(stood) => return Parcel { index, home, batch, stood }.deliver(&self.node),
+            Err(refusal) => refusal,
+        };
+        // That one comes again and again while transactions follow one another.
+        if refusal.code != ErrorCode::ConcurrentTransactions {
+            self.node.complain(|| format!("{}: {refusal}", name()));
+        }
+        let answer = PartitionAnswer::refused(index, refusal.code);
+        PartitionAnswer { message: Some(refusal.message), ..answer }.into()
+    }
+
+    /// Waits until every batch is due, or the client's patience ends. The frame counts against the
+    /// limits of connection and shard until all are, answered or not: else a producer that is
+    /// faster than the disk would fill the memory.
+    async fn answer(self, topics: TopicGroups, mut pendings: Pendings) -> Answer {
+        if self.acks == 0 {
+            all_due(&mut pendings).await;
+            let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
+            return failed.map_or(Answer::Nothing, unanswered);
+        }
+        if timeout_at(self.deadline, all_due(&mut pendings)).await.is_ok() {
+            return self.encode(&topics, &pendings);
+        }
+        for pending in &mut pendings {
+            // Those behind the one that was waited for may be due.
+            let _ = pin!(unconstrained(pending)).poll(&mut Context::from_waker(Waker::noop()));
+        }
+        match self.encode(&topics, &pendings) {
+            Answer::Parts(parts) => {
+                Answer::Early(parts, Box::pin(async move { all_due(&mut pendings).await }))
+            }
+            other => other,
+        }
+    }
+
+    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Answer {
+        let partitions: SmallVec<[_; 2]> = pendings.iter().map(Pending::answer).collect();
+        let answer = ProduceAnswer {
+            version: self.header.version,
+            correlation_id: self.header.correlation_id,
+            topics,
+            partitions: &partitions,
+            nodes: &[],
+            throttle_ms: self.throttle_ms,
+        };
+        match answer.encode() {
+            Ok(frame) => Answer::bytes(frame.freeze()),
+            Err(error) => Answer::Close(format!("Produce: {error}")),
         }
     }
 }
 
-/// What acks 0 is answered with: nothing, but not before the batches are as durable as they are to
-/// be. Until then the frame counts against the connection's and the shard's limits, or a producer
-/// that is faster than the disk would fill the memory.
-async fn silent(pendings: Pendings) -> Answer {
-    let mut failure = None;
-    for Pending { answer, due } in pendings {
-        let failed = |error: &dyn std::fmt::Display| unanswered(answer.index, error);
-        if !answer.error.is_none() {
-            failure.get_or_insert_with(|| failed(&answer.error));
-        }
-        if let Some(reached) = due
-            && let Err(error) = reached.await
-        {
-            failure.get_or_insert_with(|| failed(&error));
-        }
+async fn all_due(pendings: &mut [Pending]) {
+    for pending in pendings {
+        pending.await;
     }
-    failure.unwrap_or(Answer::Nothing)
 }
 
 /// How a producer that waits for no answer learns of a failure.
-fn unanswered(partition: i32, error: &dyn std::fmt::Display) -> Answer {
-    Answer::Close(format!("Produce with acks=0 failed for partition {partition}: {error}"))
-}
-
-fn refuse_all(frame: ProduceFrame, error: ErrorCode) -> (TopicGroups, Pendings) {
-    let refused = |partition: ProducePartition| Pending {
-        answer: PartitionAnswer::refused(partition.index, error),
-        due: None,
-    };
-    (frame.topics, frame.partitions.into_iter().map(refused).collect())
-}
-
-fn append(
-    node: &Node,
-    header: &RequestHeader,
-    frame: ProduceFrame,
-    vouched: &Vouched,
-) -> (TopicGroups, Pendings) {
-    let may_be_transactional = frame.transactional_id.is_some();
-    let by_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-    let mut pendings = Pendings::with_capacity(frame.partitions.len());
-    let mut partitions = frame.partitions.into_iter();
-    for group in &frame.topics {
-        let topic = node.topic(&group.key);
-        for ProducePartition { index, batch } in partitions.by_ref().take(group.partitions) {
-            let found = match &topic {
-                Ok(topic) if topic.name.is_internal() && !by_admin => {
-                    Err(NotHere::from(ErrorCode::InvalidTopicException))
-                }
-                Ok(topic) => node.partition(topic, index).map(|partition| (topic, partition)),
-                Err(code) => Err(NotHere::from(*code)),
-            };
-            pendings.push(match found {
-                Ok((topic, partition)) => {
-                    let vouched = may_be_transactional.then_some(vouched);
-                    let place = Place { topic: &topic.name, index, partition, vouched };
-                    place.append(node, header.version, batch)
-                }
-                Err(not_here) => refused(index, not_here),
-            });
-        }
-    }
-    (frame.topics, pendings)
-}
-
-fn refused(index: i32, not_here: NotHere) -> Pending {
-    let answer = PartitionAnswer::refused(index, not_here.code);
-    Pending { answer: PartitionAnswer { leader: not_here.leader, ..answer }, due: None }
-}
-
-/// Where a batch goes, and what is known of it.
-struct Place<'a> {
-    topic: &'a TopicName,
-    index: i32,
-    partition: Partition,
-    /// Of a request with a transactional id.
-    vouched: Option<&'a Vouched>,
-}
-
-impl Place<'_> {
-    fn append(&self, node: &Node, version: i16, batch: BytesMut) -> Pending {
-        let batch = RecordBatch::decode(batch).map_err(AppendError::from);
-        let header = batch.as_ref().map(RecordBatch::header);
-        if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
-            return Pending { answer: zstd_refused(self.index, version), due: None };
-        }
-        let appended = if header.is_ok_and(BatchHeader::is_transactional) {
-            match self.vouched {
-                None => return self.refuse(node, &no_transactional_id()),
-                Some(vouched) => {
-                    let number = PartitionId(u32::try_from(self.index).unwrap_or(u32::MAX));
-                    let name = TopicPartition { topic: self.topic.clone(), partition: number };
-                    if let Some(refusal) = vouched.refusal(&name) {
-                        return self.refuse(node, refusal);
-                    }
-                    batch.and_then(|batch| vouched.append(&name, &self.partition, batch))
-                }
-            }
-        } else {
-            batch.and_then(|batch| self.partition.append(batch))
-        };
-        match appended {
-            Ok(appended) => {
-                let answer = accepted(self.index, &appended);
-                Pending { answer, due: Some(self.partition.reached(appended.due)) }
-            }
-            Err(error) => {
-                node.complain(|| format!("{}: {error}", self.partition.directory().display()));
-                let answer = self.with_log_start(failed(self.index, &error));
-                Pending { answer, due: None }
-            }
-        }
-    }
-
-    /// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
-    /// looks into the batch, and for what is wrong with the log itself.
-    fn with_log_start(&self, answer: PartitionAnswer) -> PartitionAnswer {
-        let is_early = matches!(
-            answer.error,
-            ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::NotLeaderOrFollower
-                | ErrorCode::MessageTooLarge
-                | ErrorCode::RecordListTooLarge
-                | ErrorCode::CorruptMessage
-                | ErrorCode::KafkaStorageError
-        );
-        if is_early {
-            return answer;
-        }
-        PartitionAnswer { log_start: self.partition.cursors().log_start.to_wire(), ..answer }
-    }
-
-    fn refuse(&self, node: &Node, refusal: &Refusal) -> Pending {
-        // It comes again and again while transactions follow one another.
-        if refusal.code != ErrorCode::ConcurrentTransactions {
-            node.complain(|| format!("{}: {refusal}", self.partition.directory().display()));
-        }
-        let answer = PartitionAnswer::refused(self.index, refusal.code);
-        let message = Some(refusal.message.clone());
-        Pending { answer: PartitionAnswer { message, ..answer }, due: None }
-    }
+fn unanswered(PartitionAnswer { index, error, message, .. }: PartitionAnswer) -> Answer {
+    let detail = message.map_or_else(String::new, |message| format!(": {message}"));
+    Answer::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
 }
 
 fn no_transactional_id() -> Refusal {
@@ -256,98 +238,9 @@ fn no_transactional_id() -> Refusal {
     Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, message)
 }
 
-fn zstd_refused(index: i32, version: i16) -> PartitionAnswer {
+fn zstd_refused(version: i16) -> Refusal {
     let message = format!(
         "zstd needs Produce version {ZSTD_FROM}, this request has {version}; use a newer client"
     );
-    PartitionAnswer {
-        message: Some(message),
-        ..PartitionAnswer::refused(index, ErrorCode::UnsupportedCompressionType)
-    }
-}
-
-fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
-    PartitionAnswer {
-        index,
-        error: ErrorCode::None,
-        base_offset: appended.base_offset.to_wire(),
-        log_append_time: appended.log_append_time.0,
-        log_start: appended.log_start.to_wire(),
-        record_errors: Vec::new(),
-        message: None,
-        leader: None,
-    }
-}
-
-fn failed(index: i32, error: &AppendError) -> PartitionAnswer {
-    let record_errors = error.record_errors().iter().map(|record| RecordError {
-        batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
-        message: Some(record.message.clone()),
-    });
-    PartitionAnswer {
-        record_errors: record_errors.collect(),
-        message: Some(error.to_string()),
-        ..PartitionAnswer::refused(index, errors::of_append(error))
-    }
-}
-
-/// Waits until everything appended is due, or the client's patience ends: what isn't due then is
-/// answered by REQUEST_TIMED_OUT, and may be durable all the same; it comes back, too.
-async fn reached(mut pendings: Pendings, timeout_ms: i32) -> (Answers, Vec<Reached>) {
-    let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let all = async {
-        for Pending { answer, due } in &mut pendings {
-            if let Some(reached) = due
-                && let Err(error) = reached.await
-            {
-                *answer = failed(answer.index, &error);
-            }
-            *due = None;
-        }
-    };
-    // What the patience did not last for still says what it waits for.
-    let _ = tokio::time::timeout(patience, all).await;
-    let mut late = Vec::new();
-    let settled = |Pending { answer, due }: Pending| {
-        let Some(reached) = due else { return answer };
-        match reached.outcome() {
-            Some(Ok(())) => answer,
-            Some(Err(error)) => failed(answer.index, &error),
-            None => {
-                late.push(reached);
-                PartitionAnswer::refused(answer.index, ErrorCode::RequestTimedOut)
-            }
-        }
-    };
-    (pendings.into_iter().map(settled).collect(), late)
-}
-
-/// Waits until the batches that a timed-out request left behind are out of memory: nobody hears
-/// whether they made it.
-async fn all_over(late: Vec<Reached>) {
-    for reached in late {
-        let _ = reached.await;
-    }
-}
-
-fn encode(
-    node: &Node,
-    (header, throttle_ms): (RequestHeader, i32),
-    topics: &TopicGroups,
-    partitions: &[PartitionAnswer],
-) -> Answer {
-    let leaders = partitions.iter().filter_map(|partition| partition.leader);
-    let nodes = endpoints(node, leaders);
-    let answer = ProduceAnswer {
-        version: header.version,
-        correlation_id: header.correlation_id,
-        topics,
-        partitions,
-        nodes: &nodes,
-        throttle_ms,
-    };
-    match answer.encode() {
-        Ok(frame) => Answer::bytes(frame.freeze()),
-        Err(error) => Answer::Close(format!("Produce: {error}")),
-    }
+    Refusal::new(ErrorCode::UnsupportedCompressionType, message)
 }

@@ -1,5 +1,5 @@
-//! SaslHandshake (17), versions 0 and 1: the listener is a plain one, so SASL has no place here
-//! (error 34), as a stock broker answers.
+//! SaslHandshake (17), versions 0 and 1: out of place (error 34). A login never gets here; see
+//! `broker::login`.
 
 use kafka_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 

@@ -17,12 +17,19 @@ use crate::wire::error::ErrorCode;
 /// First version in which a member says which protocol it believes in.
 const PROTOCOL_FROM: i16 = 5;
 
-/// Answers a request.
-pub async fn answer(node: &Node, request: SyncGroupRequest, version: i16) -> SyncGroupResponse {
+/// The request's form, which Kafka looks at before the rights.
+pub(super) fn check(request: &SyncGroupRequest, version: i16) -> Result<(), ErrorCode> {
     let is_silent = request.protocol_type.is_none() || request.protocol_name.is_none();
     if version >= PROTOCOL_FROM && is_silent {
-        let code = ErrorCode::InconsistentGroupProtocol.to_wire();
-        return SyncGroupResponse::default().with_error_code(code);
+        return Err(ErrorCode::InconsistentGroupProtocol);
+    }
+    Ok(())
+}
+
+/// Answers a request.
+pub async fn answer(node: &Node, request: SyncGroupRequest, version: i16) -> SyncGroupResponse {
+    if let Err(code) = check(&request, version) {
+        return SyncGroupResponse::default().with_error_code(code.to_wire());
     }
     let group = request.group_id.0.to_string();
     let member = (&request.member_id, request.group_instance_id);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::broker::errors::{Refusal, of_transaction};
+use crate::broker::metadata::errors::{Refusal, of_transaction};
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,

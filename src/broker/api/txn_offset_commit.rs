@@ -19,11 +19,13 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 
 use crate::broker::api::groups;
 use crate::broker::api::transactions::{Joining, existing, members, producer};
-use crate::broker::coordinators::{Kind, find, internal_topic};
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::coordinators::{Kind, find, internal_topic, store};
 use crate::broker::node::Node;
 use crate::coordinator::group::request::{NewOffset, TransactionalCommit};
 use crate::coordinator::group::{Answer, Request};
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
+use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 
@@ -39,16 +41,17 @@ const ADDS_FROM: i16 = 5;
 /// Answers a request.
 pub async fn answer(
     node: &Node,
+    caller: Caller<'_>,
     request: TxnOffsetCommitRequest,
     version: i16,
 ) -> TxnOffsetCommitResponse {
     node.served().await;
     let mut offsets = Vec::new();
-    let look_up = |topic| look_up(node, topic, &mut offsets);
+    let look_up = |topic| look_up(node, caller, topic, &mut offsets);
     let mut topics: Vec<_> = request.topics.iter().map(look_up).collect();
     let outcomes = match offsets.is_empty() {
         true => Vec::new(),
-        false => commit(node, &request, (version, offsets)).await,
+        false => at_coordinator(node, request, (version, offsets)).await,
     };
     let mut outcomes = outcomes.into_iter();
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -66,18 +69,21 @@ const PENDING: i16 = i16::MAX;
 /// The answer to a topic as far as the image decides it; what it doesn't goes to `offsets`.
 fn look_up(
     node: &Node,
+    caller: Caller<'_>,
     wanted: &TxnOffsetCommitRequestTopic,
     offsets: &mut Vec<NewOffset>,
 ) -> TxnOffsetCommitResponseTopic {
     let topic = wanted.name.0.as_str();
+    let right = caller.check(Operation::Read, Resource::Topic(topic));
     let of_partition = |partition: &TxnOffsetCommitRequestPartition| {
         let index = partition.partition_index;
-        let error_code = match existing(node, topic, index) {
-            Some(_) => {
+        let error_code = match right.map(|()| existing(node, topic, index)) {
+            Err(code) => code.to_wire(),
+            Ok(Some(_)) => {
                 offsets.push(new_offset(topic, partition));
                 PENDING
             }
-            None => ErrorCode::UnknownTopicOrPartition.to_wire(),
+            Ok(None) => ErrorCode::UnknownTopicOrPartition.to_wire(),
         };
         TxnOffsetCommitResponsePartition::default()
             .with_partition_index(index)
@@ -97,6 +103,21 @@ fn new_offset(topic: &str, partition: &TxnOffsetCommitRequestPartition) -> NewOf
         leader_epoch: partition.committed_leader_epoch,
         metadata: groups::kept(partition.committed_metadata.clone()),
     }
+}
+
+/// Commits on the shard of the group, where its partition can be looked at.
+async fn at_coordinator(
+    node: &Node,
+    request: TxnOffsetCommitRequest,
+    (version, offsets): (i16, Vec<NewOffset>),
+) -> Vec<ErrorCode> {
+    let (count, home) = (offsets.len(), find::home_of(node, Kind::Groups, &request.group_id));
+    // What is wrong without a home is found out anywhere.
+    let shard = home.map_or(node.shard, |home| home.shard);
+    let asked = node
+        .peers
+        .ask(shard, move |node| async move { commit(&node, &request, (version, offsets)).await });
+    asked.await.unwrap_or_else(|_| vec![store::AWAY; count])
 }
 
 /// The outcome of each offset.

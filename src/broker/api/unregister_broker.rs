@@ -1,5 +1,5 @@
-//! UnregisterBroker (64), version 0. All brokers here are shards of this process and alive, so that
-//! none of them can be forgotten; of others nothing is known (error 102).
+//! UnregisterBroker (64), version 0. The only broker is alive and can't be forgotten; of others
+//! nothing is known (error 102).
 
 use kafka_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use kafka_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
@@ -11,9 +11,8 @@ use crate::wire::error::ErrorCode;
 /// Answers a request.
 pub fn answer(shared: &Shared, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
-    let is_ours = shared.brokers.iter().any(|(known, _, _)| known.0 == id);
-    let (error, message) = if is_ours {
-        let message = format!("Broker ID {id} is running, as a shard of the only broker");
+    let (error, message) = if id == shared.node.0 {
+        let message = format!("Broker ID {id} is running, and is the only broker");
         (ErrorCode::InvalidRequest, message)
     } else {
         let message = format!("Broker ID {id} is not currently registered");

@@ -1,7 +1,7 @@
-//! WriteTxnMarkers (27), versions 1 and 2: ends of transactions for partitions of this shard, from
-//! a coordinator elsewhere, or from an operator who ends a hanging one (by `kafka-transactions`).
+//! WriteTxnMarkers (27), versions 1 and 2: ends of transactions from a
+//! coordinator elsewhere, or from an operator who ends a hanging one (by `kafka-transactions`).
 //!
-//! - A partition that isn't on this shard is UNKNOWN_TOPIC_OR_PARTITION, as in Kafka.
+//! - A partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION, as in Kafka.
 //! - From version 2 on a marker says which transaction version it is of: with version 2 it has to
 //!   raise the producer's epoch.
 
@@ -43,17 +43,14 @@ async fn write(node: &Rc<Node>, sent: &TxnMarker) -> WritableTxnMarkerResult {
     let mut topics = Vec::with_capacity(sent.topics.len());
     for (topic, numbers) in &sent.topics {
         let names = numbers.iter().filter_map(|number| named(topic.as_str(), *number));
-        let under_way = markers::append(node, &marker, names.collect());
-        // In the order of the names.
-        let mut outcomes = markers::reached(under_way).await.into_iter().map(|(_, it)| it);
+        let marked = markers::write(node, marker, names.collect()).await;
+        let mut outcomes = marked.into_iter().map(|(_, it)| it);
         let mut partitions = Vec::with_capacity(numbers.len());
         for number in numbers {
             let outcome = named(topic.as_str(), *number).and_then(|_| outcomes.next());
             let code = match outcome {
                 Some(Ok(())) => ErrorCode::None,
-                Some(Err(ErrorCode::NotLeaderOrFollower)) | None => {
-                    ErrorCode::UnknownTopicOrPartition
-                }
+                None => ErrorCode::UnknownTopicOrPartition,
                 Some(Err(code)) => code,
             };
             let result = WritableTxnMarkerPartitionResult::default()

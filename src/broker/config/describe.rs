@@ -7,7 +7,8 @@ use super::table::{self, Setting, TopicSetting};
 use super::topic::server_value;
 use super::topic_settings::TOPIC;
 use super::value::{Kind, TypeCode};
-use super::{ServerConfig, dynamic};
+use super::{HostPort, ListenerConfig, ServerConfig, dynamic, prefixed};
+use crate::wire::topics::NodeEndpoint;
 
 /// Where a value comes from, with Kafka's numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +67,19 @@ pub struct Described {
 }
 
 impl Described {
+    /// Whether it is a secret, which has no value here.
+    pub fn is_sensitive(&self) -> bool {
+        self.type_code == Kind::Password.type_code()
+    }
+
+    fn without_secret(mut self) -> Described {
+        if self.is_sensitive() {
+            self.value = None;
+            self.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+        }
+        self
+    }
+
     /// Whether nobody set it.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
@@ -161,7 +175,9 @@ pub fn describe_logger(name: &'static str, level: &str) -> Described {
 
 /// All settings of the server.
 pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
-    let known = SERVER.iter().map(|setting| server_setting(server, setting));
+    let of_listeners = server.given.keys().filter(|name| prefixed::split(name).is_some());
+    let known = SERVER.iter().copied().chain(of_listeners.filter_map(|it| prefixed::setting(it)));
+    let known = known.map(|setting| server_setting(server, &setting).without_secret());
     let (all, own) = (&server.layers.all, &server.layers.own);
     let taken = dynamic::WITHOUT_EFFECT.iter().filter_map(|setting| {
         let values = [
@@ -173,29 +189,37 @@ pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
     known.chain(taken).collect()
 }
 
-/// Where clients are told to connect, under Kafka's name for it; here `--advertise` gives it.
-pub fn describe_address(host: &str, port: u16) -> Described {
-    let name = "advertised.listeners";
-    let source = ConfigSource::StaticBroker;
-    // An address of IPv6 stands in brackets, as in Kafka's `EndPoint#connectionString`.
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    let value = Some(format!("PLAINTEXT://{host}:{port}"));
-    Described {
-        name,
-        value: value.clone(),
-        source,
-        synonyms: vec![Synonym { name, value, source }],
-        type_code: Kind::List.type_code(),
-        is_read_only: true,
-        documentation: "Where clients are told to connect; see --advertise.",
-    }
+/// The listeners under Kafka's names, whichever options gave them.
+pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> [Described; 3] {
+    let describe = |name, documentation, rest: fn(&ListenerConfig, HostPort) -> String| {
+        let entries = server.listeners.iter().zip(endpoints).map(|(own, told)| {
+            own.name.clone() + &rest(own, HostPort { host: told.host.clone(), port: told.port })
+        });
+        let (value, source) = (Some(Vec::from_iter(entries).join(",")), ConfigSource::StaticBroker);
+        Described {
+            name,
+            value: value.clone(),
+            source,
+            synonyms: vec![Synonym { name, value, source }],
+            type_code: Kind::List.type_code(),
+            is_read_only: true,
+            documentation,
+        }
+    };
+    [
+        describe("listeners", "Where clients connect.", |own, _| format!("://{}", own.address)),
+        describe("advertised.listeners", "What they are told.", |_, told| format!("://{told}")),
+        describe("listener.security.protocol.map", "What each listener speaks.", |own, _| {
+            format!(":{}", own.protocol.name())
+        }),
+    ]
 }
 
 /// What was set for all brokers.
 pub fn describe_common(all: &BTreeMap<String, String>) -> Vec<Described> {
     let source = ConfigSource::DynamicDefaultBroker;
     let describe = |(name, value): (&String, &String)| {
-        let Some(setting) = table::server(name) else {
+        let Some(setting) = prefixed::setting(name) else {
             return without_effect(dynamic::ignored(name)?, &[(Some(value), source)]);
         };
         let synonyms = vec![Synonym { name: setting.name, value: Some(value.clone()), source }];
@@ -209,7 +233,7 @@ pub fn describe_common(all: &BTreeMap<String, String>) -> Vec<Described> {
             documentation: setting.text,
         })
     };
-    all.iter().filter_map(describe).collect()
+    all.iter().filter_map(describe).map(Described::without_secret).collect()
 }
 
 fn without_effect(

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::server_settings::SERVER;
 use super::source::Origin;
-use super::table;
 use super::topic_settings::TOPIC;
 use super::value::Kind;
 use super::{ServerConfig, Value};
+use super::{prefixed, table};
 
 /// A setting that is taken at run time and kept, but changes nothing.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub const WITHOUT_EFFECT: &[Ignored] = &[
     Ignored {
         name: "sasl.kerberos.min.time.before.relogin",
         kind: Kind::LONG_NOT_NEGATIVE,
-        text: "Accepted without effect: there is no authentication.",
+        text: "Accepted without effect: there is no GSSAPI.",
     },
 ];
 
@@ -115,7 +115,12 @@ fn hinted(name: &'static str) -> String {
 pub fn is_dynamic(name: &str) -> bool {
     let is_default =
         |name| TOPIC.iter().any(|it| it.synonyms.first().is_some_and(|s| s.name == name));
+    let base = prefixed::split(name).map_or(name, |it| it.base);
+    let is_store = base != name && (base.starts_with("ssl.key") || base.starts_with("ssl.trust"));
     is_default(name)
+        || is_store
+        || base.starts_with("max.connection")
+        || base == "connections.max.reauth.ms"
         || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
             .contains(&name)
 }
@@ -129,7 +134,7 @@ pub fn validate_dynamic(
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), DynamicError> {
     for (name, value) in overrides {
-        check_one(name, value)?;
+        check_one(server, name, value)?;
     }
     match server.changed(&BTreeMap::new(), overrides).contradictions().into_iter().next() {
         Some(fault) => Err(DynamicError::Contradiction(fault.to_string())),
@@ -137,7 +142,7 @@ pub fn validate_dynamic(
     }
 }
 
-fn check_one(name: &str, value: &str) -> Result<(), DynamicError> {
+fn check_one(server: &ServerConfig, name: &str, value: &str) -> Result<(), DynamicError> {
     let invalid = |why: String| {
         let (name, value) = (name.to_owned(), value.to_owned());
         DynamicError::Value { name, value, why }
@@ -145,7 +150,13 @@ fn check_one(name: &str, value: &str) -> Result<(), DynamicError> {
     if let Some(setting) = ignored(name) {
         return setting.kind.check(value).map(drop).map_err(invalid);
     }
-    match table::server(name) {
+    // Kafka's manual has the type set together with the location.
+    let is_type = |base| ["ssl.keystore.type", "ssl.truststore.type"].contains(&base);
+    if prefixed::split(name).is_some_and(|it| server.has_listener(it.listener) && is_type(it.base))
+    {
+        return Ok(());
+    }
+    match server.setting(name) {
         Some(setting) if is_dynamic(name) => setting.kind.check(value).map(drop).map_err(invalid),
         Some(setting) => Err(DynamicError::Fixed(setting.name)),
         None => Err(match table::unsupported(name) {
@@ -159,6 +170,29 @@ fn check_one(name: &str, value: &str) -> Result<(), DynamicError> {
 }
 
 impl ServerConfig {
+    /// The setting that a name given at run time stands for.
+    pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
+        let exists = prefixed::split(name).is_none_or(|it| self.has_listener(it.listener));
+        exists.then(|| prefixed::setting(name))?
+    }
+
+    /// Those of the names set at run time, by a Kafka most likely, that [`Self::changed`] passes
+    /// over though they bear on who gets in.
+    pub fn unheeded<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
+        let families = ["listener", "advertised.", "ssl.", "sasl.", "principal."];
+        let is_heeded = |name: &str| {
+            (is_dynamic(name) && self.setting(name).is_some())
+                || ignored(name).is_some()
+                || name.ends_with("store.type")
+        };
+        let names = names.map(String::as_str).filter(|name| !is_heeded(name));
+        names.filter(|name| families.iter().any(|it| name.starts_with(it))).collect()
+    }
+
+    fn has_listener(&self, name: &str) -> bool {
+        self.listeners.iter().any(|it| it.name.to_lowercase() == name)
+    }
+
     /// The settings with what was set for all brokers and for this one at run time. What a former
     /// version took and this one doesn't has no effect.
     pub fn changed(
@@ -170,7 +204,7 @@ impl ServerConfig {
         let mut given = fixed.clone();
         for (overrides, origin) in [(all, "all brokers' config"), (own, "the broker's config")] {
             for (name, value) in overrides.iter().filter(|(name, _)| is_dynamic(name)) {
-                let Some(setting) = table::server(name) else { continue };
+                let Some(setting) = self.setting(name) else { continue };
                 let Ok(text) = setting.kind.check(value) else { continue };
                 given.insert(setting.name, Value { text, origin: Origin::Flag(origin) });
             }

@@ -1,4 +1,4 @@
-//! The settings as tables for the README; a test compares the two.
+//! The settings as tables for docs/configuration.md; a test compares the two.
 
 use std::fmt::Write;
 

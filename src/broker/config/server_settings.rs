@@ -1,6 +1,7 @@
 //! The server's settings.
 
 use super::coordinator_settings::COORDINATORS;
+use super::security_settings::SECURITY;
 use super::table::{
     CLEANUP, COMPRESSION, INDEX_BYTES, LZ4_LEVEL, ONE, SEGMENT_BYTES, Setting, TIMESTAMP_TYPE,
     ZSTD_LEVEL,
@@ -20,13 +21,17 @@ pub(super) const fn of(
 }
 
 /// The server's settings, in the order of the documentation.
-pub const SERVER: &[Setting] = &joined::<{ BROKER.len() + COORDINATORS.len() }>();
+pub const SERVER: &[Setting] = &joined::<{ BROKER.len() + COORDINATORS.len() + SECURITY.len() }>();
 
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
     let mut all = [BROKER[0]; COUNT];
     let mut at = 0;
     while at < COUNT {
-        all[at] = if at < BROKER.len() { BROKER[at] } else { COORDINATORS[at - BROKER.len()] };
+        all[at] = match at.checked_sub(BROKER.len()) {
+            None => BROKER[at],
+            Some(rest) if rest < COORDINATORS.len() => COORDINATORS[rest],
+            Some(rest) => SECURITY[rest - COORDINATORS.len()],
+        };
         at += 1;
     }
     all
@@ -37,8 +42,7 @@ const BROKER: &[Setting] = &[
         "node.id",
         Kind::INT_NOT_NEGATIVE,
         Some("1"),
-        "This broker's number: the only replica of every partition on disk. On the wire shard i is \
-         broker node.id + i.",
+        "This broker's number: to clients, and as the only replica of every partition on disk.",
     ),
     of(
         "log.dirs",
@@ -53,6 +57,25 @@ const BROKER: &[Setting] = &[
         ONE,
         Some("1"),
         "There is one replica of each partition; nothing else is taken.",
+    ),
+    of(
+        "authorizer.class.name",
+        Kind::Text,
+        Some(""),
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs. Empty: every \
+         client may do anything.",
+    ),
+    of(
+        "super.users",
+        Kind::Text,
+        None,
+        "Principals that no ACL binds, separated by semicolons: `User:admin;User:ops`.",
+    ),
+    of(
+        "allow.everyone.if.no.acl.found",
+        Kind::Boolean,
+        Some("false"),
+        "Whether a resource that no ACL covers is open to all, or to super users alone.",
     ),
     of(
         "auto.create.topics.enable",
@@ -83,8 +106,7 @@ const BROKER: &[Setting] = &[
         "max.connections",
         Kind::INT_NOT_NEGATIVE,
         Some("10000"),
-        "Most connections of one shard; further ones are closed at once. Kafka: 2147483647, per \
-         broker.",
+        "Most connections of the broker; further ones are closed at once. Kafka: 2147483647.",
     ),
     of(
         "max.incremental.fetch.session.cache.slots",
@@ -341,6 +363,44 @@ const BROKER: &[Setting] = &[
     ),
     // Own settings.
     of(
+        "uringlog.listen",
+        Kind::Address,
+        Some(super::ADDRESS_DEFAULT),
+        "Where clients connect: `--listen`, or Kafka's listeners.",
+    ),
+    of(
+        "uringlog.advertise",
+        Kind::Address,
+        None,
+        "The address that clients are told: `--advertise`, or Kafka's advertised.listeners.",
+    ),
+    of("uringlog.http", Kind::Address, None, "Where metrics and health checks are: `--http`."),
+    of(
+        "uringlog.metrics.token.file",
+        Kind::Text,
+        None,
+        "Locks the HTTP port: `--http-token-file`.",
+    ),
+    of(
+        "uringlog.metrics.public",
+        Kind::Boolean,
+        Some("false"),
+        "Without a token, show other hosts the names of topics and groups too.",
+    ),
+    of(
+        "uringlog.metrics.series.max",
+        Kind::INT_NOT_NEGATIVE,
+        Some("1000"),
+        "Most series of one metric that names topics, partitions or groups.",
+    ),
+    of("uringlog.shards", Kind::Int(1, 256), None, "Number of shards: `--shards`."),
+    of(
+        "uringlog.engine",
+        Kind::OneOf(&["auto", "uring", "plain-file"]),
+        Some("auto"),
+        "What runs the file operations: `--engine`.",
+    ),
+    of(
         "journal.enable",
         Kind::OneOf(&["auto", "true", "false"]),
         Some("auto"),
@@ -361,6 +421,40 @@ const BROKER: &[Setting] = &[
         Some("131072"),
         "A partition's batches of one turn go to the journal up to this size; more of them sync \
          their own file, since a journal writes everything twice.",
+    ),
+    of(
+        "uringlog.sync.interval.ms",
+        Kind::Long(0, 86_400_000),
+        Some("2000"),
+        "A partition is synced in the background so long after it grew, and a start after a crash \
+         reads only what came since. 0 turns background syncs off.",
+    ),
+    of(
+        "uringlog.sync.bytes",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("67108864"),
+        "When a shard's partitions have together grown by this much, those with 256 KiB or more \
+         are synced without waiting for the interval.",
+    ),
+    of(
+        "uringlog.sync.per.second",
+        Kind::Long(1, 1_000_000),
+        Some("200"),
+        "Most background syncs of indexes, and of less than 256 KiB, per shard. An idle shard \
+         makes ten times as many.",
+    ),
+    of(
+        "uringlog.scrub.bytes.per.second",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("4194304"),
+        "How fast the scrubber reads sealed segments to find damage, for the whole server. 0 turns \
+         it off.",
+    ),
+    of(
+        "uringlog.scrub.interval.ms",
+        Kind::Long(1, i64::MAX),
+        Some("86400000"),
+        "Least time from the beginning of one pass of the scrubber to that of the next.",
     ),
     of(
         "uringlog.splice.bytes.min",
@@ -389,6 +483,12 @@ const BROKER: &[Setting] = &[
         "Produce requests of one connection that may wait for their answers; then it isn't read.",
     ),
     of(
+        "uringlog.connection.follow.enable",
+        Kind::Boolean,
+        Some("true"),
+        "Whether a connection moves to the shard that has nearly all partitions that it asks for.",
+    ),
+    of(
         "uringlog.ring.entries",
         Kind::Int(64, 32_768),
         Some("1024"),
@@ -398,8 +498,16 @@ const BROKER: &[Setting] = &[
         "uringlog.ring.files.max",
         Kind::Int(64, 1 << 20),
         Some("65536"),
-        "Files that one shard holds open, if RLIMIT_NOFILE allows as many; sealed segments are \
+        "Files that one shard holds open, if RLIMIT_NOFILE allows as many; further ones are \
          closed and opened again.",
+    ),
+    of(
+        "uringlog.ring.writes",
+        Kind::OneOf(&["auto", "inline", "chains"]),
+        Some("auto"),
+        "Who writes appends that need no sync: the shard's thread (inline) or its ring (chains). \
+         auto: inline on local file systems that hand every ring write to a kernel worker, as ext4 \
+         does. With chains a shard goes on answering while the kernel holds writers back.",
     ),
     of(
         "uringlog.pipes.max",
@@ -410,20 +518,19 @@ const BROKER: &[Setting] = &[
     of(
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
-        Some("4"),
-        "Kernel workers of a shard's ring for file operations that can't be done at once.",
+        Some("32"),
+        "Kernel workers of a shard's ring for work on files; each sync under way holds one.",
     ),
     of(
         "uringlog.workers.unbounded.max",
         Kind::Int(1, 1024),
         Some("4"),
-        "Kernel workers of a shard's ring for the rest.",
+        "Kernel workers of a shard's ring for splices.",
     ),
     of(
         "uringlog.partitions.max",
         Kind::Int(1, 1_000_000),
         Some("20000"),
-        "Most partitions of the whole server; creating more is refused. Of each shard's files \
-         three quarters are for partitions, three for each, and that is a limit, too.",
+        "Most partitions of the whole server; creating more is refused.",
     ),
 ];

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use toml::de::{DeTable, DeValue};
 
+const AS_TOML: &str = "its quotes or brackets make the file TOML; Kafka's properties have none";
+
 /// Where a setting was given.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
     /// In the file, at a line counted from 1.
     File {
@@ -16,16 +18,35 @@ pub enum Origin {
         /// Line of the value.
         line: usize,
     },
+    /// In this variable of the environment.
+    Variable(String),
     /// By `--set`.
     Set,
     /// By another flag of the command line, named here with its dashes.
     Flag(&'static str),
 }
 
+impl Origin {
+    /// A source of a higher rank beats one of a lower.
+    pub(super) fn rank(&self) -> u8 {
+        match self {
+            Origin::File { .. } => 0,
+            Origin::Variable(_) if self.is_kafka_variable() => 1,
+            Origin::Variable(_) => 2,
+            Origin::Set | Origin::Flag(_) => 3,
+        }
+    }
+
+    pub(super) fn is_kafka_variable(&self) -> bool {
+        matches!(self, Origin::Variable(name) if name.starts_with(super::environment::KAFKAS))
+    }
+}
+
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Origin::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Origin::Variable(name) => f.write_str(name),
             Origin::Set => f.write_str("--set"),
             Origin::Flag(flag) => f.write_str(flag),
         }
@@ -41,6 +62,15 @@ pub struct Given {
     pub value: String,
     /// Where it stands.
     pub origin: Origin,
+    /// Whether it was written for Kafka, which puts up with repeated and unknown names.
+    pub is_kafkas: bool,
+}
+
+impl Given {
+    /// One that was written for this server.
+    pub fn new(name: &str, value: String, origin: Origin) -> Given {
+        Given { name: name.to_owned(), value, origin, is_kafkas: false }
+    }
 }
 
 /// A file or an argument that isn't even names and values.
@@ -60,7 +90,7 @@ pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
         Ok(table) => walk.table("", table.get_ref()),
         Err(error) => {
             let at = error.span().map_or(0, |span| span.start);
-            walk.error(at, error.message().to_owned());
+            walk.error(at, format!("{} ({AS_TOML})", error.message()));
         }
     }
     (walk.given, walk.errors)
@@ -74,7 +104,7 @@ pub fn parse_set(argument: &str) -> Result<Given, SyntaxError> {
     let pair = argument.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
     match pair {
         Some((name, value)) if !name.is_empty() => {
-            Ok(Given { name: name.to_owned(), value: value.to_owned(), origin: Origin::Set })
+            Ok(Given::new(name, value.to_owned(), Origin::Set))
         }
         _ => Err(SyntaxError {
             origin: Origin::Set,
@@ -101,7 +131,7 @@ impl Walk<'_> {
                 other => match scalar(other) {
                     Ok(value) => {
                         let origin = self.origin(at);
-                        self.given.push(Given { name, value, origin });
+                        self.given.push(Given::new(&name, value, origin));
                     }
                     Err(text) => self.error(at, format!("{name}: {text}")),
                 },

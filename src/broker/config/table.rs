@@ -7,6 +7,7 @@ use super::server_settings::SERVER;
 use super::topic_settings::TOPIC;
 use super::unsupported::UNSUPPORTED;
 use super::value::Kind;
+use super::{listeners, refusals};
 
 /// One setting of the server.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,35 @@ pub(super) const ONE: Kind = Kind::Int(1, 1);
 /// The server's setting of that name.
 pub fn server(name: &str) -> Option<&'static Setting> {
     SERVER.iter().find(|setting| setting.name == name)
+}
+
+/// Another way to write `log.flush.interval.messages`, in the words of `--durability`.
+pub(super) const DURABILITY: &str = "uringlog.durability";
+
+/// The setting that a name stands for: itself, its older name, or the name of its option.
+pub(super) fn own_name(name: &str) -> Option<&'static str> {
+    let setting = match name {
+        "durability" | DURABILITY => return Some(DURABILITY),
+        "broker.id" => server("node.id"),
+        "http-token-file" => server("uringlog.metrics.token.file"),
+        "dir" | "uringlog.dir" => server("log.dirs"),
+        "listen" | "advertise" | "http" | "shards" | "engine" => {
+            server(&format!("uringlog.{name}"))
+        }
+        _ => server(name),
+    };
+    setting.map(|setting| setting.name)
+}
+
+/// Whether Kafka or this server knows the name.
+pub(super) fn is_known(name: &str) -> bool {
+    own_name(name).is_some() || unsupported(name).is_some() || refusals::rule(name).is_some()
+}
+
+/// Names that must not be misspelt unnoticed.
+pub(super) fn names_that_matter() -> impl Iterator<Item = &'static str> {
+    let others = [DURABILITY, "broker.id", "delete.topic.enable"];
+    SERVER.iter().map(|setting| setting.name).chain(listeners::NAMES.iter().copied()).chain(others)
 }
 
 /// The topic config of that name.
@@ -124,8 +154,8 @@ mod tests {
         for (pattern, _) in UNSUPPORTED {
             assert!(server(pattern).is_none(), "{pattern}");
         }
-        assert_eq!(unsupported("ssl.keystore.location"), Some("there is no TLS"));
-        assert_eq!(unsupported("ssl."), None);
+        assert_eq!(unsupported("ssl.provider"), Some("it belongs to Java's TLS"));
+        assert_eq!(unsupported("sasl.login."), None);
         assert_eq!(unsupported("log.segment.byte"), None);
     }
 

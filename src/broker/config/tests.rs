@@ -5,7 +5,7 @@ use crate::log::config::{CleanupPolicy, LogConfig};
 
 fn set(pairs: &[&str]) -> Result<ServerConfig, ConfigError> {
     let set = pairs.iter().map(|pair| (*pair).to_owned()).collect();
-    ServerConfig::load(&Sources { file: None, set, durability: None })
+    ServerConfig::load(&Sources { set, ..Sources::default() })
 }
 
 fn refused(pairs: &[&str]) -> String {
@@ -34,6 +34,14 @@ fn defaults_are_the_logs() {
     assert_eq!(server.node_id, BrokerId(1));
     assert_eq!(server.connection_idle_ms_max, Some(600_000));
     assert_eq!(server.directory, None);
+}
+
+#[test]
+fn a_path_that_only_a_shell_would_understand_is_refused() {
+    for path in ["~/kafka", "$HOME/kafka", "\"/srv/kafka\"", "“/srv/kafka”"] {
+        assert!(refused(&[&format!("log.dirs={path}")]).contains("write the full path"), "{path}");
+    }
+    assert_eq!(set(&["log.dirs=./~"]).expect("meant so").directory, Some("./~".into()));
 }
 
 #[test]
@@ -129,11 +137,10 @@ fn refusals_name_the_setting_the_range_and_the_nearest_name() {
     });
     assert_eq!(refused(&["colour=red"]), "--set: unknown setting colour");
     assert_eq!(refused(&["ssl.key.password=x"]), {
-        "--set: ssl.key.password is known to Kafka but not supported here: there is no TLS"
+        "--set: ssl.key.password is refused: all users of the host see arguments; put it into \
+         the file or the environment"
     });
-    assert_eq!(refused(&["listeners=x"]), {
-        "--set: listeners is known to Kafka but not supported here: use --listen"
-    });
+    assert_eq!(refused(&["listeners=x"]), { "--set: listeners: \"x\" is not NAME://HOST:PORT" });
     assert!(refused(&["default.replication.factor=3"]).contains("no more than 1"));
     assert!(refused(&["log.dirs=/a,/b"]).contains("exactly one data directory"));
     assert!(refused(&["log.retention.hours=0"]).contains("at least 1 ms"));
@@ -158,7 +165,7 @@ fn all_faults_of_a_file_are_reported_with_their_lines() {
     let sources = |set: &[&str]| Sources {
         file: Some(path.clone()),
         set: set.iter().map(|one| (*one).to_owned()).collect(),
-        durability: None,
+        ..Sources::default()
     };
     let error = ServerConfig::load(&sources(&["also=bad"])).expect_err("four faults");
     let mut lines: Vec<_> = error.0.iter().map(ToString::to_string).collect();
@@ -168,7 +175,7 @@ fn all_faults_of_a_file_are_reported_with_their_lines() {
     assert_eq!(lines[0], "--set: unknown setting also");
     assert!(lines[1].starts_with(&format!("{shown}:1: invalid value \"0\" for num.partitions")));
     assert!(lines[2].starts_with(&format!("{shown}:3: unknown setting log.segmnt.bytes; did")));
-    assert!(lines[3].starts_with(&format!("{shown}:4: zookeeper.connect is known to Kafka")));
+    assert!(lines[3].starts_with(&format!("{shown}:4: zookeeper.connect is refused")));
 }
 
 #[test]
@@ -179,6 +186,7 @@ fn the_command_line_beats_the_file() {
         file: Some(file.path().to_owned()),
         set: vec!["num.partitions=5".to_owned()],
         durability: Some(Durability::Device),
+        ..Sources::default()
     };
     let server = ServerConfig::load(&sources).expect("valid");
     assert_eq!(server.partitions_default, 5);
@@ -187,7 +195,7 @@ fn the_command_line_beats_the_file() {
     let clash = Sources {
         set: vec!["log.flush.interval.messages=10".to_owned()],
         durability: Some(Durability::Device),
-        file: None,
+        ..Sources::default()
     };
     let error = ServerConfig::load(&clash).expect_err("refused").to_string();
     assert!(error.starts_with("--durability: log.flush.interval.messages is 1"), "{error}");
@@ -227,4 +235,13 @@ fn descriptions_tell_where_values_come_from() {
     assert_eq!((partitions.value.as_deref(), partitions.source.code()), (Some("6"), 4));
     assert!(partitions.is_read_only);
     assert_eq!(found(&list, "log.retention.ms").value, None);
+}
+
+#[test]
+fn a_lock_that_kafka_took_at_run_time_is_heeded_or_named() {
+    let unheeded = ["listeners", "listener.name.plaintext.ssl.client.auth"];
+    let others = ["listener.name.plaintext.ssl.truststore.location", "log.retention.ms"];
+    let names = Vec::from_iter(unheeded.into_iter().chain(others).map(str::to_owned));
+    let config = ServerConfig::load(&Sources::default()).expect("valid");
+    assert_eq!(config.unheeded(names.iter()), unheeded);
 }

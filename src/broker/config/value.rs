@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::address::HostPort;
+
 /// What values a setting takes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Kind {
@@ -21,6 +23,10 @@ pub enum Kind {
     List,
     /// Any text.
     Text,
+    /// Any text, which is never shown.
+    Password,
+    /// `HOST:PORT`.
+    Address,
     /// -1 or a level from 1 to 9.
     GzipLevel,
 }
@@ -49,7 +55,7 @@ impl Kind {
     /// # Errors
     /// What is wrong, in the words that Kafka's clients show behind the name.
     pub fn check(self, text: &str) -> Result<String, String> {
-        let text = text.trim();
+        let (whole, text) = (text, text.trim());
         match self {
             Kind::Boolean => match text.to_ascii_lowercase().as_str() {
                 word @ ("true" | "false") => Ok(word.to_owned()),
@@ -74,6 +80,8 @@ impl Kind {
             Kind::OneOf(words) => Err(format!("String must be one of: {}", words.join(", "))),
             Kind::AnyOf(words) => any_of(text, words),
             Kind::List => Ok(items(text).collect::<Vec<_>>().join(",")),
+            Kind::Address => text.parse().map(|address: HostPort| address.to_string()),
+            Kind::Password => Ok(whole.to_owned()),
             Kind::Text => Ok(text.to_owned()),
             Kind::GzipLevel => match text.parse::<i32>() {
                 Ok(level @ (-1 | 1..=9)) => Ok(level.to_string()),
@@ -92,11 +100,12 @@ impl Kind {
     pub fn type_code(self) -> TypeCode {
         TypeCode(match self {
             Kind::Boolean => 1,
-            Kind::OneOf(_) | Kind::Text => 2,
+            Kind::OneOf(_) | Kind::Text | Kind::Address => 2,
             Kind::Int(..) | Kind::GzipLevel => 3,
             Kind::Long(..) => 5,
             Kind::Double(..) => 6,
             Kind::AnyOf(_) | Kind::List => 7,
+            Kind::Password => 9,
         })
     }
 }
@@ -113,6 +122,8 @@ impl fmt::Display for Kind {
             Kind::OneOf(words) => write!(f, "one of {}", words.join(", ")),
             Kind::AnyOf(words) => write!(f, "any of {}, separated by commas", words.join(", ")),
             Kind::List => f.write_str("words, separated by commas"),
+            Kind::Address => f.write_str("HOST:PORT"),
+            Kind::Password => f.write_str("secret text"),
             Kind::Text => f.write_str("text"),
             Kind::GzipLevel => f.write_str("-1 or 1 to 9"),
         }

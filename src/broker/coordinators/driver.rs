@@ -6,11 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
 
+use crate::broker::coordinators::clock::Clock;
 use crate::broker::coordinators::load;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, Record, Ticket, Write};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
+use crate::log::Guard;
 use crate::log::{AppendError, Appended, LogState};
 use crate::shard::{Partition, Reached, edge, now};
 use crate::units::{
@@ -20,6 +23,9 @@ use crate::wire::error::ErrorCode;
 
 /// Time between two tries to load a partition that can't be loaded.
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// So long after its partition was opened, requests wait for a coordinator that is being loaded.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Changes that a coordinator hears of when it has been loaded; further ones are lost to it, which
 /// costs offsets of deleted topics until they expire.
@@ -64,6 +70,10 @@ pub struct Driver<C: Coordinator> {
     due: Cell<Option<Offset>>,
     /// Told when the state or its deadline may have changed.
     changed: Notify,
+    /// Told when a load has ended, well or not.
+    load_ended: Notify,
+    opened: Instant,
+    clock: Clock,
 }
 
 /// Answers and effects that wait for the records before them.
@@ -93,6 +103,9 @@ impl<C: Coordinator> Driver<C> {
             tickets: Cell::new(0),
             due: Cell::new(None),
             changed: Notify::new(),
+            load_ended: Notify::new(),
+            opened: Instant::now(),
+            clock: Clock::new(),
         }
     }
 
@@ -113,6 +126,23 @@ impl<C: Coordinator> Driver<C> {
         *self.settings.borrow_mut() = settings.clone();
         if let State::Active(coordinator) = &mut *self.state.borrow_mut() {
             coordinator.configure(settings);
+        }
+    }
+
+    /// Looks at the state, if it is loaded.
+    pub fn look<T>(&self, look: impl FnOnce(&C) -> T) -> Option<T> {
+        match &*self.state.borrow() {
+            State::Active(coordinator) => Some(look(coordinator)),
+            State::Loading | State::Ended => None,
+        }
+    }
+
+    /// Waits a while for the first load: not every client tries again when it is told of one.
+    pub async fn await_load(&self) {
+        let until = self.opened + LOAD_WAIT_MAX;
+        let is_loading = matches!(*self.state.borrow(), State::Loading) && !self.has_failed.get();
+        if is_loading && Instant::now() < until {
+            let _ = timeout_at(until, self.load_ended.notified()).await;
         }
     }
 
@@ -154,11 +184,21 @@ impl<C: Coordinator> Driver<C> {
                 self.tickets.set(ticket.0 + 1);
                 self.waiting.borrow_mut().insert(ticket, answer);
                 coordinator.limit_batches(self.batch_bytes_max());
-                coordinator.handle(ticket, request, now())
+                let now = self.now(coordinator);
+                coordinator.handle(ticket, request, now)
             }
         };
         self.carry_out(output);
         Ok(())
+    }
+
+    /// The time; if the clock was set, the coordinator's timers follow first.
+    fn now(&self, coordinator: &mut C) -> Timestamp {
+        let (now, jump_ms) = self.clock.read();
+        if let Some(jump_ms) = jump_ms {
+            coordinator.shift_timers(jump_ms);
+        }
+        now
     }
 
     /// The largest batch that the partition takes.
@@ -174,10 +214,13 @@ impl<C: Coordinator> Driver<C> {
     /// Loads the partition and keeps its timers, until the topic is gone.
     pub async fn run(self: Rc<Self>) {
         loop {
-            let deadline = match &*self.state.borrow() {
+            let deadline = match &mut *self.state.borrow_mut() {
                 State::Ended => return,
                 State::Loading => Wait::Load,
-                State::Active(coordinator) => Wait::Until(coordinator.deadline()),
+                State::Active(coordinator) => {
+                    self.now(coordinator);
+                    Wait::Until(coordinator.deadline())
+                }
             };
             match deadline {
                 Wait::Load => self.load().await,
@@ -188,7 +231,9 @@ impl<C: Coordinator> Driver<C> {
 
     async fn load(self: &Rc<Self>) {
         let settings = self.settings.borrow().clone();
-        match load::load::<C>(&self.partition, &settings).await {
+        let loaded = load::load::<C>(&self.partition, &settings).await;
+        self.load_ended.notify_waiters();
+        match loaded {
             Ok(mut coordinator) => {
                 if matches!(*self.state.borrow(), State::Ended) {
                     return;
@@ -198,7 +243,7 @@ impl<C: Coordinator> Driver<C> {
                 // They may have changed meanwhile.
                 coordinator.configure(&self.settings.borrow());
                 coordinator.limit_batches(self.batch_bytes_max());
-                let output = coordinator.loaded(now());
+                let output = coordinator.loaded(self.clock.read().0);
                 *self.state.borrow_mut() = State::Active(coordinator);
                 self.has_failed.set(false);
                 self.carry_out(output);
@@ -229,7 +274,8 @@ impl<C: Coordinator> Driver<C> {
         let output = match &mut *self.state.borrow_mut() {
             State::Active(coordinator) => {
                 coordinator.limit_batches(self.batch_bytes_max());
-                coordinator.expire(now())
+                let now = self.now(coordinator);
+                coordinator.expire(now)
             }
             _ => return,
         };
@@ -297,7 +343,8 @@ impl<C: Coordinator> Driver<C> {
             Write::Transactional { producer_id, producer_epoch, records } => {
                 let producer = (producer_id, producer_epoch);
                 let builder = builder(producer, C::SEQUENCE).transactional();
-                let appended = self.partition.append_coordinated(batch(builder, &records))?;
+                let appended =
+                    self.partition.append_guarded(batch(builder, &records), Guard::Coordinator)?;
                 self.replay(&records, (Origin::Transaction(producer_id), appended));
                 appended
             }

@@ -1,17 +1,15 @@
 //! The markers of a decided transaction: to every partition of it, on whichever shard that is,
 //! again and again until each has its own; then the transaction is over.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::coordinators::transactions::Round;
-use crate::broker::errors;
+use crate::broker::homes::{AWAY, Home};
+use crate::broker::metadata::errors;
 use crate::broker::node::Node;
-use crate::broker::peers::Marked;
-use crate::broker::placement::shard_of;
 use crate::coordinator::group;
 use crate::coordinator::transactions::{MarkersDue, Request, TopicPartition};
 use crate::log::producers::Marker;
@@ -21,8 +19,8 @@ use crate::wire::error::ErrorCode;
 /// Time between two tries.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// A marker that has been appended, and will be durable.
-pub type UnderWay = Vec<(TopicPartition, Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>)>;
+/// What became of a marker on one partition.
+pub type Marked = (TopicPartition, Result<(), ErrorCode>);
 
 /// Writes all markers of a decided transaction, then its last record.
 pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
@@ -30,7 +28,7 @@ pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
     let marker = due.marker(coordinator_epoch(&node, coordinator));
     let mut left = due.partitions.clone();
     while round.is_current() {
-        let marked = write(&node, &marker, std::mem::take(&mut left)).await;
+        let marked = write(&node, marker, std::mem::take(&mut left)).await;
         let is_over = |(it, outcome): &Marked| is_settled(&node, &due, it, *outcome);
         let (done, again): (Vec<_>, Vec<_>) = marked.into_iter().partition(is_over);
         left = again.into_iter().map(|(it, _)| it).collect();
@@ -87,67 +85,58 @@ fn is_settled(
     }
 }
 
-/// Writes a marker to partitions of any shard.
-async fn write(node: &Rc<Node>, marker: &Marker, partitions: Vec<TopicPartition>) -> Vec<Marked> {
-    let mut marked = Vec::with_capacity(partitions.len());
-    let mut shards: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
-    for partition in partitions {
-        match shard_of_partition(node, &partition) {
-            Some(shard) => shards.entry(shard).or_default().push(partition),
-            None => marked.push((partition, Err(ErrorCode::UnknownTopicOrPartition))),
-        }
-    }
-    // All are under way at the same time.
-    let own = append(node, marker, shards.remove(&node.shard).unwrap_or_default());
-    let mut others = Vec::with_capacity(shards.len());
-    for (shard, partitions) in shards {
-        let (peers, marker, asked) = (node.peers.clone(), *marker, partitions.clone());
-        let task = tokio::task::spawn_local(async move { peers.mark(shard, marker, asked).await });
-        others.push((task, partitions));
-    }
-    marked.extend(reached(own).await);
-    for (task, partitions) in others {
-        match task.await {
-            Ok(Ok(more)) => marked.extend(more),
-            Ok(Err(_)) | Err(_) => {
-                let stopped = |it| (it, Err(ErrorCode::NotLeaderOrFollower));
-                marked.extend(partitions.into_iter().map(stopped));
+/// Writes a marker to partitions of any shard, to all at the same time, and waits until it is as
+/// durable as they promise. The outcomes come in the order of the partitions.
+pub async fn write(node: &Node, marker: Marker, partitions: Vec<TopicPartition>) -> Vec<Marked> {
+    let image = node.image();
+    let ask = |it: &TopicPartition| {
+        let topic = image.topic(it.topic.as_str())?;
+        topic.leader_epoch(it.partition)?;
+        let home = node.home_of(topic.id, it.partition);
+        Some(match it.topic.as_str() == Kind::Groups.topic_name() {
+            true => {
+                node.peers.ask(home.shard, move |node| tell_groups(node, marker, home.partition))
             }
-        }
+            false => node.peers.ask(home.shard, move |node| append_in_turn(&node, marker, home)),
+        })
+    };
+    let under_way: Vec<_> = partitions.iter().map(ask).collect();
+    let mut marked = Vec::with_capacity(partitions.len());
+    for (partition, asked) in partitions.into_iter().zip(under_way) {
+        let outcome = match asked {
+            // A second try comes behind the first, and a partition takes a marker twice.
+            Some(asked) => asked.await.unwrap_or(Err(AWAY)),
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+        };
+        marked.push((partition, outcome));
     }
     marked
 }
 
-fn shard_of_partition(node: &Node, it: &TopicPartition) -> Option<usize> {
-    let image = node.image();
-    let topic = image.topic(it.topic.as_str())?;
-    topic.leader_epoch(it.partition)?;
-    Some(shard_of(topic.id, it.partition, node.shared.shards))
-}
-
-/// Appends a marker to partitions of this shard, now; [`reached`] waits for them.
-pub fn append(node: &Rc<Node>, marker: &Marker, partitions: Vec<TopicPartition>) -> UnderWay {
-    partitions.into_iter().map(|it| (it.clone(), append_one(node, marker, &it))).collect()
-}
-
-fn append_one(
-    node: &Rc<Node>,
-    marker: &Marker,
-    it: &TopicPartition,
+/// Appends as soon as the partition is open, behind the batches that wait for that.
+fn append_in_turn(
+    node: &Node,
+    marker: Marker,
+    home: Home,
 ) -> Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>> {
-    if it.topic.as_str() == Kind::Groups.topic_name() {
-        return Box::pin(tell_groups(node.clone(), *marker, it.partition));
+    if !node.is_pending(home.topic, home.partition) {
+        return Box::pin(append(node, &marker, home));
     }
-    let image = node.image();
-    let topic = image.topic(it.topic.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition);
-    let number = i32::try_from(it.partition.0).unwrap_or(i32::MAX);
-    let found =
-        topic.and_then(|topic| node.partition(topic, number).map_err(|not_here| not_here.code));
-    let appended = found.and_then(|partition| {
+    let appended = node.when_open(home, move |node| append(node, &marker, home));
+    Box::pin(async { appended.await.expect("every opening ends").await })
+}
+
+/// Appends now; the future is the acknowledgement.
+fn append(
+    node: &Node,
+    marker: &Marker,
+    home: Home,
+) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
+    let appended = node.partition(home).and_then(|partition| {
         let appended = partition.append_marker(marker).map_err(|error| errors::of_append(&error));
         Ok(partition.reached(appended?.due))
     });
-    Box::pin(async move { appended?.await.map_err(|error| errors::of_append(&error)) })
+    async move { appended?.await.map_err(|error| errors::of_append(&error)) }
 }
 
 /// A marker for a partition of `__consumer_offsets` goes by its coordinator, which learns that the
@@ -158,10 +147,6 @@ async fn tell_groups(
     marker: Marker,
     partition: PartitionId,
 ) -> Result<(), ErrorCode> {
-    let topic = internal_topic::get(&node, Kind::Groups);
-    if topic.is_none_or(|topic| topic.leader_epoch(partition).is_none()) {
-        return Err(ErrorCode::UnknownTopicOrPartition);
-    }
     let request = group::Request::EndTransaction(marker);
     match node.coordinators.groups.ask_partition(partition, request).await {
         Ok(_) => Ok(()),
@@ -172,13 +157,4 @@ async fn tell_groups(
         ) => Err(ErrorCode::NotLeaderOrFollower),
         Err(code) => Err(code),
     }
-}
-
-/// Waits until markers are as durable as their partitions promise.
-pub async fn reached(under_way: UnderWay) -> Vec<Marked> {
-    let mut marked = Vec::with_capacity(under_way.len());
-    for (partition, outcome) in under_way {
-        marked.push((partition, outcome.await));
-    }
-    marked
 }

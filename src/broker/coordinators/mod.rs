@@ -2,9 +2,8 @@
 //!
 //! Their state is a function of an internal topic: `__consumer_offsets` for groups,
 //! `__transaction_state` for transactions. A key (group, transactional id) belongs to the partition
-//! that its hash names, a partition to its shard, as every partition does; so a client finds the
-//! coordinator as a broker, by FindCoordinator, and what it sends arrives on the thread that owns
-//! both state and log.
+//! that its hash names, a partition to its shard, as every partition does; a request goes whole
+//! to that shard, which owns both state and log.
 //!
 //! - [`internal_topic`]: the topics, made when somebody first asks.
 //! - [`find`]: who coordinates a key.
@@ -16,23 +15,26 @@
 //! thrown away and loaded again from what the log has; who waits gets an error that makes clients
 //! try again.
 
+mod clock;
 mod driver;
 pub mod find;
 pub mod internal_topic;
 mod load;
 pub mod markers;
 pub mod store;
+mod topics;
 pub mod transactions;
 
 pub use internal_topic::Kind;
 pub use store::Store;
 
-use std::rc::{Rc, Weak};
+use std::rc::Weak;
 use std::sync::Arc;
 
 use crate::broker::config::CoordinatorConfig;
+use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::coordinators::transactions::TransactionDesk;
-use crate::broker::image::{Image, Topic};
+use crate::broker::metadata::image::Topic;
 use crate::broker::node::Node;
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request, Topics};
 
@@ -47,10 +49,14 @@ pub struct Coordinators {
 impl Coordinators {
     /// Coordinators without partitions, for a node that is about to be made.
     pub fn new(node: &Weak<Node>, config: &CoordinatorConfig) -> Coordinators {
-        let nothing: Arc<dyn Topics> = Arc::new(Image::default());
+        let nothing: Arc<dyn Topics> = Arc::new(ImageTopics::default());
         let context = GroupContext { settings: config.groups.clone(), topics: nothing };
         Coordinators {
-            groups: Store::new(Kind::Groups, context, |_, effect| match effect {}),
+            groups: Store::new(
+                (Kind::Groups, |node| &node.coordinators.groups),
+                context,
+                |_, effect| match effect {},
+            ),
             transactions: TransactionDesk::new(node.clone(), &config.transactions),
         }
     }
@@ -58,7 +64,9 @@ impl Coordinators {
     /// Follows the image that the node shows now.
     pub fn follow(&self, node: &Node) {
         let settings = node.shared.config.coordinators.groups.clone();
-        self.groups.configure(GroupContext { settings, topics: node.image() });
+        let authorizer = node.shared.config.authorizer.clone();
+        let topics = Arc::new(ImageTopics { image: node.image(), authorizer });
+        self.groups.configure(GroupContext { settings, topics });
         self.groups.follow(node);
         self.transactions.follow(node);
     }
@@ -68,7 +76,7 @@ impl Coordinators {
         if topics.is_empty() {
             return;
         }
-        let topics: Rc<[_]> = topics.iter().map(|it| (it.name.to_string(), it.id)).collect();
+        let topics: Arc<[_]> = topics.iter().map(|it| (it.name.to_string(), it.id)).collect();
         self.groups.tell_all(|| Request::TopicsDeleted(topics.clone()));
     }
 }

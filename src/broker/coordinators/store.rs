@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::broker::coordinators::driver::{Act, Driver};
-use crate::broker::coordinators::find::partition_of;
+use crate::broker::coordinators::find;
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::node::Node;
 use crate::coordinator::Coordinator;
@@ -13,9 +13,16 @@ use crate::shard::edge;
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
+/// What a client hears of a coordinator whose shard is away.
+pub const AWAY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+
+/// Where each shard has its store of one kind.
+type Of<C> = fn(&Node) -> &Store<C>;
+
 /// All coordinators of one kind that this shard has.
 pub struct Store<C: Coordinator> {
     kind: Kind,
+    of: Of<C>,
     settings: RefCell<Rc<C::Settings>>,
     act: Act<C>,
     drivers: RefCell<BTreeMap<PartitionId, Rc<Driver<C>>>>,
@@ -24,12 +31,12 @@ pub struct Store<C: Coordinator> {
 impl<C: Coordinator> Store<C> {
     /// A store without partitions. `act` is handed the effects, once what led to them is durable.
     pub fn new(
-        kind: Kind,
+        (kind, of): (Kind, Of<C>),
         settings: C::Settings,
         act: impl Fn(PartitionId, C::Effect) + 'static,
     ) -> Store<C> {
         let (settings, act) = (RefCell::new(Rc::new(settings)), Rc::new(act));
-        Store { kind, settings, act, drivers: RefCell::default() }
+        Store { kind, of, settings, act, drivers: RefCell::default() }
     }
 
     /// All coordinators, those that are to come included, have these settings from now on.
@@ -65,10 +72,10 @@ impl<C: Coordinator> Store<C> {
         }
     }
 
-    /// Puts a request to the coordinator of a key and waits for its answer.
+    /// Puts a request to the coordinator of a key, on whichever shard, and waits for its answer.
     ///
     /// # Errors
-    /// NOT_COORDINATOR when another shard has the key (or nobody: FindCoordinator makes the topic),
+    /// NOT_COORDINATOR while there is no internal topic (FindCoordinator makes it),
     /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE when the records can't be written;
     /// for transactional writes what the log says of the producer.
     pub async fn ask(
@@ -77,11 +84,15 @@ impl<C: Coordinator> Store<C> {
         key: &str,
         request: C::Request,
     ) -> Result<C::Answer, ErrorCode> {
-        let topic = internal_topic::get(node, self.kind).ok_or(ErrorCode::NotCoordinator)?;
-        self.ask_partition(partition_of(&topic, key), request).await
+        let (home, of) = (find::home_of(node, self.kind, key)?, self.of);
+        let errand = move |node: Rc<Node>| async move {
+            node.open_all([home]).await;
+            of(&node).ask_partition(home.partition, request).await
+        };
+        node.peers.ask(home.shard, errand).await.unwrap_or(Err(AWAY))
     }
 
-    /// The same for whoever knows the partition.
+    /// The same for a partition of this shard.
     ///
     /// # Errors
     /// As [`Store::ask`].
@@ -91,34 +102,67 @@ impl<C: Coordinator> Store<C> {
         request: C::Request,
     ) -> Result<C::Answer, ErrorCode> {
         let driver = self.drivers.borrow().get(&id).cloned();
-        driver.ok_or(ErrorCode::NotCoordinator)?.ask(request).await
+        let driver = driver.ok_or(ErrorCode::NotCoordinator)?;
+        driver.await_load().await;
+        driver.ask(request).await
     }
 
-    /// Puts a request to every partition of this shard, one after the other.
+    /// Puts a request to every partition, on all shards.
     ///
     /// # Errors
     /// The first error: COORDINATOR_LOAD_IN_PROGRESS when one isn't loaded.
     pub async fn ask_all(
         &self,
-        mut request: impl FnMut() -> C::Request,
+        node: &Node,
+        request: impl Fn() -> C::Request + Clone + Send + 'static,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
+        let ask = |shard| {
+            let (of, request) = (self.of, request.clone());
+            node.peers
+                .ask(shard, move |node| async move { of(&node).ask_own(&node, request).await })
+        };
+        let mut answers = Vec::new();
+        for asked in Vec::from_iter((0..node.shared.shards).map(ask)) {
+            answers.extend(asked.await.unwrap_or(Err(AWAY))?);
+        }
+        Ok(answers)
+    }
+
+    async fn ask_own(
+        &self,
+        node: &Node,
+        request: impl Fn() -> C::Request,
+    ) -> Result<Vec<C::Answer>, ErrorCode> {
+        let topic = internal_topic::get(node, self.kind);
+        if let Some(topic) = &topic {
+            // Those of other shards are not pending here.
+            node.open_all(topic.partitions().map(|it| node.home_of(topic.id, it))).await;
+        }
+        if topic.is_some_and(|topic| topic.partitions().any(|it| node.is_pending(topic.id, it))) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         let drivers: Vec<_> = self.drivers.borrow().values().cloned().collect();
         let mut answers = Vec::with_capacity(drivers.len());
         for driver in drivers {
+            driver.await_load().await;
             answers.push(driver.ask(request()).await?);
         }
         Ok(answers)
+    }
+
+    /// The partitions that this shard has.
+    pub fn partitions(&self) -> Vec<PartitionId> {
+        self.drivers.borrow().keys().copied().collect()
+    }
+
+    /// Looks at the state of one, which may be ahead of its log; `None` unless it is loaded.
+    pub fn look<T>(&self, id: PartitionId, look: impl FnOnce(&C) -> T) -> Option<T> {
+        self.drivers.borrow().get(&id)?.look(look)
     }
 
     /// Tells every partition of this shard something whose answer doesn't matter; one that is being
     /// loaded hears of it afterwards.
     pub fn tell_all(&self, request: impl Fn() -> C::Request) {
         self.drivers.borrow().values().for_each(|driver| driver.tell(request()));
-    }
-
-    /// Whether this shard coordinates the key.
-    pub fn has(&self, node: &Node, key: &str) -> bool {
-        internal_topic::get(node, self.kind)
-            .is_some_and(|topic| self.drivers.borrow().contains_key(&partition_of(&topic, key)))
     }
 }

@@ -5,13 +5,11 @@ use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 
 use crate::broker::config::TransactionConfig;
-use crate::broker::coordinators::find::partition_of;
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::coordinators::markers;
 use crate::broker::coordinators::store::Store;
-use crate::broker::errors::Refusal;
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
-use crate::broker::placement::shard_of;
 use crate::coordinator::transactions::{
     Answer, Effect, Request, Settings, TransactionVersion, TransactionalId, Transactions,
 };
@@ -73,7 +71,11 @@ impl TransactionDesk {
             }
         };
         TransactionDesk {
-            store: Store::new(Kind::Transactions, settings, act),
+            store: Store::new(
+                (Kind::Transactions, |node| &node.coordinators.transactions.store),
+                settings,
+                act,
+            ),
             rounds: RefCell::default(),
             next_round: Cell::new(0),
         }
@@ -84,7 +86,7 @@ impl TransactionDesk {
         self.store.follow(node);
     }
 
-    /// Puts a request to the coordinator of an id, if this shard has it.
+    /// Puts a request to the coordinator of an id.
     ///
     /// # Errors
     /// INVALID_REQUEST for no id (Kafka's `TransactionCoordinator`); as [`Store::ask`].
@@ -107,15 +109,16 @@ impl TransactionDesk {
         self.store.ask_partition(id, request).await
     }
 
-    /// Puts a request to every coordinator of this shard.
+    /// Puts a request to every coordinator.
     ///
     /// # Errors
     /// As [`Store::ask_all`].
     pub async fn ask_all(
         &self,
-        request: impl FnMut() -> Request,
+        node: &Node,
+        request: impl Fn() -> Request + Clone + Send + 'static,
     ) -> Result<Vec<Answer>, ErrorCode> {
-        self.store.ask_all(request).await
+        self.store.ask_all(node, request).await
     }
 
     fn round(&self, node: &Rc<Node>, id: TransactionalId) -> Round {
@@ -151,7 +154,7 @@ async fn time_out(node: Rc<Node>, partition: PartitionId, id: TransactionalId) {
 }
 
 impl Node {
-    /// Puts a request to the coordinator of a transactional id, on whichever shard it is.
+    /// Puts a request to the coordinator of a transactional id on behalf of a partition.
     ///
     /// # Errors
     /// As [`Store::ask`]; COORDINATOR_NOT_AVAILABLE while there is no `__transaction_state`.
@@ -160,17 +163,11 @@ impl Node {
         id: &TransactionalId,
         request: Request,
     ) -> Result<Answer, ErrorCode> {
-        let topic = internal_topic::get(self, Kind::Transactions);
-        let topic = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let shard = shard_of(topic.id, partition_of(&topic, id), self.shared.shards);
-        if shard == self.shard {
-            self.coordinators.transactions.ask(self, id, request).await
-        } else {
-            self.peers.ask(shard, id.clone(), request).await
-        }
+        internal_topic::get(self, Kind::Transactions).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        self.coordinators.transactions.ask(self, id, request).await
     }
 
-    /// Puts a request to this shard's coordinator of an id that may take a new producer id.
+    /// Puts a request to the coordinator of an id that may take a new producer id.
     ///
     /// # Errors
     /// As [`Store::ask`], and when no producer id can be had.

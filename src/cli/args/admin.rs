@@ -1,12 +1,14 @@
 //! `uringlog offsets`, `config` and `cluster`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::clients::{Server, parse_partition, parse_topic};
-use super::parse_pair;
+use super::{Overrides, parse_pair};
 use crate::cli::config::Target;
-use crate::cli::time::When;
 use crate::format::names::TopicName;
+use crate::inspect::time::{Span, When};
 use crate::units::PartitionId;
 
 /// `uringlog offsets`.
@@ -27,9 +29,46 @@ pub struct Offsets {
     pub server: Server,
 }
 
+/// `uringlog health`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Health {
+    /// How long the answer may take: 500ms, 5s.
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    pub timeout: Span,
+    /// The server.
+    #[command(flatten)]
+    pub server: Server,
+}
+
 /// `uringlog config`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Config {
+    /// The settings of a broker that runs.
+    #[command(flatten)]
+    Live(LiveConfig),
+    /// Say what a server would obey, ignore and refuse of a configuration, without starting one.
+    ///
+    /// Exit status: 0 when a server would take it, 1 when not.
+    Check(Check),
+}
+
+/// `uringlog config check`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Check {
+    /// TOML, or Kafka's server.properties.
+    #[arg(env = "URINGLOG_CONFIG", required_unless_present_any = ["kafka_env", "set"])]
+    pub file: Option<PathBuf>,
+    /// What beats the file.
+    #[command(flatten)]
+    pub overrides: Overrides,
+    /// Print JSON instead of a table.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// `uringlog config describe`, `set` and `unset`.
+#[derive(Clone, PartialEq, Debug, Subcommand)]
+pub enum LiveConfig {
     /// Show settings.
     Describe {
         /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for what holds of all brokers.
@@ -48,8 +87,12 @@ pub enum Config {
         #[arg(value_name = "RESOURCE")]
         target: Target,
         /// Settings and their values.
-        #[arg(value_name = "NAME=VALUE", required = true, value_parser = parse_pair)]
+        #[arg(value_name = "NAME=VALUE", value_parser = parse_pair)]
+        #[arg(required_unless_present = "file")]
         settings: Vec<(String, String)>,
+        /// Properties file with settings; passwords and keys are taken only from here.
+        #[arg(long, alias = "add-config-file", value_name = "FILE")]
+        file: Option<PathBuf>,
         /// Have the broker check it only.
         #[arg(long)]
         dry_run: bool,

@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 
 use super::BATCH_BYTES_MAX;
 use super::clients::{Acks, Codec, Server, parse_topic};
-use crate::cli::time::Span;
 use crate::format::names::TopicName;
+use crate::inspect::time::Span;
 
 /// `uringlog bench`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]

@@ -1,5 +1,6 @@
 //! Where a server is, and the commands about topics and records.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -7,10 +8,11 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::{ADDRESS_DEFAULT, BATCH_BYTES_MAX, HostPort, parse_pair};
 use crate::cli::command::CommandError;
+use crate::cli::command_config;
 use crate::cli::consume::{From, Until};
-use crate::cli::output::ColourChoice;
+use crate::cli::output::{ColourChoice, Output};
 use crate::cli::record_format::{self, RecordFormat};
-use crate::client::Isolation;
+use crate::client::{Client, ClientError, Isolation};
 use crate::format::batch;
 use crate::format::names::TopicName;
 use crate::units::PartitionId;
@@ -18,10 +20,29 @@ use crate::units::PartitionId;
 /// Where to find a server.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Bootstrap {
-    /// Address of any shard or broker; several are tried in turn.
+    /// Address of a broker; the port is 9092 unless given. Several, with commas, are tried in turn.
     #[arg(long, short = 'b', value_name = "HOST:PORT", env = "URINGLOG_BOOTSTRAP",
+          visible_alias = "bootstrap-server",
+          aliases = ["bootstrap-servers", "broker-list", "brokers"],
           default_value = ADDRESS_DEFAULT, value_parser = parse_bootstrap)]
     pub bootstrap: String,
+    /// Properties of a Kafka client: security.protocol, ssl.*, sasl.*, client.id.
+    #[arg(long, value_name = "FILE", env = "URINGLOG_COMMAND_CONFIG",
+          aliases = ["producer.config", "consumer.config"])]
+    pub command_config: Option<PathBuf>,
+}
+
+impl Bootstrap {
+    /// A client of it.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn connect(&self) -> Result<Client, ClientError> {
+        let read = |path| command_config::read(path, &self.bootstrap);
+        let (options, security) =
+            self.command_config.as_deref().map(read).transpose()?.unwrap_or_default();
+        Client::connect_secured(&self.bootstrap, options, security).await
+    }
 }
 
 /// Where to find a server, and how to show what it says.
@@ -36,6 +57,35 @@ pub struct Server {
     /// Colours; without one, on a terminal unless NO_COLOR is set.
     #[arg(long, value_enum, default_value_t = ColourChoice::Auto, value_name = "WHEN")]
     pub color: ColourChoice,
+    /// Show all columns in full, however narrow the terminal is.
+    #[arg(long)]
+    pub wide: bool,
+}
+
+impl Server {
+    /// How to print.
+    pub fn output(&self) -> Output {
+        let output = Output::of_process(self.json, self.color);
+        Output { width: output.width.filter(|_| !self.wide), ..output }
+    }
+}
+
+/// The two switches of `group reset`, for the commands that delete.
+#[derive(Clone, Copy, PartialEq, Debug, Args)]
+pub struct Deletion {
+    /// Only show what would be deleted.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Delete at once; the default.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub execute: bool,
+}
+
+impl Deletion {
+    /// How its report begins.
+    pub fn verb(self) -> &'static str {
+        if self.dry_run { "would delete" } else { "deleted" }
+    }
 }
 
 /// `uringlog topic`.
@@ -71,6 +121,9 @@ pub enum Topic {
         /// Don't fail for a topic that doesn't exist.
         #[arg(long)]
         if_exists: bool,
+        /// Whether to do it.
+        #[command(flatten)]
+        deletion: Deletion,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -81,7 +134,8 @@ pub enum Topic {
         #[arg(value_parser = parse_topic)]
         name: TopicName,
         /// Number of partitions that it shall have.
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+        #[arg(long, alias = "partitions", value_name = "N",
+              value_parser = clap::value_parser!(i32).range(1..))]
         total: i32,
         /// The server.
         #[command(flatten)]
@@ -95,10 +149,11 @@ pub enum Topic {
         #[arg(value_parser = parse_topic)]
         name: TopicName,
         /// A config and its value. May be repeated.
-        #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
+        #[arg(long = "config", short = 'c', visible_alias = "set", alias = "add-config",
+              value_name = "NAME=VALUE", value_parser = parse_pair)]
         set: Vec<(String, String)>,
         /// A config that goes back to its default. May be repeated.
-        #[arg(long, value_name = "NAME")]
+        #[arg(long, alias = "delete-config", value_name = "NAME")]
         unset: Vec<String>,
         /// The server.
         #[command(flatten)]
@@ -110,11 +165,14 @@ pub enum Topic {
         #[arg(value_parser = parse_topic)]
         name: TopicName,
         /// Partition [default: all].
-        #[arg(long, value_name = "P", value_parser = parse_partition)]
+        #[arg(long, short, value_name = "P", value_parser = parse_partition)]
         partition: Option<PartitionId>,
         /// First offset that stays: earliest, latest, an offset, or a time.
         #[arg(long, value_name = "WHERE", value_parser = parse_from)]
         before: From,
+        /// Whether to do it.
+        #[command(flatten)]
+        deletion: Deletion,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -134,7 +192,7 @@ pub struct CreateTopic {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
     /// A config of the topic. May be repeated.
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(long, short, visible_alias = "set", value_name = "NAME=VALUE", value_parser = parse_pair)]
     pub config: Vec<(String, String)>,
     /// Don't fail for a topic that exists.
     #[arg(long)]
@@ -147,24 +205,28 @@ pub struct CreateTopic {
 /// `uringlog produce`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Produce {
-    /// Topic to send to.
+    /// Topic to send to (or -t, --topic); a missing one is created if the broker allows that.
     #[arg(value_parser = parse_topic)]
     pub topic: TopicName,
-    /// Partition [default: by key, or one after the other without keys].
+    /// Partition [default: by key; without keys one after the other, from a random one on].
     #[arg(long, short, value_name = "P", value_parser = parse_partition)]
     pub partition: Option<PartitionId>,
-    /// What separates key and value in a line; without it lines have no keys.
-    #[arg(long, short = 'K', value_name = "S",
-          value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub key_separator: Option<String>,
+    /// Fail where the topic is missing.
+    #[arg(long)]
+    pub no_create: bool,
+    /// How lines become records.
+    #[command(flatten)]
+    pub format: LineFormat,
     /// A header of every record. May be repeated.
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_pair)]
     pub header: Vec<(String, String)>,
     /// Whose acknowledgement to wait for.
-    #[arg(long, value_enum, default_value_t = Acks::All)]
+    #[arg(long, alias = "request-required-acks", allow_negative_numbers = true, value_enum,
+          default_value_t = Acks::All)]
     pub acks: Acks,
     /// Compression of batches.
-    #[arg(long, short = 'z', value_enum, default_value_t = Codec::None)]
+    #[arg(long, short = 'z', alias = "compression-codec", value_enum,
+          default_value_t = Codec::None)]
     pub codec: Codec,
     /// Size at which a batch is sent.
     #[arg(long, value_name = "N", default_value_t = 262_144,
@@ -176,9 +238,37 @@ pub struct Produce {
     /// The server.
     #[command(flatten)]
     pub server: Bootstrap,
-    /// File of lines, - for standard input.
+    /// Files of lines, - for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
-    pub file: Input,
+    pub files: Vec<Input>,
+}
+
+/// How `produce` makes records of its input.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct LineFormat {
+    /// What separates key and value in a line; \t, \0, \xHH and \\ are escapes. A line without it
+    /// is an error, an empty one is skipped.
+    #[arg(long, short = 'K', value_name = "S", value_parser = parse_separator)]
+    pub key_separator: Option<Box<[u8]>>,
+    /// Send a line without the separator as a record without a key.
+    #[arg(long, requires = "key_separator")]
+    pub allow_missing_key: bool,
+    /// The key of every record.
+    #[arg(long, short, conflicts_with = "key_separator")]
+    pub key: Option<String>,
+    /// Send an empty value or key as null. A null value is a tombstone: it deletes its key from a
+    /// compacted topic.
+    #[arg(long, short = 'Z', alias = "tombstone")]
+    pub null_empty: bool,
+    /// Send a value or key that is this text as null.
+    #[arg(long, value_name = "TEXT", conflicts_with = "null_empty")]
+    pub null_marker: Option<String>,
+    /// Keep every byte but the newline: also a carriage return before it, and a byte order mark.
+    #[arg(long)]
+    pub raw: bool,
+    /// Send each file as one record, byte for byte.
+    #[arg(long, conflicts_with = "key_separator")]
+    pub whole: bool,
 }
 
 /// Where lines come from.
@@ -188,6 +278,15 @@ pub enum Input {
     StandardInput,
     /// A file.
     File(PathBuf),
+}
+
+impl fmt::Display for Input {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Input::StandardInput => f.write_str("standard input"),
+            Input::File(path) => path.display().fmt(f),
+        }
+    }
 }
 
 impl FromStr for Input {
@@ -202,6 +301,7 @@ impl FromStr for Input {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Acks {
     /// All replicas in sync; here the same as 1.
+    #[value(alias = "-1")]
     All,
     /// The leader.
     #[value(name = "1")]
@@ -251,7 +351,7 @@ impl std::convert::From<Codec> for batch::Codec {
 /// `uringlog consume`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Consume {
-    /// Topics to read.
+    /// Topics to read (or -t, --topic).
     #[arg(value_name = "TOPIC", required = true, value_parser = parse_topic)]
     pub topics: Vec<TopicName>,
     /// Partition of each topic [default: all].
@@ -260,23 +360,31 @@ pub struct Consume {
     /// Where to begin: earliest, latest, an offset, or a time: @ and milliseconds since the epoch,
     /// 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00), 15m (ago). With --group:
     /// where partitions begin that the group has committed nothing of.
-    #[arg(long, short, value_name = "WHERE", default_value = "earliest", value_parser = parse_from)]
+    #[arg(long, short, visible_short_alias = 'o', alias = "offset", value_name = "WHERE",
+          default_value = "earliest", value_parser = parse_from)]
     pub from: From,
+    /// The same as --from earliest.
+    #[arg(long, conflicts_with = "from")]
+    pub from_beginning: bool,
+    /// Stop at the end, which is the default; kcat needs to be told.
+    #[arg(short, hide = true, conflicts_with = "follow")]
+    pub exit: bool,
     /// Leave out records from this offset or time on, in the forms of --from.
     #[arg(long, value_name = "WHERE", value_parser = parse_until)]
     pub until: Option<Until>,
     /// Stop after so many records.
-    #[arg(long, short = 'n', value_name = "N")]
+    #[arg(long, short = 'n', short_alias = 'c', visible_alias = "max-messages", value_name = "N")]
     pub count: Option<u64>,
     /// Wait for more records at the end instead of stopping.
     #[arg(long, short = 'F')]
     pub follow: bool,
     /// Which records of transactions to print.
-    #[arg(long, value_enum, default_value_t = IsolationChoice::ReadUncommitted)]
+    #[arg(long, alias = "isolation-level", value_enum,
+          default_value_t = IsolationChoice::ReadUncommitted)]
     pub isolation: IsolationChoice,
     /// Read as a member of this group: partitions are shared with other members, and what was
     /// printed is committed.
-    #[arg(long, short, value_name = "GROUP", conflicts_with = "partition",
+    #[arg(long, short, short_alias = 'G', value_name = "GROUP", conflicts_with = "partition",
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub group: Option<String>,
     /// How members of the group speak to the broker [default: classic].
@@ -312,8 +420,10 @@ pub struct Consume {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum IsolationChoice {
     /// All records.
+    #[value(alias = "read_uncommitted")]
     ReadUncommitted,
     /// Records of transactions only once they are committed.
+    #[value(alias = "read_committed")]
     ReadCommitted,
 }
 
@@ -369,10 +479,30 @@ pub enum With {
 }
 
 fn parse_bootstrap(text: &str) -> Result<String, String> {
-    for one in text.split(',') {
-        one.trim().parse::<HostPort>()?;
+    let default: HostPort = ADDRESS_DEFAULT.parse()?;
+    let address = |text: &str| {
+        let text = match text.trim().split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => rest,
+            _ => text.trim(),
+        };
+        let whole = if text.parse::<u64>().is_ok() {
+            format!("{}:{text}", default.host)
+        } else if text.ends_with(']') || !text.contains(':') {
+            format!("{text}:{}", default.port)
+        } else {
+            text.to_owned()
+        };
+        whole.parse::<HostPort>().map(|_| whole)
+    };
+    Ok(text.split(',').map(address).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn parse_separator(text: &str) -> Result<Box<[u8]>, String> {
+    match record_format::unescaped(text) {
+        bytes if bytes.is_empty() => Err("a separator can't be empty".to_owned()),
+        bytes if bytes.contains(&b'\n') => Err("a newline ends the record".to_owned()),
+        bytes => Ok(bytes.into()),
     }
-    Ok(text.to_owned())
 }
 
 pub(super) fn parse_topic(text: &str) -> Result<TopicName, String> {

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::clients::Server;
+use super::clients::{Deletion, Server};
 use crate::cli::group::selection::Selection;
-use crate::cli::time::{Span, When};
+use crate::inspect::time::{Span, When};
 
 /// `uringlog group`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Group {
-    /// List groups.
+    /// List groups, each with its lag.
     #[command(visible_alias = "ls")]
     List {
         /// Only groups in this state, such as Stable or Empty.
@@ -25,6 +25,9 @@ pub enum Group {
     Describe {
         /// Their names; without one, all groups.
         groups: Vec<String>,
+        /// As Kafka's tool asks for all.
+        #[arg(long, hide = true, conflicts_with = "groups")]
+        all_groups: bool,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -46,6 +49,9 @@ pub enum Group {
         /// Their names.
         #[arg(required = true)]
         groups: Vec<String>,
+        /// Whether to do it.
+        #[command(flatten)]
+        deletion: Deletion,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -55,8 +61,11 @@ pub enum Group {
         /// Its name.
         group: String,
         /// Topic, or topic and partitions: t, t:0, t:0,2-4. May be repeated.
-        #[arg(long, value_name = "TOPIC[:P,...]", required = true)]
+        #[arg(long, short, value_name = "TOPIC[:P,...]", required = true)]
         topic: Vec<Selection>,
+        /// Whether to do it.
+        #[command(flatten)]
+        deletion: Deletion,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -74,7 +83,7 @@ pub struct Reset {
     /// Its name.
     pub group: String,
     /// Topic, or topic and partitions: t, t:0, t:0,2-4. May be repeated.
-    #[arg(long, value_name = "TOPIC[:P,...]")]
+    #[arg(long, short, value_name = "TOPIC[:P,...]")]
     pub topic: Vec<Selection>,
     /// All topics that the group has offsets in.
     #[arg(long)]
@@ -93,7 +102,7 @@ pub struct Reset {
     pub to_offset: Option<i64>,
     /// To the first record of this time or later: 2026-11-30T14:00 (UTC, unless it ends in an
     /// offset such as +01:00), @ and milliseconds since the epoch, or 15m (ago).
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, alias = "to-datetime", value_name = "TIME")]
     pub to_time: Option<When>,
     /// To the first record that is younger than this: 90s, 15m, 2h, 1d, or PT1H30M.
     #[arg(long, value_name = "DURATION")]
@@ -111,7 +120,7 @@ pub struct Reset {
     #[arg(long)]
     pub dry_run: bool,
     /// Print lines TOPIC,PARTITION,OFFSET for --from-file instead of a table.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, alias = "export", conflicts_with = "json")]
     pub csv: bool,
     /// The server.
     #[command(flatten)]

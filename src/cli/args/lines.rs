@@ -58,9 +58,17 @@ fn what_is_wrong_is_said() {
         ("topic create a/b", "Topic name is invalid"),
         ("topic create t --partitions 0", "0 is not in 1"),
         ("topic create t --config x", "not NAME=VALUE"),
-        ("topic alter t", "--set"),
+        ("topic alter t", "--config"),
         ("topic trim t", "--before"),
-        ("topic list --bootstrap box", "is not HOST:PORT"),
+        ("topic list --bootstrap SSL://box:1", "is not HOST:PORT"),
+        ("topic list --bootstrap 99999", "is no port"),
+        ("topic --delete --list --topic t", "unexpected argument"),
+        ("produce t --property parse.key=true", "--key-separator"),
+        ("produce t -K \\n", "a newline ends the record"),
+        ("consume t --from-beginning --from latest", "cannot be used with"),
+        ("config describe --entity-type topics", "topic/NAME"),
+        ("topic alter t --colour", "unexpected argument"),
+        ("topic delete --force", "unexpected argument"),
         ("topic list --bootstrap box:1,:2", "is not HOST:PORT"),
         ("serve --shards 0", "0 is not in 1..=256"),
         ("serve --engine fast", "auto, uring, plain-file"),
@@ -94,5 +102,28 @@ fn what_is_wrong_is_said() {
     ] {
         let error = parsed(line).expect_err(line);
         assert!(error.contains(part), "{line}: {error}");
+        assert!(!error.contains("as a value"), "{line}: {error}");
     }
+}
+
+#[test]
+fn other_spellings_mean_the_same() {
+    for (theirs, ours) in [
+        ("produce --bootstrap-server box --topic t", "produce t -b box:9092"),
+        ("produce a.txt -t t --broker-list PLAINTEXT://b:1", "produce t a.txt -b b:1"),
+        ("health -b 9093,[::1]", "health -b 127.0.0.1:9093,[::1]:9092"),
+        ("consume --topic=t -o beginning --max-messages 1", "consume t -n 1"),
+        ("consume -t t -t u -o end -G g", "consume t u --from latest -g g"),
+        ("consume t --isolation-level read_committed", "consume t --isolation read-committed"),
+        ("topics -b b:1 --create --topic t --set a=b", "topic create t -b b:1 --config a=b"),
+        ("topic alter --topic t --config a=b", "topic alter t --set a=b"),
+        ("config describe --topic t", "config describe topic/t"),
+        ("config set --config a=b --broker 1", "config set broker/1 a=b"),
+        ("consumer-groups --describe --members --group g", "group members g"),
+        ("groups --reset-offsets -g g -t t --to-latest", "group reset g --topic t --to-latest"),
+    ] {
+        assert_eq!(parsed(theirs), Ok(parsed(ours).expect(ours)), "{theirs}");
+    }
+    parsed("consume --topic t --from-beginning -e").expect("both are the default");
+    assert_ne!(parsed("consume -- -t u").expect("two topics"), parsed("consume u").expect("one"));
 }

@@ -11,9 +11,11 @@ mod summary;
 use std::io::Write;
 
 use super::args;
-use super::command::CommandError;
-use super::output::Output;
-use crate::client::{Client, ClientOptions};
+use super::command::{self, CommandError};
+use crate::units::usize_of;
+
+/// What a batch of one record holds beside the value.
+const FRAMING_BYTES_MAX: u32 = 100;
 
 /// Runs the command; SIGINT ends the measurement and shows what there is.
 ///
@@ -22,10 +24,13 @@ use crate::client::{Client, ClientOptions};
 pub async fn run(action: &args::Bench, out: &mut impl Write) -> Result<(), CommandError> {
     let (args::Bench::Produce(args::bench::BenchProduce { server, .. })
     | args::Bench::Consume(args::bench::BenchConsume { server, .. })) = action;
-    let output = Output::of_process(server.json, server.color);
-    let client = Client::connect(&server.server.bootstrap, ClientOptions::default()).await?;
+    let output = server.output();
+    let client = server.server.connect().await?;
     let summary = match action {
-        args::Bench::Produce(options) => produce::run(&client, options).await?,
+        args::Bench::Produce(options) => produce::run(&client, options).await.map_err(|error| {
+            let batch_bytes = options.batch_bytes.max(options.size + FRAMING_BYTES_MAX);
+            command::advise_producer(error, &options.topic, usize_of(batch_bytes.into()))
+        })?,
         args::Bench::Consume(options) => consume::run(&client, options).await?,
     };
     summary.show((&output, out))

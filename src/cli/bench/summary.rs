@@ -141,7 +141,7 @@ mod tests {
 LATENCY       p50       p90       p99    p99.9   p99.99      max
 record   0.500 ms  0.500 ms  0.500 ms  20.0 ms  20.0 ms  20.0 ms
 ";
-        assert_eq!(summary.table().render(false, false), expected);
+        assert_eq!(summary.table().render(false, None), expected);
         let json = summary.json();
         assert_eq!(json["latency_us"]["p99"], 500);
         assert_eq!(json["records_per_second"], 2000.0);

@@ -13,6 +13,7 @@ use crate::client::{
     Isolation, decode_fetched, encode_fetch,
 };
 use crate::format::batch::{BatchError, BatchHeader};
+use crate::format::stored;
 use crate::units::usize_of;
 
 /// Bytes of one partition in one answer, but for a first batch that is larger.
@@ -155,7 +156,7 @@ impl<'a> Iterator for Batches<'a> {
     type Item = Result<(BatchHeader, &'a [u8]), BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let header = match BatchHeader::decode(self.rest) {
+        let header = match stored::header(self.rest) {
             Ok(header) => header,
             Err(BatchError::Truncated { .. }) => return None,
             Err(error) => {

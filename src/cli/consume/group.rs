@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use console::Term;
 use tokio::time::Instant;
 
 use super::follower::{Chunk, Cursor, Source};
@@ -16,11 +17,12 @@ use super::reading::Reading;
 use super::{ConsumeOptions, GroupOptions, end, latest, start_one};
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::group::lag;
-use crate::cli::output::say;
+use crate::cli::misspelt;
+use crate::cli::output::{self, say};
 use crate::cli::topic;
 use crate::client::member::decide::{Verdict, verdict};
 use crate::client::member::{Happening, Member, MemberOptions};
-use crate::client::{Client, ClientError, ClientOptions, Committed, TopicPartition, timestamp};
+use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
 
 /// Pause between commits, as in Kafka's consumer.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
@@ -61,11 +63,15 @@ pub(super) async fn run<W: Write>(
     for topic in &own.options.topics {
         topic::find(&own.client, topic).await?;
     }
+    if Term::stderr().is_term() {
+        announce(&own.client, &own.group.id).await;
+    }
     let mut member_options = MemberOptions::new(&own.group.id, &own.options.topics);
     member_options.instance.clone_from(&own.group.instance);
     member_options.protocol.clone_from(&own.group.protocol);
-    let fetching = Client::connect(&own.options.bootstrap, ClientOptions::default()).await?;
-    let mut member = Member::start(&own.options.bootstrap, member_options).await?;
+    let fetching = own.client.sibling(own.client.options().clone()).await?;
+    let committing = own.client.sibling(own.client.options().clone()).await?;
+    let mut member = Member::start_with(committing, member_options).await?;
     let mut reader =
         Reader { own, fetching, reading: None, positions: BTreeMap::new(), nothing_until: None };
     let read = tokio::select! {
@@ -86,6 +92,15 @@ pub(super) async fn run<W: Write>(
     read?;
     shown?;
     Ok(left?)
+}
+
+/// A broker keeps the first member waiting for others, which looks like a hang.
+async fn announce(client: &Client, group: &str) {
+    let (new, hint) = match client.describe_group(group).await {
+        Ok(None) => ("new ", misspelt::group_hint(client, group).await),
+        Ok(Some(_)) | Err(_) => ("", String::new()),
+    };
+    say(&format!("joining {new}group {group}, which can take a few seconds{hint}"));
 }
 
 impl Reader<'_> {
@@ -225,7 +240,7 @@ impl Reader<'_> {
             let at = TopicPartition::new(&one.topic, one.partition);
             one.position = self.positions.get(&at).map(|it| it.next);
         }
-        say(lag::table(&[(found, lags)]).render(false, false).trim_end());
+        say(lag::table(&[(found, lags)]).render(false, output::width(&Term::stderr())).trim_end());
         Ok(())
     }
 

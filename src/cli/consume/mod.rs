@@ -26,14 +26,15 @@ use super::args::clients::With;
 use super::command::{CommandError, Interrupt};
 use super::record_format::RecordFormat;
 use super::{time, topic};
+use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
-use crate::client::{Asker, Client, ClientOptions, Isolation, TopicPartition, timestamp};
+use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
 pub struct ConsumeOptions {
-    /// Brokers to begin with, `host:port` separated by commas.
-    pub bootstrap: String,
+    /// The server.
+    pub server: Bootstrap,
     /// The topics, each once.
     pub topics: Vec<String>,
     /// One partition; all of them without one.
@@ -81,7 +82,7 @@ pub struct GroupOptions {
 /// [`CommandError`].
 pub async fn run(options: &ConsumeOptions, out: &mut impl Write) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::install()?;
-    let client = Client::connect(&options.bootstrap, ClientOptions::default()).await?;
+    let client = options.server.connect().await?;
     let before = match options.until {
         Some(Until::Time(when)) => Some(when.ms(time::now_ms())),
         Some(Until::Offset(_)) | None => None,
@@ -208,7 +209,7 @@ mod tests {
 
     fn options(until: Option<Until>, follow: bool) -> ConsumeOptions {
         ConsumeOptions {
-            bootstrap: String::new(),
+            server: Bootstrap { bootstrap: String::new(), command_config: None },
             topics: vec!["t".to_owned()],
             partition: None,
             from: From::Earliest,

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use crate::cli::command::CommandError;
-use crate::cli::time::When;
+use crate::inspect::time::When;
 
 /// Where to begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,8 +24,8 @@ impl FromStr for From {
     /// `earliest`, `latest`, an offset, or a time.
     fn from_str(text: &str) -> Result<From, CommandError> {
         let parsed = match text {
-            "earliest" => Some(From::Earliest),
-            "latest" => Some(From::Latest),
+            "earliest" | "beginning" => Some(From::Earliest),
+            "latest" | "end" => Some(From::Latest),
             _ => offset(text).map(From::Offset).or_else(|| text.parse().ok().map(From::Time)),
         };
         parsed.ok_or_else(|| wrong(text, "begin: earliest, latest, OFFSET"))

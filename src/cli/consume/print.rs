@@ -10,9 +10,9 @@ use super::aborted::Aborted;
 use super::follower::{Batches, Chunk};
 use crate::cli::command::CommandError;
 use crate::cli::record_format::{Located, RecordFormat};
-use crate::format::batch::{BatchHeader, HEADER_BYTES, check_crc};
-use crate::format::codec;
+use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
+use crate::format::stored::{self, check_crc};
 use crate::units::{ByteCount, u64_of};
 
 /// Unpacked size of a batch, against bombs.
@@ -63,10 +63,9 @@ impl<W: Write> Printer<'_, W> {
         position: &mut i64,
     ) -> Result<(), CommandError> {
         check_crc(header, bytes).map_err(|error| wrong(chunk, &error))?;
-        let codec = header.codec().map_err(|error| wrong(chunk, &error))?;
-        let payload = codec::decompress(codec, &bytes[HEADER_BYTES..], BATCH_BYTES_MAX)
-            .map_err(|error| wrong(chunk, &error))?;
-        for record in RecordsIter::new(header, &payload) {
+        let (header, payload) =
+            stored::unpack(header, bytes, BATCH_BYTES_MAX).map_err(|error| wrong(chunk, &error))?;
+        for record in RecordsIter::new(&header, &payload) {
             let record = record.map_err(|error| wrong(chunk, &error))?;
             let offset = header.base_offset.saturating_add(i64::from(record.offset_delta));
             let is_wanted =

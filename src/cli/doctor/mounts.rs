@@ -16,6 +16,20 @@ pub struct Mount {
 }
 
 impl Mount {
+    /// What speaks against keeping records here.
+    pub fn warnings(&self) -> impl Iterator<Item = &'static str> {
+        let has = |names: [&str; 2]| self.options.split(',').any(|it| names.contains(&it));
+        let all = [
+            (self.is_read_only(), "read-only - nothing can be stored here"),
+            (self.is_memory(), "in memory - nothing here survives a restart of the host"),
+            (self.is_remote(), "over a network - use a local disk"),
+            (self.kind == "overlay", "an overlay - it goes with its container: use a volume"),
+            (has(["volatile", "fsync=volatile"]), "volatile - syncs do nothing here"),
+            (has(["nobarrier", "barrier=0"]), "no barriers - syncs end in the disk's cache"),
+        ];
+        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
+    }
+
     /// Whether nothing can be written.
     pub fn is_read_only(&self) -> bool {
         self.options.split(',').any(|option| option == "ro")
@@ -73,6 +87,17 @@ fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mounts_that_lose_what_was_synced_are_warned_of() {
+        let check = |back: &str| {
+            let mount = parse(&format!("1 1 0:1 / / rw - {back}")).expect("a line");
+            mount.warnings().filter_map(|it| it.split(" - ").next()).collect::<Vec<_>>()
+        };
+        assert_eq!(check("overlay overlay rw,fsync=volatile"), ["an overlay", "volatile"]);
+        assert_eq!(check("ext4 /dev/sda rw,nobarrier"), ["no barriers"]);
+        assert_eq!(check("ext4 /dev/sda rw,barrier=1"), [""; 0]);
+    }
 
     const MOUNTINFO: &str = "\
 27 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw,discard

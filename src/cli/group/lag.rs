@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
-use crate::client::{Asker, Client, GroupDescription, TopicPartition, timestamp};
+use crate::client::{Asker, Broker, Client, GroupDescription, TopicPartition, timestamp};
 
 /// A partition that a group reads or has offsets of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,6 +32,40 @@ impl Lag {
     pub(in crate::cli) fn lag(&self) -> Option<i64> {
         let from = self.committed?.max(self.log_start.unwrap_or(0));
         Some((self.high_watermark? - from).max(0))
+    }
+}
+
+/// The lag of a whole group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::cli) struct Total {
+    /// Of the partitions whose lag is known, if there are any.
+    pub known: Option<i64>,
+    /// Whether the others are empty.
+    is_complete: bool,
+}
+
+impl Total {
+    pub(in crate::cli) fn of(lags: &[Lag]) -> Total {
+        let is_empty = |one: &Lag| one.log_start.is_some() && one.log_start == one.high_watermark;
+        Total {
+            known: lags.iter().filter_map(Lag::lag).reduce(i64::saturating_add),
+            is_complete: lags.iter().all(|one| one.lag().is_some() || is_empty(one)),
+        }
+    }
+
+    /// None where a part is unknown: a sum without it would keep an alert quiet.
+    pub(in crate::cli) fn exact(self) -> Option<i64> {
+        self.known.filter(|_| self.is_complete)
+    }
+
+    /// `60`, `60+` for at least so many, or a dash.
+    pub(super) fn cell(self) -> Cell {
+        match (self.known, self.is_complete) {
+            (None, _) => Cell::known(None),
+            (Some(0), true) => Cell::from(0).toned(Tone::Good),
+            (Some(lag), true) => Cell::from(lag).toned(Tone::Warning),
+            (Some(lag), false) => Cell::from(format!("{lag}+")).toned(Tone::Warning),
+        }
     }
 }
 
@@ -103,18 +137,19 @@ async fn with_leader(
 
 /// The table of one group or of several.
 pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
+    let has_positions = groups.iter().flat_map(|it| &it.1).any(|one| one.position.is_some());
     let mut table = Table::new(&[
         left("GROUP"),
         left("TOPIC"),
         right("PARTITION"),
-        right("LOG-START"),
-        right("COMMITTED"),
-        right("POSITION"),
-        right("HIGH-WATERMARK"),
-        right("LOG-END"),
+        right("LOG-START").optional(6),
+        right("COMMITTED").optional(1),
+        right("POSITION").optional(if has_positions { 3 } else { 8 }),
+        right("HIGH-WATERMARK").optional(2),
+        right("LOG-END").optional(7),
         right("LAG"),
-        left("MEMBER"),
-        left("HOST"),
+        left("MEMBER").optional(4).shortened(),
+        left("HOST").optional(5),
     ]);
     for (group, lags) in groups {
         for one in lags {
@@ -128,11 +163,7 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
                 Cell::known(one.position),
                 Cell::known(one.high_watermark),
                 Cell::known(one.log_end),
-                Cell::known(one.lag()).toned(match one.lag() {
-                    Some(0) => Tone::Good,
-                    Some(_) => Tone::Warning,
-                    None => Tone::Dim,
-                }),
+                Total::of(std::slice::from_ref(one)).cell(),
                 Cell::from(member),
                 Cell::from(host),
             ]);
@@ -142,7 +173,7 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
 }
 
 /// The same for programs.
-pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)]) -> Value {
+pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[Broker]) -> Value {
     let partition = |one: &Lag| {
         json!({
             "topic": one.topic,
@@ -164,8 +195,11 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)]) -> Value {
             "state": group.state,
             "assignor": group.assignor,
             "coordinator": group.coordinator,
+            "coordinator_id": super::coordinator_id(group, brokers),
+            "coordinator_address": group.coordinator,
             "members": group.members.len(),
-            "lag": lags.iter().filter_map(Lag::lag).sum::<i64>(),
+            "lag": Total::of(lags).exact(),
+            "known_lag": Total::of(lags).known,
             "partitions": lags.iter().map(partition).collect::<Vec<_>>(),
         })
     };
@@ -200,6 +234,20 @@ mod tests {
     }
 
     #[test]
+    fn a_total_is_exact_or_says_that_it_is_not() {
+        let check = |lags: &[Lag], exact, shown: &str| {
+            assert_eq!(Total::of(lags).exact(), exact);
+            assert_eq!(Total::of(lags).cell().toned(Tone::Plain), Cell::from(shown));
+        };
+        check(&[], None, "-");
+        check(&[lag(0, None, 10)], None, "-");
+        check(&[lag(0, Some(4), 10), lag(0, Some(1), 2)], Some(7), "7");
+        check(&[lag(0, Some(4), 10), lag(3, None, 3)], Some(6), "6");
+        check(&[lag(0, Some(10), 10), lag(0, None, 3)], None, "0+");
+        check(&[lag(0, Some(10), 10), Lag::default()], None, "0+");
+    }
+
+    #[test]
     fn five_offsets_stand_side_by_side() {
         let group = GroupDescription {
             id: "g".to_owned(),
@@ -212,15 +260,16 @@ mod tests {
         let reader = Some(("m-1".to_owned(), "h".to_owned()));
         let read = Lag { reader, position: Some(42), ..lag(5, Some(40), 100) };
         let groups = [(group, vec![read, Lag { partition: 1, ..lag(0, None, 7) }])];
-        let shown = table(&groups).render(false, false);
+        let shown = table(&groups).render(false, None);
         let lines: Vec<Vec<&str>> =
             shown.lines().map(|line| line.split_whitespace().collect()).collect();
         let names = "GROUP TOPIC PARTITION LOG-START COMMITTED POSITION HIGH-WATERMARK LOG-END LAG";
         assert_eq!(lines[0].join(" "), format!("{names} MEMBER HOST"));
         assert_eq!(lines[1].join(" "), "g t 0 5 40 42 100 101 60 m-1 h");
         assert_eq!(lines[2].join(" "), "g t 1 0 - - 7 8 - - -");
-        let json = json(&groups);
-        assert_eq!(json[0]["lag"], 60);
+        let json = json(&groups, &[]);
+        assert_eq!(json[0]["lag"], Value::Null);
+        assert_eq!(json[0]["known_lag"], 60);
         assert_eq!(json[0]["partitions"][0]["log_end_offset"], 101);
         assert_eq!(json[0]["partitions"][1]["committed_offset"], Value::Null);
     }

@@ -7,19 +7,23 @@ mod reset;
 pub mod selection;
 
 use std::io::Write;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::args;
+use self::lag::Total;
+use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
+use super::{args, misspelt};
 use crate::client::{
-    Client, ClientError, ClientOptions, GroupDescription, GroupListing, GroupMember, TopicPartition,
+    Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
-use crate::units::u64_of;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
+/// How long a list waits for the lag of one group. After such a wait the rest is left unknown.
+const LAG_WAIT: Duration = Duration::from_secs(5);
 
 /// Runs the command.
 ///
@@ -28,8 +32,8 @@ const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
 pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), CommandError> {
     use args::Group as Action;
     let server = server_of(action);
-    let output = Output::of_process(server.json, server.color);
-    let client = Client::connect(&server.server.bootstrap, ClientOptions::default()).await?;
+    let output = server.output();
+    let client = server.server.connect().await?;
     match action {
         Action::List { state, .. } => list(&client, state.as_deref(), (&output, out)).await,
         Action::Describe { groups, .. } => describe(&client, groups, (&output, out)).await,
@@ -38,23 +42,52 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
             if !output.json {
                 output::print(out, &heading(&found))?;
             }
-            output.show(out, &members_table(&found), &members_json(&found))
+            output.show(
+                out,
+                &members_table(&found),
+                &members_json(&found, &brokers(&client).await?),
+            )
         }
         Action::Reset(options) => reset::run(&client, options, (&output, out)).await,
-        Action::Delete { groups, .. } => {
+        Action::Delete { groups, deletion, .. } => {
             for group in groups {
-                client.delete_group(group).await?;
-                let line = format!("deleted group {group}");
-                output.line(out, &line, &json!({"group": group, "deleted": true}))?;
+                match deletion.dry_run {
+                    true => check_empty(&find(&client, group).await?)?,
+                    false => {
+                        misspelt::advised(&client, group, client.delete_group(group).await).await?
+                    }
+                }
+                let line = format!("{} group {group}", deletion.verb());
+                output.line(out, &line, &json!({"group": group, "deleted": !deletion.dry_run}))?;
             }
             Ok(())
         }
-        Action::DeleteOffsets { group, topic, .. } => {
+        Action::DeleteOffsets { group, topic, deletion, .. } => {
             let partitions = reset::selected(&client, topic).await?;
-            let deleted = client.delete_offsets(group, &partitions).await?;
-            show_deleted(group, &deleted, (&output, out))
+            let deleted = match deletion.dry_run {
+                true => Ok(deletable(&find(&client, group).await?, partitions)),
+                false => client.delete_offsets(group, &partitions).await,
+            };
+            let deleted = misspelt::advised(&client, group, deleted).await?;
+            show_deleted(group, &deleted, *deletion, (&output, out))
         }
     }
+}
+
+/// Fails as deleting the group would.
+fn check_empty(group: &GroupDescription) -> Result<(), ClientError> {
+    let code = if group.has_members() { ErrorCode::NonEmptyGroup } else { ErrorCode::None };
+    ClientError::check(code.to_wire(), || format!("delete group {:?}", group.id))
+}
+
+/// The codes that deleting these offsets would be answered with.
+fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(TopicPartition, i16)> {
+    let answer = |at: TopicPartition| {
+        let is_read =
+            group.members.iter().flat_map(|it| &it.assigned).any(|it| it.topic == at.topic);
+        (at, if is_read { ErrorCode::GroupSubscribedToTopic.to_wire() } else { 0 })
+    };
+    wanted.into_iter().map(answer).collect()
 }
 
 fn server_of(action: &args::Group) -> &args::Server {
@@ -73,7 +106,15 @@ fn server_of(action: &args::Group) -> &args::Server {
 async fn find(client: &Client, group: &str) -> Result<GroupDescription, CommandError> {
     let what = || format!("describe group {group:?}");
     let absent = || ClientError::check(NOT_FOUND, what).expect_err("not 0");
-    Ok(client.describe_group(group).await?.ok_or_else(absent)?)
+    misspelt::advised(client, group, client.describe_group(group).await?.ok_or_else(absent)).await
+}
+
+async fn brokers(client: &Client) -> Result<Vec<Broker>, ClientError> {
+    Ok(client.metadata(Some(&[])).await?.brokers)
+}
+
+fn coordinator_id(group: &GroupDescription, brokers: &[Broker]) -> Option<i32> {
+    brokers.iter().find(|broker| broker.address == group.coordinator).map(|broker| broker.id)
 }
 
 async fn list<W: Write>(
@@ -83,25 +124,46 @@ async fn list<W: Write>(
 ) -> Result<(), CommandError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|one| state.is_none_or(|state| one.state.eq_ignore_ascii_case(state)));
-    output.show(out, &groups_table(&groups), &groups_json(&groups))
+    let mut groups: Vec<_> = groups.into_iter().map(|one| (one, Total::default())).collect();
+    for (group, total) in &mut groups {
+        match tokio::time::timeout(LAG_WAIT, total_lag(client, &group.id)).await {
+            Ok(Ok(found)) => *total = found,
+            Ok(Err(error)) => output::say(&format!("warning: a lag is unknown: {error}")),
+            Err(_) => {
+                output::say(&format!(
+                    "warning: no answer; lags from {:?} on are unknown",
+                    group.id
+                ));
+                break;
+            }
+        }
+    }
+    output.show(out, &groups_table(&groups), &groups_json(&groups, &brokers(client).await?))
 }
 
-fn groups_table(groups: &[GroupListing]) -> Table {
+async fn total_lag(client: &Client, group: &str) -> Result<Total, CommandError> {
+    let Some(found) = client.describe_group(group).await? else { return Ok(Total::default()) };
+    Ok(Total::of(&lag::lags(client, &found).await?))
+}
+
+fn groups_table(groups: &[(GroupListing, Total)]) -> Table {
     let mut table = Table::new(&[
         left("GROUP"),
         left("STATE"),
-        left("TYPE"),
-        left("PROTOCOL"),
-        right("COORDINATOR"),
+        left("TYPE").optional(1),
+        left("PROTOCOL").optional(2),
+        right("COORDINATOR").optional(3),
+        right("LAG"),
     ]);
     let or_dash = |text: &str| Cell::from(if text.is_empty() { "-" } else { text });
-    for one in groups {
+    for (one, total) in groups {
         table.row([
             Cell::from(one.id.as_str()),
             or_dash(&one.state).toned(tone(&one.state)),
             or_dash(&one.kind),
             or_dash(&one.protocol_type),
             Cell::from(one.coordinator),
+            total.cell(),
         ]);
     }
     table
@@ -115,15 +177,20 @@ fn tone(state: &str) -> Tone {
     }
 }
 
-fn groups_json(groups: &[GroupListing]) -> Value {
+fn groups_json(groups: &[(GroupListing, Total)], brokers: &[Broker]) -> Value {
     let known = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let group = |one: &GroupListing| {
+    let group = |(one, total): &(GroupListing, Total)| {
+        let coordinator = brokers.iter().find(|broker| broker.id == one.coordinator);
         json!({
             "group": one.id,
             "state": known(&one.state),
             "type": known(&one.kind),
             "protocol_type": known(&one.protocol_type),
             "coordinator": one.coordinator,
+            "coordinator_id": one.coordinator,
+            "coordinator_address": coordinator.map(|broker| &broker.address),
+            "lag": total.exact(),
+            "known_lag": total.known,
         })
     };
     groups.iter().map(group).collect()
@@ -141,29 +208,28 @@ async fn describe<W: Write>(
     }
     let mut groups = Vec::new();
     for name in &names {
-        match find(client, name).await {
-            Ok(group) => {
-                let lags = lag::lags(client, &group).await?;
-                groups.push((group, lags));
-            }
-            // It has gone since it was listed, or is no group of consumers.
-            Err(CommandError::Client(error)) if is_all && error.wire_code() == Some(NOT_FOUND) => {}
-            Err(error) => return Err(error),
-        }
+        let found = match is_all {
+            true => client.describe_group(name).await?,
+            false => Some(find(client, name).await?),
+        };
+        // It may have gone since it was listed, or be no group of consumers.
+        let Some(group) = found else { continue };
+        let lags = lag::lags(client, &group).await?;
+        groups.push((group, lags));
     }
     if !output.json && !is_all {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;
     }
-    output.show(out, &lag::table(&groups), &lag::json(&groups))
+    output.show(out, &lag::table(&groups), &lag::json(&groups, &brokers(client).await?))
 }
 
 fn heading(group: &GroupDescription) -> String {
-    let (id, state, kind) = (&group.id, &group.state, group.kind);
-    let members = output::counted(u64_of(group.members.len()), ("member", "members"));
+    let (id, state, kind) = (output::printable(&group.id), &group.state, group.kind);
+    let members = output::plural(group.members.len(), "member");
     let assignor = match group.assignor.as_str() {
         "" => String::new(),
-        assignor => format!(", assignor {assignor}"),
+        assignor => format!(", assignor {}", output::printable(assignor)),
     };
     let coordinator = &group.coordinator;
     format!("group {id} ({kind}): {state}, {members}{assignor}, coordinator {coordinator}\n")
@@ -171,11 +237,11 @@ fn heading(group: &GroupDescription) -> String {
 
 fn members_table(group: &GroupDescription) -> Table {
     let mut table = Table::new(&[
-        left("MEMBER"),
-        left("INSTANCE"),
-        left("CLIENT"),
-        left("HOST"),
-        right("PARTITIONS"),
+        left("MEMBER").shortened(),
+        left("INSTANCE").optional(3),
+        left("CLIENT").optional(2),
+        left("HOST").optional(1),
+        right("PARTITIONS").optional(4),
         left("ASSIGNED"),
     ]);
     for one in &group.members {
@@ -208,7 +274,7 @@ fn short(partitions: &[TopicPartition]) -> String {
     topics.map(topic).collect::<Vec<_>>().join(" ")
 }
 
-fn members_json(group: &GroupDescription) -> Value {
+fn members_json(group: &GroupDescription, brokers: &[Broker]) -> Value {
     let partition = |at: &TopicPartition| json!({"topic": at.topic, "partition": at.partition});
     let member = |one: &GroupMember| {
         json!({
@@ -225,6 +291,8 @@ fn members_json(group: &GroupDescription) -> Value {
         "state": group.state,
         "assignor": group.assignor,
         "coordinator": group.coordinator,
+        "coordinator_id": coordinator_id(group, brokers),
+        "coordinator_address": group.coordinator,
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
     })
 }
@@ -233,6 +301,7 @@ fn members_json(group: &GroupDescription) -> Value {
 fn show_deleted<W: Write>(
     group: &str,
     deleted: &[(TopicPartition, i16)],
+    deletion: Deletion,
     (output, out): (&Output, &mut W),
 ) -> Result<(), CommandError> {
     for (at, code) in deleted {
@@ -243,8 +312,9 @@ fn show_deleted<W: Write>(
     let all: Vec<_> = deleted.iter().map(|(at, _)| at.clone()).collect();
     let json: Vec<_> =
         all.iter().map(|at| json!({"topic": at.topic, "partition": at.partition})).collect();
-    let line = format!("deleted offsets of group {group}: {}", short(&all));
-    output.line(out, &line, &json!({"group": group, "deleted": json}))
+    let line = format!("{} offsets of group {group}: {}", deletion.verb(), short(&all));
+    let field = if deletion.dry_run { "would_delete" } else { "deleted" };
+    output.line(out, &line, &json!({"group": group, field: json}))
 }
 
 #[cfg(test)]
@@ -261,13 +331,14 @@ mod tests {
             coordinator: 1,
         };
         let groups = [listing("flights", "Stable", "classic"), listing("old", "", "")];
+        let groups = groups.map(|one| (one, Total::default()));
         let expected = "\
-GROUP    STATE   TYPE     PROTOCOL  COORDINATOR
-flights  Stable  classic  consumer            1
-old      -       -        consumer            1
+GROUP    STATE   TYPE     PROTOCOL  COORDINATOR  LAG
+flights  Stable  classic  consumer            1    -
+old      -       -        consumer            1    -
 ";
-        assert_eq!(groups_table(&groups).render(false, false), expected);
-        assert_eq!(groups_json(&groups)[1]["state"], Value::Null);
+        assert_eq!(groups_table(&groups).render(false, None), expected);
+        assert_eq!(groups_json(&groups, &[])[1]["state"], Value::Null);
     }
 
     #[test]
@@ -300,7 +371,7 @@ MEMBER  INSTANCE  CLIENT  HOST      PARTITIONS  ASSIGNED
 m-1     -         app     10.0.0.1           2  t:0-1
 m-2     i         app     10.0.0.1           0
 ";
-        assert_eq!(members_table(&group).render(false, false), expected);
+        assert_eq!(members_table(&group).render(false, None), expected);
         let head = "group g (classic): Stable, 2 members, assignor range, coordinator h:1\n";
         assert_eq!(heading(&group), head);
     }

@@ -9,7 +9,7 @@ use super::selection::{Selection, parse_plan};
 use crate::cli::args::group::Reset;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
-use crate::cli::{time, topic};
+use crate::cli::{misspelt, time, topic};
 use crate::client::{
     Asker, Client, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
@@ -110,6 +110,10 @@ pub(super) async fn run<W: Write>(
 ) -> Result<(), CommandError> {
     if let Some(group) = client.describe_group(&options.group).await? {
         check_idle(&group)?;
+    } else {
+        // Offsets may be set for a group that is still to come, but the name may be a slip.
+        let hint = misspelt::group_hint(client, &options.group).await;
+        output::say(&format!("there is no group {} yet{hint}", options.group));
     }
     let committed = client.committed_offsets(&options.group).await?;
     let goals = goals(client, options, &committed).await?;
@@ -134,8 +138,11 @@ pub(super) async fn run<W: Write>(
         return output::print(out, &csv(&planned));
     }
     output.show(out, &table(&planned), &json(&options.group, &planned, options.execute))?;
-    if !options.execute && !output.json {
-        output::say("nothing was changed; add --execute to do it");
+    if !output.json {
+        output::say(&match options.execute {
+            true => format!("{} set", output::plural(planned.len(), "offset")),
+            false => "nothing was changed; add --execute to do it".to_owned(),
+        });
     }
     Ok(())
 }
@@ -279,7 +286,7 @@ fn table(planned: &[Planned]) -> Table {
         right("PARTITION"),
         right("BEFORE"),
         right("AFTER"),
-        right("CHANGE"),
+        right("CHANGE").optional(1),
         left("NOTE"),
     ]);
     for one in planned {
@@ -394,7 +401,7 @@ t              0      40     10     -30
 t              1       -    100       -  no record is that young
 t              2       7      7       0
 ";
-        assert_eq!(table(&planned).render(false, false), expected);
+        assert_eq!(table(&planned).render(false, None), expected);
         let read = parse_plan(&csv(&planned), "g").expect("it reads what it writes");
         let expected: Vec<_> = planned.iter().map(|one| (one.at.clone(), one.after)).collect();
         assert_eq!(read, expected);

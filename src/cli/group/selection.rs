@@ -71,7 +71,7 @@ impl Selection {
 pub fn parse_plan(text: &str, group: &str) -> Result<Vec<(TopicPartition, i64)>, String> {
     let mut plan = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        let line = line.trim();
+        let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -128,6 +128,7 @@ mod tests {
         let plan = parse_plan("# saved\nt,1,20\n\n\"g\",\"t\",0,10\n", "g").expect("fine");
         let expected = [(TopicPartition::new("t", 0), 10), (TopicPartition::new("t", 1), 20)];
         assert_eq!(plan, expected);
+        assert_eq!(parse_plan("\u{feff}t,0,10\r\nt,1,20\r\n", "g"), Ok(plan));
         for (bad, why) in [
             ("t,1", "not TOPIC,PARTITION,OFFSET"),
             ("h,t,0,1", "another group"),

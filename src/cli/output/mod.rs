@@ -6,11 +6,14 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use console::Term;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 
 pub use self::table::{Cell, Column, Table, Tone, left, right};
 use super::command::CommandError;
+use crate::format::text::steers;
+pub use crate::inspect::words::plural;
 
 /// `--color`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -23,11 +26,6 @@ pub enum ColourChoice {
     Never,
 }
 
-/// So many of a thing.
-pub fn plural(count: usize, thing: &str) -> String {
-    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
-}
-
 /// How to print.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Output {
@@ -35,8 +33,8 @@ pub struct Output {
     pub json: bool,
     /// Whether there are colours.
     pub colour: bool,
-    /// Whether tables may be wrapped to the width of a terminal.
-    pub wrap: bool,
+    /// Columns of the terminal that tables have to fit.
+    pub width: Option<usize>,
 }
 
 impl Output {
@@ -45,7 +43,11 @@ impl Output {
         let is_terminal = io::stdout().is_terminal();
         // https://no-color.org: set and not empty.
         let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Output { json, colour: has_colour(choice, is_terminal, refused), wrap: is_terminal }
+        Output {
+            json,
+            colour: has_colour(choice, is_terminal, refused),
+            width: width(&Term::stdout()),
+        }
     }
 
     /// Prints the table, or else the JSON, which ends in a newline.
@@ -58,7 +60,7 @@ impl Output {
         table: &Table,
         json: &Value,
     ) -> Result<(), CommandError> {
-        let text = if self.json { pretty(json) } else { table.render(self.colour, self.wrap) };
+        let text = if self.json { pretty(json) } else { table.render(self.colour, self.width) };
         print(out, &text)
     }
 
@@ -67,9 +69,28 @@ impl Output {
     /// # Errors
     /// [`CommandError::Output`].
     pub fn line(&self, out: &mut impl Write, line: &str, json: &Value) -> Result<(), CommandError> {
-        let text = if self.json { pretty(json) } else { format!("{line}\n") };
+        let text = if self.json { pretty(json) } else { printable(line) + "\n" };
         print(out, &text)
     }
+}
+
+/// Columns of a terminal; a pipe or a file has no width.
+pub fn width(stream: &Term) -> Option<usize> {
+    let told = || std::env::var("COLUMNS").ok()?.parse().ok().filter(|_| stream.is_term());
+    stream.size_checked().map(|(_, columns)| usize::from(columns)).or_else(told)
+}
+
+/// The text with its control characters as escapes: any client chooses the name of its group, and
+/// must not steer an operator's terminal by it.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match steers(character) {
+            true => shown.extend(character.escape_default()),
+            false => shown.push(character),
+        }
+    }
+    shown
 }
 
 fn has_colour(choice: ColourChoice, is_terminal: bool, refused: bool) -> bool {
@@ -94,7 +115,9 @@ pub fn print(out: &mut impl Write, text: &str) -> Result<(), CommandError> {
 
 /// Says something on standard error; that nobody listens is no failure.
 pub fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "{text}");
+    // In one write, so that no other thread's or stream's line lands inside.
+    let lines: String = text.split('\n').map(|line| printable(line) + "\n").collect();
+    let _ = io::stderr().write_all(lines.as_bytes());
 }
 
 /// Progress on standard error when that is a terminal: how many records, how fast, and how long
@@ -112,11 +135,6 @@ pub fn progress(records: Option<u64>) -> ProgressBar {
     bar.set_draw_target(target);
     bar.set_style(ProgressStyle::with_template(template).expect("the templates above hold"));
     bar
-}
-
-/// `1 record`, `2 records`.
-pub fn counted(count: u64, (one, many): (&str, &str)) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
 }
 
 /// `12.3 MB/s`.
@@ -160,13 +178,6 @@ mod tests {
     }
 
     #[test]
-    fn one_is_not_many() {
-        let words = ("batch", "batches");
-        let shown = [0, 1, 2].map(|count| counted(count, words));
-        assert_eq!(shown, ["0 batches", "1 batch", "2 batches"]);
-    }
-
-    #[test]
     fn sizes_have_one_digit_behind_the_point() {
         for (count, text) in [
             (-1, "-"),
@@ -190,7 +201,7 @@ mod tests {
         let json = serde_json::json!([{"name": "a", "n": 7}]);
         let shown = |json_wanted| {
             let mut out = Vec::new();
-            let output = Output { json: json_wanted, colour: false, wrap: false };
+            let output = Output { json: json_wanted, colour: false, width: None };
             output.show(&mut out, &table, &json).expect("memory takes it");
             String::from_utf8(out).expect("text")
         };

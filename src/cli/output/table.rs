@@ -1,23 +1,47 @@
 //! Tables: a line of names, then a line for each row, blanks between columns and nothing else, so
 //! that `grep`, `awk` and `sort` are at home in them.
+//!
+//! A cell is never broken. In a narrow terminal ids are shortened and optional columns left out;
+//! a line that is still too long is the terminal's to wrap, which keeps it whole for copying.
 
-use comfy_table::{Attribute, CellAlignment, Color, ContentArrangement, presets};
+use console::{Style, measure_text_width};
+
+use super::printable;
+
+const GAP: &str = "  ";
+/// Columns that are left of an id at least.
+const SHORTENED_MIN: usize = 13;
 
 /// A column: its name, and where its cells stand.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Column {
     name: &'static str,
     is_right: bool,
+    /// 0 is always shown; the others get what room is left, in this order.
+    rank: u8,
+    is_shortened: bool,
+}
+
+impl Column {
+    /// The same, left out where there is no room; the highest rank goes first.
+    pub const fn optional(self, rank: u8) -> Column {
+        Column { rank, ..self }
+    }
+
+    /// The same, for generated ids and for paths, which can do without their middle.
+    pub const fn shortened(self) -> Column {
+        Column { is_shortened: true, ..self }
+    }
 }
 
 /// A column of words.
 pub const fn left(name: &'static str) -> Column {
-    Column { name, is_right: false }
+    Column { name, is_right: false, rank: 0, is_shortened: false }
 }
 
 /// A column of numbers.
 pub const fn right(name: &'static str) -> Column {
-    Column { name, is_right: true }
+    Column { is_right: true, ..left(name) }
 }
 
 /// What a cell says beside its words.
@@ -59,13 +83,13 @@ impl Cell {
 
 impl From<&str> for Cell {
     fn from(text: &str) -> Cell {
-        Cell { text: text.to_owned(), tone: Tone::Plain }
+        Cell { text: printable(text), tone: Tone::Plain }
     }
 }
 
 impl From<String> for Cell {
     fn from(text: String) -> Cell {
-        Cell { text, tone: Tone::Plain }
+        Cell::from(text.as_str())
     }
 }
 
@@ -104,46 +128,89 @@ impl Table {
         self.rows.push(row);
     }
 
-    /// The table as text, with colours or without, and wrapped to the terminal or not.
-    pub fn render(&self, colour: bool, wrap: bool) -> String {
-        let mut table = comfy_table::Table::new();
-        table.load_style(presets::NOTHING);
-        if wrap {
-            table.set_content_arrangement(ContentArrangement::Dynamic);
-        }
-        if colour {
-            table.enforce_styling();
-        } else {
-            table.force_no_tty();
-        }
-        let name =
-            |column: &Column| comfy_table::Cell::new(column.name).add_attribute(Attribute::Bold);
-        table.set_header(self.columns.iter().map(name));
+    /// The table as text, with colours or without, for a terminal of this width or in full.
+    pub fn render(&self, colour: bool, width: Option<usize>) -> String {
+        let widths = self.widths(width.unwrap_or(usize::MAX));
+        let names = self.columns.iter().map(|column| (column.name, Style::new().bold()));
+        let mut text = self.line(names, &widths, colour);
         for row in &self.rows {
-            table.add_row(row.iter().map(styled));
+            let cells = row.iter().map(|cell| (cell.text.as_str(), style(cell.tone)));
+            text += &self.line(cells, &widths, colour);
         }
-        for (column, own) in table.column_iter_mut().zip(&self.columns) {
-            column.set_padding((0, 2));
-            let side = if own.is_right { CellAlignment::Right } else { CellAlignment::Left };
-            column.set_cell_alignment(side);
-        }
-        let mut text: String = String::new();
-        for line in table.lines() {
-            text.push_str(line.trim_end());
-            text.push('\n');
+        let hidden = widths.iter().filter(|width| width.is_none()).count();
+        if hidden > 0 {
+            let note = format!("({} with --wide)", super::plural(hidden, "more column"));
+            text += &format!("{}\n", style(Tone::Dim).force_styling(colour).apply_to(note));
         }
         text
     }
+
+    /// The width of each column; none for one that is left out.
+    fn widths(&self, total: usize) -> Vec<Option<usize>> {
+        let full = |at: usize| {
+            let cells = self.rows.iter().map(|row| measure_text_width(&row[at].text));
+            cells.fold(self.columns[at].name.len(), usize::max)
+        };
+        let mut ranked: Vec<_> =
+            self.columns.iter().enumerate().map(|(at, column)| (at, column, full(at))).collect();
+        ranked.sort_by_key(|(_, column, _)| column.rank);
+        let mut widths = vec![None; ranked.len()];
+        // The last column needs no gap.
+        let mut room = total.saturating_add(GAP.len());
+        for &(at, column, full) in &ranked {
+            let least = if column.is_shortened { full.min(SHORTENED_MIN) } else { full };
+            if column.rank == 0 || least + GAP.len() <= room {
+                widths[at] = Some(least);
+                room = room.saturating_sub(least + GAP.len());
+            }
+        }
+        for (at, _, full) in ranked {
+            let Some(width) = &mut widths[at] else { continue };
+            let more = room.min(full - *width);
+            *width += more;
+            room -= more;
+        }
+        widths
+    }
+
+    fn line<'a>(
+        &self,
+        cells: impl Iterator<Item = (&'a str, Style)>,
+        widths: &[Option<usize>],
+        colour: bool,
+    ) -> String {
+        let mut line = String::new();
+        for (((text, style), column), width) in cells.zip(&self.columns).zip(widths) {
+            let Some(width) = *width else { continue };
+            let text = shortened(text, width);
+            let blanks = " ".repeat(width.saturating_sub(measure_text_width(&text)));
+            let text = style.force_styling(colour && !text.is_empty()).apply_to(text);
+            line += &match column.is_right {
+                true => format!("{blanks}{text}{GAP}"),
+                false => format!("{text}{blanks}{GAP}"),
+            };
+        }
+        format!("{}\n", line.trim_end())
+    }
 }
 
-fn styled(cell: &Cell) -> comfy_table::Cell {
-    let shown = comfy_table::Cell::new(&cell.text);
-    match cell.tone {
-        Tone::Plain => shown,
-        Tone::Good => shown.fg(Color::Green),
-        Tone::Warning => shown.fg(Color::Yellow),
-        Tone::Bad => shown.fg(Color::Red),
-        Tone::Dim => shown.fg(Color::DarkGrey),
+/// Both ends stay: the id of a member begins with its client's name and ends in what is its own.
+fn shortened(text: &str, width: usize) -> String {
+    if measure_text_width(text) <= width {
+        return text.to_owned();
+    }
+    let tails = text.char_indices().rev().take(width).map(|(at, _)| &text[at..]);
+    let tail = tails.take_while(|tail| measure_text_width(tail) <= width / 2).last();
+    console::truncate_str(text, width, &format!("…{}", tail.unwrap_or_default())).into_owned()
+}
+
+fn style(tone: Tone) -> Style {
+    match tone {
+        Tone::Plain => Style::new(),
+        Tone::Good => Style::new().green(),
+        Tone::Warning => Style::new().yellow(),
+        Tone::Bad => Style::new().red(),
+        Tone::Dim => Style::new().black().bright(),
     }
 }
 
@@ -167,17 +234,44 @@ flights      0  Stable
 ä        12345  Empty
 x            -
 ";
-        assert_eq!(table().render(false, false), expected);
+        assert_eq!(table().render(false, None), expected);
     }
 
     #[test]
     fn colours_are_there_when_they_are_wanted() {
-        assert!(table().render(true, false).contains("\u{1b}["));
-        assert!(!table().render(false, false).contains('\u{1b}'));
+        assert!(table().render(true, None).contains("\u{1b}["));
+        assert!(!table().render(false, None).contains('\u{1b}'));
+    }
+
+    #[test]
+    fn no_width_breaks_a_cell() {
+        let member = left("MEMBER").shortened().optional(1);
+        let mut table = Table::new(&[left("GROUP"), left("HOST").optional(2), member]);
+        table.row(["出発便", "10.0.0.1", "consumer-1-55a35c0ffee"].map(Cell::from));
+        let row = |width| table.render(false, Some(width)).lines().nth(1).map(str::to_owned);
+        for (width, expected) in [
+            (40, "出発便  10.0.0.1  consumer-1-55a35c0ffee"),
+            (31, "出発便  10.0.0.1  consum…c0ffee"),
+            (30, "出発便  consumer-1-55a35c0ffee"),
+            (1, "出発便"),
+        ] {
+            assert_eq!(row(width).as_deref(), Some(expected));
+        }
+        for width in 6..50 {
+            assert!(measure_text_width(&row(width).expect("a row")) <= width, "{width}");
+            assert_eq!(table.render(false, Some(width)).contains("--wide"), width < 31);
+        }
+    }
+
+    #[test]
+    fn a_cell_is_text_whatever_it_holds() {
+        let mut table = Table::new(&[left("GROUP")]);
+        table.row([Cell::from("a\nb\u{1b}[2J")]);
+        assert_eq!(table.render(false, None), "GROUP\na\\nb\\u{1b}[2J\n");
     }
 
     #[test]
     fn a_table_without_rows_has_its_names() {
-        assert_eq!(Table::new(&[left("A"), left("B")]).render(false, false), "A  B\n");
+        assert_eq!(Table::new(&[left("A"), left("B")]).render(false, None), "A  B\n");
     }
 }

@@ -145,8 +145,16 @@ impl Member {
     /// # Errors
     /// [`ClientError`] when no broker can be reached.
     pub async fn start(bootstrap: &str, options: MemberOptions) -> Result<Member, ClientError> {
-        let own = Client::connect(bootstrap, ClientOptions::default()).await?;
-        let client = Client::connect(bootstrap, ClientOptions::default()).await?;
+        Member::start_with(Client::connect(bootstrap, ClientOptions::default()).await?, options)
+            .await
+    }
+
+    /// The same with the brokers and the security of this client, which it commits by.
+    ///
+    /// # Errors
+    /// As [`Member::start`].
+    pub async fn start_with(client: Client, options: MemberOptions) -> Result<Member, ClientError> {
+        let own = client.sibling(client.options().clone()).await?;
         let identity = Arc::new(Mutex::new(Identity::nobody()));
         let (sender, happenings) = mpsc::channel(HAPPENINGS_MAX);
         let (leaving, leave) = oneshot::channel();

@@ -18,7 +18,6 @@ use super::decide::{Change, Verdict, change, verdict};
 use super::link::{Link, RETRY_PAUSE, Task};
 use super::{Happening, Identity, MemberOptions, Shared, milliseconds, protocol};
 use crate::client::cluster::Client;
-use crate::client::connection::Connection;
 use crate::client::error::ClientError;
 use crate::client::groups::{TopicPartition, group_id, text};
 
@@ -277,8 +276,7 @@ impl Task for Rounds {
             return Ok(());
         }
         let Some(coordinator) = self.link.known_coordinator() else { return Ok(()) };
-        let options = &self.link.client.options().connection;
-        let connection = Connection::open(coordinator.address(), options).await?;
+        let connection = self.link.client.open(coordinator.address()).await?;
         let header = connection.header(LeaveGroupRequest::KEY)?;
         let request =
             LeaveGroupRequest::default().with_group_id(group_id(&self.link.options.group));

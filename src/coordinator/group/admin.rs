@@ -1,6 +1,6 @@
 //! The requests about groups as a whole, and what becomes of groups that nobody uses.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, GroupType, ListedGroup};
 use crate::coordinator::group::classic::{CONSUMER, State};
@@ -54,18 +54,18 @@ impl GroupCoordinator {
     }
 
     /// Forgets a group without members; the records say so.
-    fn remove_consumer_group(&mut self, id: &Rc<str>) -> Vec<Record> {
+    fn remove_consumer_group(&mut self, id: &Arc<str>) -> Vec<Record> {
         let group = self.consumers.remove(id);
         group.map(|group| group.tombstones()).unwrap_or_default()
     }
 
-    fn forget_all(&mut self, group: &Rc<str>) -> Vec<Record> {
+    fn forget_all(&mut self, group: &Arc<str>) -> Vec<Record> {
         let partitions = self.offsets.partitions(group);
         partitions.iter().map(|partition| self.forget(group, partition)).collect()
     }
 
     /// Forgets a group; the record says so.
-    pub(super) fn remove_group(&mut self, id: &Rc<str>) -> Record {
+    pub(super) fn remove_group(&mut self, id: &Arc<str>) -> Record {
         self.drop_group(id);
         Record { key: Key::Group(id.to_string()).encode(), value: None }
     }
@@ -84,7 +84,7 @@ impl GroupCoordinator {
     /// (`GroupCoordinatorShard#cleanupGroupMetadata`).
     pub(super) fn expire_offsets(&mut self, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let ids: Vec<Rc<str>> = self.groups.keys().cloned().collect();
+        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
             let mut records = self.expire_of_group(&id, now);
             let is_empty = self.group(&id).is_some_and(|group| group.state() == State::Empty);
@@ -93,7 +93,7 @@ impl GroupCoordinator {
             }
             self.write_all(&mut output, records);
         }
-        let ids: Vec<Rc<str>> = self.consumers.keys().cloned().collect();
+        let ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
         for id in ids {
             let mut records = self.expire_of_consumers(&id, now);
             let is_empty = self.consumers.get(&id).is_some_and(ConsumerGroup::is_empty);
@@ -105,7 +105,7 @@ impl GroupCoordinator {
         output
     }
 
-    fn expire_of_consumers(&mut self, id: &Rc<str>, now: Timestamp) -> Vec<Record> {
+    fn expire_of_consumers(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
         let Some(group) = self.consumers.get(id) else { return Vec::new() };
         let mut expired = Vec::new();
         for (partition, committed) in self.offsets.of_group(id) {
@@ -126,7 +126,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn expire_of_group(&mut self, id: &Rc<str>, now: Timestamp) -> Vec<Record> {
+    fn expire_of_group(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
         let Some(group) = self.group(id) else { return Vec::new() };
         let mut expired = Vec::new();
         for (partition, committed) in self.offsets.of_group(id) {

@@ -1,6 +1,6 @@
 //! What a group coordinator answers.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -103,7 +103,7 @@ pub struct Synced {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedOffset {
     /// The topic; one text for all its partitions.
-    pub topic: Rc<str>,
+    pub topic: Arc<str>,
     /// The partition.
     pub partition: i32,
     /// The offset.

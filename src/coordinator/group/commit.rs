@@ -1,6 +1,6 @@
 //! The requests about offsets: OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, FetchedOffset};
 use crate::coordinator::group::classic::State;
@@ -41,7 +41,7 @@ impl GroupCoordinator {
 
     /// The group that a commit is for, if the client may (`validateOffsetCommit`). A group without
     /// members that isn't known is made by its first commit.
-    fn committing(&mut self, commit: &Commit, now: Timestamp) -> Result<Rc<str>, GroupError> {
+    fn committing(&mut self, commit: &Commit, now: Timestamp) -> Result<Arc<str>, GroupError> {
         let Identity { group, member, instance, generation } = &commit.identity;
         if let Some(known) = self.consumers.get(group.as_str()) {
             let offsets = (commit.knows_group_errors, commit.offsets.as_slice());
@@ -158,7 +158,7 @@ impl GroupCoordinator {
         identity: &Identity,
         offsets: &[NewOffset],
         now: Timestamp,
-    ) -> Result<Rc<str>, GroupError> {
+    ) -> Result<Arc<str>, GroupError> {
         let Identity { group, member, instance, generation } = identity;
         if let Some(known) = self.consumers.get(group.as_str()) {
             let is_anybody = *generation == -1 && member.is_empty() && instance.is_none();
@@ -265,7 +265,7 @@ impl GroupCoordinator {
 
     /// Deletes offsets of topics that the group doesn't subscribe to.
     fn delete_subscribed(&mut self, ticket: Ticket, delete: DeleteOffsets) -> GroupOutput {
-        let id: Rc<str> = delete.group.as_str().into();
+        let id: Arc<str> = delete.group.as_str().into();
         let mut outcomes = Vec::with_capacity(delete.partitions.len());
         let mut partitions = Vec::new();
         for (topic, partition) in delete.partitions {
@@ -293,7 +293,7 @@ impl GroupCoordinator {
     }
 
     /// Forgets an offset; the record says so.
-    pub(super) fn forget(&mut self, group: &Rc<str>, partition: &Partition) -> Record {
+    pub(super) fn forget(&mut self, group: &Arc<str>, partition: &Partition) -> Record {
         self.offsets.remove(group, partition);
         record(group, partition, None)
     }

@@ -1,6 +1,6 @@
 //! The requests about groups with the consumer protocol.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Beat, DescribedConsumerGroup, Joined, Synced};
@@ -127,7 +127,7 @@ impl GroupCoordinator {
             if self.settings.groups_max <= self.count() {
                 return Err(GroupError::CoordinatorNotAvailable);
             }
-            let id: Rc<str> = name.into();
+            let id: Arc<str> = name.into();
             self.consumers.insert(id.clone(), ConsumerGroup::new(id));
             return Ok(());
         };
@@ -214,7 +214,7 @@ impl GroupCoordinator {
     pub(super) fn take_out(
         &mut self,
         group: &str,
-        ids: &[Rc<str>],
+        ids: &[Arc<str>],
         (now, out): (Timestamp, &mut GroupOutput),
     ) {
         if ids.is_empty() {
@@ -231,7 +231,7 @@ impl GroupCoordinator {
     pub(super) fn member_is_late(
         &mut self,
         group: &str,
-        member: &Rc<str>,
+        member: &Arc<str>,
         (now, out): (Timestamp, &mut GroupOutput),
     ) {
         let is_there = self.consumers.get(group).is_some_and(|it| it.member(member).is_some());

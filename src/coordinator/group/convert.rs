@@ -3,7 +3,7 @@
 //! again when the last one leaves.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -25,7 +25,7 @@ impl GroupCoordinator {
     /// fit a record; nothing has changed then.
     pub(super) fn upgrade(
         &mut self,
-        id: &Rc<str>,
+        id: &Arc<str>,
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<(), GroupError> {
@@ -53,7 +53,7 @@ impl GroupCoordinator {
     }
 
     /// Whether a group without these members may be a classic one.
-    pub(super) fn may_become_classic(&self, group: &str, leaving: &[Rc<str>]) -> bool {
+    pub(super) fn may_become_classic(&self, group: &str, leaving: &[Arc<str>]) -> bool {
         let Some(group) = self.consumers.get(group) else { return false };
         let mut rest = group.members().filter(|it| !leaving.contains(&it.id)).peekable();
         let is_somebody = rest.peek().is_some();
@@ -69,7 +69,7 @@ impl GroupCoordinator {
     fn as_classic(
         &self,
         group: &ConsumerGroup,
-        leaving: &[Rc<str>],
+        leaving: &[Arc<str>],
         now: Timestamp,
     ) -> ClassicGroup {
         let stays = group.members().filter(|it| !leaving.contains(&it.id));
@@ -83,7 +83,7 @@ impl GroupCoordinator {
     pub(super) fn downgrade(
         &mut self,
         name: &str,
-        leaving: &[Rc<str>],
+        leaving: &[Arc<str>],
         (now, out): (Timestamp, &mut GroupOutput),
     ) {
         self.consumer_turn(name, now, out, |turn| turn.stop_timers());

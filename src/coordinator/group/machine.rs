@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, Joined};
@@ -29,9 +28,9 @@ pub(super) type GroupOutput = Output<Answer, Infallible>;
 pub struct GroupCoordinator {
     pub(super) settings: GroupSettings,
     /// Classic groups, and those that are nothing but a name for offsets.
-    pub(super) groups: BTreeMap<Rc<str>, ClassicGroup>,
+    pub(super) groups: BTreeMap<Arc<str>, ClassicGroup>,
     /// Groups with the consumer protocol; no name is in both.
-    pub(super) consumers: BTreeMap<Rc<str>, ConsumerGroup>,
+    pub(super) consumers: BTreeMap<Arc<str>, ConsumerGroup>,
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
     pub(super) timers: Timers<Timer>,
@@ -51,20 +50,24 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// When there are as many as there may be.
-    pub(super) fn make_group(&mut self, name: &str, now: Timestamp) -> Result<Rc<str>, GroupError> {
+    pub(super) fn make_group(
+        &mut self,
+        name: &str,
+        now: Timestamp,
+    ) -> Result<Arc<str>, GroupError> {
         if self.settings.groups_max <= self.count() {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         if TEXT_BYTES_MAX < name.len() {
             return Err(GroupError::InvalidGroupId);
         }
-        let id: Rc<str> = name.into();
+        let id: Arc<str> = name.into();
         self.groups.insert(id.clone(), ClassicGroup::new(id.clone(), now));
         Ok(id)
     }
 
     /// The group and its timers are no more.
-    pub(super) fn drop_group(&mut self, id: &Rc<str>) {
+    pub(super) fn drop_group(&mut self, id: &Arc<str>) {
         let mut output = GroupOutput::nothing();
         self.turn(id, Timestamp::NONE, &mut output, |turn| turn.stop_timers());
         self.groups.remove(id);
@@ -171,12 +174,12 @@ impl GroupCoordinator {
         match key {
             Key::Offset { group, topic, partition } => {
                 let committed = entry.value.map(CommittedOffset::decode).transpose()?;
-                let group: Rc<str> = group.as_str().into();
+                let group: Arc<str> = group.as_str().into();
                 let partition = (topic.as_str().into(), partition);
                 self.take_offset((group, partition), committed, entry.origin);
             }
             Key::Group(group) => {
-                let group: Rc<str> = group.as_str().into();
+                let group: Arc<str> = group.as_str().into();
                 match entry.value.map(GroupMetadata::decode).transpose()? {
                     Some(record) => {
                         let taken = ClassicGroup::from_record(group.clone(), record);
@@ -223,7 +226,7 @@ impl GroupCoordinator {
             // What Kafka has not written since 4.1, and what isn't about these groups.
             Key::PartitionMetadata(_) | Key::Offset { .. } | Key::Group(_) => return Ok(()),
         };
-        let id: Rc<str> = group.as_str().into();
+        let id: Arc<str> = group.as_str().into();
         if !self.consumers.contains_key(&id) {
             if value.is_none() {
                 return Ok(());
@@ -238,7 +241,7 @@ impl GroupCoordinator {
 
     fn take_offset(
         &mut self,
-        (group, partition): (Rc<str>, (Rc<str>, i32)),
+        (group, partition): (Arc<str>, (Arc<str>, i32)),
         committed: Option<CommittedOffset>,
         origin: Origin,
     ) {
@@ -310,11 +313,11 @@ impl Coordinator for GroupCoordinator {
 
     fn loaded(&mut self, now: Timestamp) -> GroupOutput {
         let mut output = GroupOutput::nothing();
-        let ids: Vec<Rc<str>> = self.groups.keys().cloned().collect();
+        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
             self.turn(&id, now, &mut output, |turn| turn.loaded());
         }
-        let ids: Vec<Rc<str>> = self.consumers.keys().cloned().collect();
+        let ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
         for id in ids {
             self.consumer_turn(&id, now, &mut output, |turn| turn.loaded());
         }
@@ -404,6 +407,10 @@ impl Coordinator for GroupCoordinator {
         };
         output.answers.push((ticket, answer));
         output
+    }
+
+    fn shift_timers(&mut self, by_ms: i64) {
+        self.timers.shift(by_ms);
     }
 
     fn deadline(&self) -> Option<Timestamp> {

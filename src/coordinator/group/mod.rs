@@ -6,10 +6,12 @@
 //! - `consumers`, `convert`: their requests; from one protocol to the other.
 //! - `offsets`: what groups have committed, those of open transactions included.
 //! - `commit`, `admin`: the requests about offsets and about groups as a whole.
+//! - [`progress`]: how far groups have read, for monitoring.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
 pub mod answer;
 pub mod error;
+pub mod progress;
 pub mod request;
 pub mod settings;
 pub mod topics;

@@ -1,13 +1,13 @@
 //! What groups have committed, and what open transactions are about to change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::format::group_records::CommittedOffset;
 use crate::units::{ProducerId, TopicId};
 
 /// A partition as a group knows it.
-pub type Partition = (Rc<str>, i32);
+pub type Partition = (Arc<str>, i32);
 
 /// An offset with its place among all that were committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,17 +23,17 @@ type OfGroup = BTreeMap<Partition, Entry>;
 /// Committed offsets.
 #[derive(Clone, Default, Debug)]
 pub struct Offsets {
-    groups: BTreeMap<Rc<str>, OfGroup>,
+    groups: BTreeMap<Arc<str>, OfGroup>,
     /// By producer: what counts if its transaction is committed.
-    pending: BTreeMap<ProducerId, BTreeMap<Rc<str>, OfGroup>>,
+    pending: BTreeMap<ProducerId, BTreeMap<Arc<str>, OfGroup>>,
     /// The producers with a pending offset, by group and partition.
-    open: BTreeMap<Rc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>>,
+    open: BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>>,
     commits: u64,
 }
 
 impl Offsets {
     /// A group has committed an offset.
-    pub fn commit(&mut self, group: &Rc<str>, partition: Partition, committed: CommittedOffset) {
+    pub fn commit(&mut self, group: &Arc<str>, partition: Partition, committed: CommittedOffset) {
         let entry = self.entry(committed);
         self.groups.entry(group.clone()).or_default().insert(partition, entry);
     }
@@ -41,7 +41,7 @@ impl Offsets {
     /// A producer has committed an offset for a group as part of its transaction.
     pub fn commit_pending(
         &mut self,
-        (producer_id, group): (ProducerId, &Rc<str>),
+        (producer_id, group): (ProducerId, &Arc<str>),
         partition: Partition,
         committed: CommittedOffset,
     ) {
@@ -78,7 +78,7 @@ impl Offsets {
         }
     }
 
-    fn close(&mut self, group: &Rc<str>, partition: &Partition, producer_id: ProducerId) {
+    fn close(&mut self, group: &Arc<str>, partition: &Partition, producer_id: ProducerId) {
         let Some(open) = self.open.get_mut(group) else { return };
         if let Some(producers) = open.get_mut(partition) {
             producers.remove(&producer_id);
@@ -92,7 +92,7 @@ impl Offsets {
     }
 
     /// Forgets an offset, and what open transactions wanted to make of it.
-    pub fn remove(&mut self, group: &Rc<str>, partition: &Partition) {
+    pub fn remove(&mut self, group: &Arc<str>, partition: &Partition) {
         if let Some(of_group) = self.groups.get_mut(group) {
             of_group.remove(partition);
             if of_group.is_empty() {
@@ -122,7 +122,7 @@ impl Offsets {
 
     /// How many offsets a group has, those of open transactions included.
     pub fn count(&self, group: &str) -> usize {
-        let pending = |of_producer: &BTreeMap<Rc<str>, OfGroup>| {
+        let pending = |of_producer: &BTreeMap<Arc<str>, OfGroup>| {
             of_producer.get(group).map_or(0, BTreeMap::len)
         };
         let pending: usize = match self.open.contains_key(group) {
@@ -150,14 +150,14 @@ impl Offsets {
     }
 
     /// All groups and partitions of topics that are gone; an offset with another topic id stays.
-    pub fn of_topics(&self, topics: &BTreeMap<&str, TopicId>) -> BTreeSet<(Rc<str>, Partition)> {
+    pub fn of_topics(&self, topics: &BTreeMap<&str, TopicId>) -> BTreeSet<(Arc<str>, Partition)> {
         let is_of_topic = |(partition, entry): &(&Partition, &Entry)| {
             let its_id = entry.committed.topic_id;
             topics.get(&*partition.0).is_some_and(|id| its_id == TopicId::ZERO || its_id == *id)
         };
         let pending = self.pending.values().flatten();
         let all = self.groups.iter().chain(pending);
-        let of_group = |(group, offsets): (&Rc<str>, &OfGroup)| {
+        let of_group = |(group, offsets): (&Arc<str>, &OfGroup)| {
             let found = offsets.iter().filter(is_of_topic);
             found.map(|(partition, _)| (group.clone(), partition.clone())).collect::<Vec<_>>()
         };
@@ -167,7 +167,7 @@ impl Offsets {
     /// Everything that follows from something else does.
     #[cfg(test)]
     pub fn check(&self) {
-        let mut open: BTreeMap<Rc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>> =
+        let mut open: BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>> =
             BTreeMap::new();
         for (producer, groups) in &self.pending {
             for (group, offsets) in groups {

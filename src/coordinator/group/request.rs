@@ -1,6 +1,6 @@
 //! What a group coordinator is asked.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -39,7 +39,7 @@ pub enum Request {
     /// DeleteGroups of one group.
     Delete(String),
     /// These topics are no longer there.
-    TopicsDeleted(Rc<[(String, TopicId)]>),
+    TopicsDeleted(Arc<[(String, TopicId)]>),
 }
 
 /// Who sends a request.
@@ -49,6 +49,8 @@ pub struct Client {
     pub id: String,
     /// Where it comes from, as Java prints an address.
     pub host: String,
+    /// Who it has proved to be.
+    pub principal: Arc<str>,
 }
 
 /// A member wants to join.
@@ -192,7 +194,7 @@ pub struct TransactionalCommit {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedOffset {
     /// The topic; one text for all its partitions.
-    pub topic: Rc<str>,
+    pub topic: Arc<str>,
     /// Its id; zero when it isn't known.
     pub topic_id: TopicId,
     /// The partition.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::coordinator::group::request::Client;
 use crate::units::TopicId;
 
 /// The topics that there are at some moment, and what was set for single groups.
@@ -17,6 +18,9 @@ pub trait Topics: fmt::Debug {
 
     /// All names, sorted.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
+
+    /// Whether a client may know of the topic with that name.
+    fn is_visible(&self, name: &str, client: &Client) -> bool;
 
     /// A number that was set for one group (`GroupConfig`), within the bounds of that config;
     /// `None` when the value of all groups counts.

@@ -166,6 +166,12 @@ impl Coordinator for Transactions {
         output
     }
 
+    fn shift_timers(&mut self, by_ms: i64) {
+        for at in [&mut self.timers.abort, &mut self.timers.expiration] {
+            at.0 = at.0.saturating_add(by_ms);
+        }
+    }
+
     fn deadline(&self) -> Option<Timestamp> {
         (!self.is_empty()).then(|| self.timers.abort.min(self.timers.expiration))
     }

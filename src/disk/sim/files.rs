@@ -16,6 +16,7 @@
 //!
 //! A file's sync doesn't make its name durable. Real file systems often do; POSIX doesn't promise.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
@@ -85,7 +86,7 @@ impl SimFiles {
         let mut files = SimFiles { next_node: ROOT + 1, ..SimFiles::default() };
         files.directories.insert(ROOT, Directory::default());
         let mut parent = ROOT;
-        for name in names_of(root) {
+        for name in names_of(root).map(Cow::into_owned) {
             let node = files.new_node();
             files.directories.insert(node, Directory::default());
             let directory = files.directories.get_mut(&parent).expect("it was just made");
@@ -105,7 +106,7 @@ impl SimFiles {
         let mut node = ROOT;
         for name in names_of(path) {
             let directory = self.directories.get(&node).ok_or_else(not_a_directory)?;
-            node = *directory.cached.get(&name).ok_or(DiskError::NotFound)?;
+            node = *directory.cached.get(&*name).ok_or(DiskError::NotFound)?;
         }
         if self.directories.contains_key(&node) { Ok(node) } else { Err(not_a_directory()) }
     }
@@ -364,12 +365,14 @@ impl SimFiles {
                 name: name.clone(),
                 length: ByteCount(file.cached.length()),
                 is_directory: false,
+                is_file: true,
                 modified_ms: file.modified_ms,
             },
             None => Listed {
                 name: name.clone(),
                 length: ByteCount(0),
                 is_directory: true,
+                is_file: false,
                 modified_ms: 0,
             },
         });
@@ -495,12 +498,11 @@ fn set(names: &mut BTreeMap<String, Node>, name: &str, node: Option<Node>) {
     }
 }
 
-fn names_of(path: &Path) -> Vec<String> {
-    let names = path.components().filter_map(|component| match component {
-        Component::Normal(name) => Some(name.to_string_lossy().into_owned()),
+fn names_of(path: &Path) -> impl Iterator<Item = Cow<'_, str>> {
+    path.components().filter_map(|component| match component {
+        Component::Normal(name) => Some(name.to_string_lossy()),
         _ => None,
-    });
-    names.collect()
+    })
 }
 
 #[cfg(test)]

@@ -283,7 +283,7 @@ impl SimDisk {
                 self.files.resize(node, length.0, self.now.0);
                 Ok(())
             }
-            Step::Forget { file } => {
+            Step::Forget { file, .. } => {
                 self.files.forget(self.node(*file)?);
                 Ok(())
             }
@@ -337,7 +337,7 @@ impl SimDisk {
             Ok(node) => node,
             Err(error) => return Outcome::failed(error),
         };
-        let mut bytes: Vec<u8> = parts.iter().flatten().copied().collect();
+        let mut bytes = parts.concat();
         bytes.truncate(usize::try_from(bytes_max).unwrap_or(usize::MAX));
         let fitting = self.fitting(node, at.0, bytes.len());
         if !bytes.is_empty() {
@@ -512,7 +512,10 @@ mod tests {
             assert_eq!(disk.run(plan(1, vec![Step::Sync { file: FILE }])).result, Ok(()));
             let seen = &disk.tree(Path::new("/data")).expect("the root")[Path::new("f")];
             assert_eq!(seen.len(), 512, "reads see it");
-            assert_eq!(disk.run(plan(1, vec![Step::Forget { file: FILE }])).result, Ok(()));
+            assert_eq!(
+                disk.run(plan(1, vec![Step::Forget { file: FILE, from: Position(0) }])).result,
+                Ok(())
+            );
             let shown = disk.tree(Path::new("/data")).expect("the root").remove(Path::new("f"));
             let left = &disk.crash().tree(Path::new("/data")).expect("the root")[Path::new("f")];
             let (kept, rest) = shown.as_deref().expect("it is there").split_at(left.len());

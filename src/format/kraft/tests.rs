@@ -18,13 +18,33 @@ fn bytes_are_kafkas() {
 #[test]
 fn what_is_not_known_is_an_error() {
     let unknown = |kind, version| Err(KraftError::Unknown { kind, version });
-    assert_eq!(MetadataRecord::decode(&[1, 18, 0, 0]), unknown(18, 0));
+    assert_eq!(MetadataRecord::decode(&[1, 10, 0, 0]), unknown(10, 0));
     assert_eq!(MetadataRecord::decode(&[1, 20, 1, 0]), unknown(20, 1));
     assert_eq!(MetadataRecord::decode(&[1, 3, 3, 0]), unknown(3, 3));
     assert_eq!(MetadataRecord::decode(&[2, 20, 0, 0]), Err(KraftError::Frame(2)));
     let surplus = Err(KraftError::Compact(CompactError::Surplus(1)));
     assert_eq!(MetadataRecord::decode(&[1, 20, 0, 0, 0]), surplus);
     assert_eq!(MetadataRecord::decode(&[1, 4, 0, 9, 1, 1, 0, 0]), { Err(KraftError::Resource(9)) });
+}
+
+#[test]
+fn an_acl_is_read_whole_or_not_at_all() {
+    let bytes = [&[1, 18, 0][..], &[7; 16], b"\x02\x02t\x04\x07User:a\x02*\x03\x02\x00"].concat();
+    let record = MetadataRecord::decode(&bytes).expect("an ACL");
+    assert_eq!(record.encode(), bytes);
+    let MetadataRecord::Acl { id, acl } = record else { panic!("{record:?}") };
+    let shown = "StandardAcl[resourceType=TOPIC, resourceName=t, patternType=PREFIXED, \
+                 principal=User:a, host=*, operation=READ, permissionType=DENY]";
+    assert_eq!(acl.to_string(), shown);
+    assert_eq!(
+        MetadataRecord::RemoveAcl { id }.encode(),
+        [&[1, 19, 0][..], &[7; 16], &[0]].concat()
+    );
+    for code_at in [19, 22, 32, 33] {
+        let mut newer = bytes.clone();
+        newer[code_at] = 99;
+        assert!(matches!(MetadataRecord::decode(&newer), Err(KraftError::Acl(_))));
+    }
 }
 
 fn brokers() -> impl Strategy<Value = Vec<BrokerId>> {

@@ -4,9 +4,11 @@ use bytes::BytesMut;
 
 use super::map::OffsetMap;
 use super::transactions::CleanedTransactions;
-use crate::format::batch::{self, BatchError, BatchHeader, Codec, HEADER_BYTES};
+use crate::format::batch::{self, BatchError, BatchHeader, Codec};
 use crate::format::codec::{self, CodecError, Levels};
+use crate::format::legacy;
 use crate::format::record::{self, NewRecord, RecordError, RecordView, RecordsIter};
+use crate::format::stored::{self, UnpackError};
 use crate::log::producers::{Ended, Producers};
 use crate::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Timestamp, u64_of};
 
@@ -19,6 +21,9 @@ pub enum FilterError {
     /// Its packed records.
     #[error(transparent)]
     Codec(#[from] CodecError),
+    /// What is packed in it.
+    #[error(transparent)]
+    Unpack(#[from] UnpackError),
     /// A record.
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -117,8 +122,7 @@ impl Filter<'_> {
     /// [`FilterError`].
     pub fn next(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<Kept, FilterError> {
         let codec = header.codec()?;
-        let packed = bytes.get(HEADER_BYTES..).unwrap_or_default();
-        let payload = codec::decompress(codec, packed, self.unpacked_max)?;
+        let (ref header, payload) = stored::unpack(header, bytes, self.unpacked_max)?;
         self.seen.unpacked += u64_of(payload.len());
         let judged = self.judge(header, &payload)?;
         let mut kept = Vec::new();
@@ -142,6 +146,12 @@ impl Filter<'_> {
                 true => Kept::Rewritten(empty(header)),
                 false => Kept::Nothing,
             });
+        }
+        if legacy::is_at(bytes) {
+            // As Kafka: always format 2, from the first record that stays to the last.
+            let header = rebased(header, &mut kept);
+            let horizon = needs_horizon.then(|| self.horizon());
+            return Ok(Kept::Rewritten(rewrite(&header, codec, &kept, horizon)?));
         }
         if kept.len() == usize::try_from(count).unwrap_or(0) && !needs_horizon {
             return Ok(Kept::Whole);
@@ -217,6 +227,15 @@ impl Filter<'_> {
     }
 }
 
+/// The header of a batch of just these records, which then count from the first of them.
+fn rebased(header: &BatchHeader, kept: &mut [RecordView<'_>]) -> BatchHeader {
+    let skipped = kept.first().map_or(0, |first| first.offset_delta);
+    kept.iter_mut().for_each(|record| record.offset_delta -= skipped);
+    let base_offset = header.base_offset + i64::from(skipped);
+    let last_offset_delta = kept.last().map_or(0, |last| last.offset_delta);
+    BatchHeader { base_offset, last_offset_delta, ..*header }
+}
+
 /// A header without records: it says that the producer has come this far, or that the log has.
 fn empty(header: &BatchHeader) -> BytesMut {
     let flags =
@@ -272,6 +291,7 @@ fn rewrite(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::batch::HEADER_BYTES;
     use crate::format::batch::RecordBatch;
     use crate::format::record::BatchBuilder;
     use crate::units::{LeaderEpoch, Sequence};

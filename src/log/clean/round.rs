@@ -7,9 +7,9 @@ use super::map::OffsetMap;
 use super::output::Output;
 use super::transactions::CleanedTransactions;
 use crate::disk::{DiskError, FileId, Step};
-use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
-use crate::format::codec;
+use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::record::RecordsIter;
+use crate::format::stored;
 use crate::log::config::LogConfig;
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of, usize_of};
 
@@ -168,7 +168,7 @@ pub(in crate::log) struct Round {
     pub end: Option<RoundEnd>,
     /// While names change: nobody may open these segments.
     pub is_swapping: bool,
-    not_before: Option<Timestamp>,
+    pub not_before: Option<Timestamp>,
     /// Thousandths of bytes that no whole millisecond was waited for.
     owed: u64,
     report: RoundReport,
@@ -338,8 +338,6 @@ impl Round {
         with: &With<'_>,
     ) -> Result<Option<u64>, FilterError> {
         let last = header.last_offset().ok_or(FilterError::Offsets)?;
-        let base = header.base().ok_or(FilterError::Offsets)?;
-        let packed = bytes.get(HEADER_BYTES..).unwrap_or_default();
         let max = with.config.decompressed_bytes_max;
         let is_left_out = !header.is_control()
             && self.transactions.data(header.producer_id, last, header.is_transactional());
@@ -350,7 +348,8 @@ impl Round {
             }
             return Ok(Some(0));
         }
-        let payload = codec::decompress(header.codec()?, packed, max)?;
+        let (ref header, payload) = stored::unpack(header, bytes, max)?;
+        let base = header.base().ok_or(FilterError::Offsets)?;
         if header.is_control() {
             // Whether it could go matters to the second pass only.
             let _ = self.transactions.control(header, &payload, last)?;
@@ -434,6 +433,7 @@ struct Batches<'a> {
     last_at: usize,
     wanted: u64,
     segment: Offset,
+    next_base: Offset,
     position: Position,
     /// Bytes from the slice's begin to the segment's end.
     left: u64,
@@ -448,6 +448,7 @@ impl<'a> Batches<'a> {
             last_at: 0,
             wanted: 0,
             segment: source.base,
+            next_base: source.next_base,
             position: *at,
             left: source.size.0 - at.0,
         }
@@ -465,7 +466,7 @@ impl<'a> Batches<'a> {
             self.wanted = u64_of(HEADER_BYTES);
             return Ok(None);
         }
-        let header = BatchHeader::decode(rest).map_err(|error| self.damaged(error.into()))?;
+        let header = stored::header(rest).map_err(|error| self.damaged(error.into()))?;
         if left < header.size.0 {
             return Err(self.damaged(FilterError::Torn));
         }
@@ -474,7 +475,13 @@ impl<'a> Batches<'a> {
             self.wanted = header.size.0;
             return Ok(None);
         };
-        batch::check_crc(&header, batch).map_err(|error| self.damaged(error.into()))?;
+        stored::check_crc(&header, batch).map_err(|error| self.damaged(error.into()))?;
+        // No checksum covers the base offset, and too high a one would outdate newer records.
+        let is_inside =
+            |it: Option<Offset>| it.is_some_and(|it| (self.segment..self.next_base).contains(&it));
+        if !is_inside(header.base()) || !is_inside(header.last_offset()) {
+            return Err(self.damaged(FilterError::Offsets));
+        }
         self.at += size;
         Ok(Some((header, batch)))
     }

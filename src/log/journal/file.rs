@@ -120,6 +120,19 @@ pub enum JournalError {
          records that were acknowledged and are nowhere else", .0.display()
     )]
     Count(PathBuf),
+    /// It can't be told which directory is the partition that entries belong to.
+    #[error(
+        "{partition:?} {why}, and {} has records that may belong there and are nowhere else. Put \
+         that right, or move it out of the data directory", .journal.display()
+    )]
+    Unplaced {
+        /// The journal.
+        journal: PathBuf,
+        /// The directory.
+        partition: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The log has gone on without the journal.
     #[error(
         "{}: offset {offset} of {} is another batch than the one that the journal has: another \
@@ -147,6 +160,7 @@ impl JournalError {
             | JournalError::OtherDirectory { .. }
             | JournalError::Missing { .. }
             | JournalError::Count(_)
+            | JournalError::Unplaced { .. }
             | JournalError::Foreign { .. } => false,
         }
     }
@@ -199,7 +213,12 @@ fn make_all(
     let mut made = Vec::new();
     for shard in 0..wanted.shards {
         let name = file_name(shard);
-        let found = listed.iter().find(|entry| entry.name == name).map(|entry| entry.length);
+        let found = listed.iter().find(|entry| entry.name == name);
+        if found.is_some_and(|entry| !entry.is_file) {
+            let what = format!("{name} is a link that leads nowhere, or no regular file");
+            return Err(OpenError::Disk { what, error: DiskError::NotFound });
+        }
+        let found = found.map(|entry| entry.length);
         let first = Superblock {
             generation: Generation { number: 1, nonce: nonce() },
             directory: wanted.directory,
@@ -223,6 +242,7 @@ fn make_one(
         let head = files.read_range(&name, 0, RECORDS_START.min(length.0))?;
         if let Ok(before) = Superblock::newest(&head)
             && before.length == length
+            && files.are_writable(std::slice::from_ref(&name))?
         {
             let number = before.generation.number + 1;
             let next =

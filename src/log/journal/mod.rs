@@ -39,15 +39,13 @@ use circle::Circle;
 use holders::Holders;
 
 pub use file::{JournalError, Wanted, make, retire};
-pub use replay::{JournalReplay, Replayed, check, is_empty, replay};
+pub use replay::{JournalReplay, Replayed, are_retired, replay};
 
 /// A record is no longer than this, nor than a quarter of the journal.
 const RECORD_BYTES_MAX: usize = 2 << 20;
 /// Kept free for records that carry no data: they are what gets a full journal going again. No more
 /// than an eighth of the journal.
 const RESERVE_BYTES: u64 = 64 << 10;
-/// Shortest journal.
-pub const BYTES_MIN: u64 = 1 << 20;
 /// How many syncs are under way for the journal's sake, by how many eighths of it are in use. Early
 /// and few at a time: a sync of much at once is what a record then waits for at the device.
 const SYNCS_MAX: [usize; 8] = [0, 1, 2, 4, 8, 16, 32, 32];

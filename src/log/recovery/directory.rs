@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::files::Files;
 use super::report::{OpenError, RecoveryReport};
+use super::strangers::is_temporary;
 use super::walk::{Rebuilt, Walk, Window};
 use crate::disk::Listed;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::segment::IndexBytes;
 use crate::units::{ByteCount, Offset, Position};
 
@@ -48,17 +48,26 @@ impl Directory {
         segments.map(|(base, _)| *base).filter(|base| !self.swapped.contains(base)).collect()
     }
 
-    /// Lists and tidies. Everything it does can be done again.
+    /// Tidies what was listed. Everything it does can be done again.
     pub fn tidy(
         files: &mut Files<'_>,
+        listed: &[Listed],
         report: &mut RecoveryReport,
     ) -> Result<Directory, OpenError> {
-        let listed = files.list()?;
-        let cleaned_min = segment_files(&listed)
+        let is_left_over = |name: &str| {
+            let suffixes = [Suffix::Deleted, Suffix::Cleaned, Suffix::Swap];
+            is_temporary(name) || suffixes.iter().any(|it| name.ends_with(it.as_str()))
+        };
+        // A listing costs a system call for each file.
+        if !listed.iter().any(|entry| is_left_over(&entry.name)) {
+            let directory = Directory::of(listed);
+            return remove_orphans(files, report, &directory, listed).map(|()| directory);
+        }
+        let cleaned_min = segment_files(listed)
             .filter(|(file, _)| file.suffix == Suffix::Cleaned)
             .map(|(file, _)| file.base)
             .min();
-        for (file, entry) in segment_files(&listed) {
+        for (file, entry) in segment_files(listed) {
             let is_leftover = match file.suffix {
                 Suffix::None => false,
                 Suffix::Deleted | Suffix::Cleaned => true,
@@ -68,7 +77,7 @@ impl Directory {
                 remove(files, report, &entry.name)?;
             }
         }
-        for entry in listed.iter().filter(|entry| entry.name.ends_with(TEMPORARY_SUFFIX)) {
+        for entry in listed.iter().filter(|entry| is_temporary(&entry.name)) {
             remove(files, report, &entry.name)?;
         }
         let swapped = finish_swaps(files, report)?;
@@ -172,10 +181,15 @@ fn next_of(files: &mut Files<'_>, base: Offset, entry: &Listed) -> Result<Offset
         checked_from: Position(u64::MAX),
         limit: Offset::MAX,
         existing: &IndexBytes::default(),
+        from: None,
     };
     let mut window = Window::new(file, entry.length);
     let walked = walk.run(files, &mut window, &mut Rebuilt::default())?;
     files.close(file)?;
+    if walked.end < window.length {
+        let why = "is to replace segments, and has bytes that are no batch";
+        return Err(OpenError::Unusable { name: entry.name.clone(), why });
+    }
     Ok(walked.next)
 }
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::report::OpenError;
+use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
-use crate::disk::{Disk, FileId, Lane, Listed, Place, Plan, PlanTag, Step};
+use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Place, Plan, PlanTag, Step};
 use crate::log::housekeeping::replace_steps;
 use crate::units::{ByteCount, Position, usize_of};
 
@@ -59,8 +60,7 @@ impl Files<'_> {
             Ok(()) => Ok(finished.plan),
             Err(failure) => {
                 let step = &finished.plan.steps[failure.step];
-                let is_sync = matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
-                self.has_failed_sync |= is_sync;
+                self.has_failed_sync |= is_failed_sync(step, failure.error);
                 let what = describe(step);
                 Err(OpenError::Disk { what, error: failure.error })
             }
@@ -135,25 +135,47 @@ impl Files<'_> {
     }
 
     /// Makes a named file of this length durable, and lets later reads show what the device has of
-    /// it. After a failed sync the page cache shows more, and the next one says that all is well:
-    /// it finds nothing to write.
+    /// it from a position on. After a failed sync the page cache shows more, and the next one says
+    /// that all is well: it finds nothing to write.
     ///
     /// The length is set anew. It isn't in the page cache, so no read shows that the failed sync
     /// has lost it: what was cut off would be there again after a power cut.
     ///
     /// Direct reads would not depend on what the kernel drops, but not every file system has them,
     /// and all reads here would need aligned buffers.
-    pub fn forget(&mut self, name: &str, length: ByteCount) -> Result<(), OpenError> {
+    pub fn forget(
+        &mut self,
+        name: &str,
+        from: Position,
+        length: ByteCount,
+    ) -> Result<(), OpenError> {
         let (file, place) = (self.new_file(), self.place(name));
+        let opened = [Step::Create { file, place }, Step::Truncate { file, length }];
+        // No write of ours has failed on a file that we may not write.
+        let file =
+            if self.is_permitted(Steps::from_iter(opened))? { file } else { self.open(name)? };
         // The sync comes first: what is dirty isn't dropped.
-        let steps = [
-            Step::Open { file, place },
-            Step::Truncate { file, length },
-            Step::Sync { file },
-            Step::Forget { file },
-            Step::Close { file },
-        ];
+        let forget = (from.0 < length.0).then_some(Step::Forget { file, from });
+        let steps = [Step::Sync { file }].into_iter().chain(forget).chain([Step::Close { file }]);
         self.run(Steps::from_iter(steps)).map(drop)
+    }
+
+    /// Whether all of these files, which exist, may be written.
+    pub fn are_writable(&mut self, names: &[String]) -> Result<bool, OpenError> {
+        let steps = names.iter().flat_map(|name| {
+            let (file, place) = (self.new_file(), self.place(name));
+            [Step::Create { file, place }, Step::Close { file }]
+        });
+        let steps = steps.collect();
+        self.is_permitted(steps)
+    }
+
+    /// Runs steps; `false` when one is denied.
+    pub fn is_permitted(&mut self, steps: Steps) -> Result<bool, OpenError> {
+        match self.run(steps) {
+            Err(OpenError::Disk { error: DiskError::Denied(_), .. }) => Ok(false),
+            ran => ran.map(|_| true),
+        }
     }
 
     /// Closes everything; for when recovery fails. A disk that is gone can't do that either.
@@ -219,7 +241,7 @@ const COPY_BYTES: u64 = 1 << 20;
 fn describe(step: &Step) -> String {
     match step {
         Step::CreateDirectory { place } => format!("create directory {}", place.name),
-        Step::Create { place, .. } => format!("create {}", place.name),
+        Step::Create { place, .. } => format!("open {} for writing", place.name),
         Step::Open { place, .. } => format!("open {}", place.name),
         Step::OpenDirect { place, .. } => format!("open {} for direct writing", place.name),
         Step::Allocate { length, .. } => format!("extend a file to {length} bytes"),

@@ -1,45 +1,58 @@
-//! Batches of other formats than the one that this log reads: older ones, and such as nobody knows.
+//! What bytes are that the walk doesn't take: a batch cut short, one of an unknown format, or a
+//! file that is no segment of this log.
 
 use super::files::Files;
 use super::report::OpenError;
-use super::walk::Window;
+use super::walk::{Window, are_zeros};
 use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
+use crate::format::stored;
+use crate::log::segment::relative;
 use crate::units::{Offset, Position, u64_of};
 
-const SIZE_AT: usize = 8;
-/// Of formats 0 and 1; their sizes count from here on.
-const LEGACY_CRC_AT: usize = 12;
 const MAGIC_AT: usize = 16;
-/// Shortest message of format 0.
-const LEGACY_BYTES_MIN: u64 = 14;
 
-/// A message of format 0 or 1 at the start of a segment: not damage, but nothing that this log
-/// reads. Its checksum is a CRC-32 of everything from the magic on.
-///
-/// # Errors
-/// [`OpenError::Legacy`] when it is one.
-pub(super) fn refuse_legacy(
+/// Whether the file ends inside the batch at a position. Not if the batch is all there and only its
+/// length, which no checksum covers, says more.
+pub(super) fn is_cut_short(
     files: &mut Files<'_>,
-    base: Offset,
     window: &mut Window,
-) -> Result<(), OpenError> {
-    if window.length < Position(u64_of(HEADER_BYTES)) {
-        return Ok(());
+    at: Position,
+) -> Result<bool, OpenError> {
+    let left = window.length - at;
+    match stored::header(window.get(files, at, u64_of(HEADER_BYTES), 0)?) {
+        Ok(header) if left < header.size => {
+            Ok(!window.is_crc_right(files, at, &BatchHeader { size: left, ..header })?)
+        }
+        Ok(_) => Ok(false),
+        Err(_) => Ok(left.0 < u64_of(HEADER_BYTES)),
     }
-    let head = window.get(files, Position(0), u64_of(HEADER_BYTES), 0)?;
-    let u32_at = |at: usize| u32::from_be_bytes(*head[at..].first_chunk().expect("61 bytes"));
-    let (size, crc) = (u64::from(u32_at(SIZE_AT)), u32_at(LEGACY_CRC_AT));
-    let magic = i8::from_be_bytes([head[MAGIC_AT]]);
-    let end = Position(u64_of(LEGACY_CRC_AT) + size);
-    if !matches!(magic, 0 | 1) || end > window.length || size < LEGACY_BYTES_MIN {
-        return Ok(());
-    }
-    let mut computed = flate2::Crc::new();
-    window.each(files, Position(u64_of(MAGIC_AT)), end, |bytes| computed.update(bytes))?;
-    if computed.sum() == crc {
-        return Err(OpenError::Legacy { segment: base, magic });
-    }
-    Ok(())
+}
+
+/// Whether a file begins as a write to the segment does, torn or not: with one of its offsets, or
+/// with zeros. A compressed or encrypted file doesn't.
+pub(super) fn begins_as_segment(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    base: Offset,
+) -> Result<bool, OpenError> {
+    let bytes = window.get(files, Position(0), u64_of(HEADER_BYTES), 0)?;
+    let Some(first) = bytes.first_chunk() else { return Ok(true) };
+    let is_near = relative(base, Offset(u64::from_be_bytes(*first))).is_some();
+    Ok(is_near || are_zeros(&first[..size_of::<u32>()]) || stored::header(bytes).is_ok())
+}
+
+/// Whether a file begins with whole batches from before `base`: it is another segment by a wrong
+/// name. Two that follow each other, since the offset of one may just be damaged.
+pub(super) fn is_misnamed(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    base: Offset,
+) -> Result<bool, OpenError> {
+    let Some((first, last, behind)) = window.whole_batch(files, Position(0))? else {
+        return Ok(false);
+    };
+    let second = window.whole_batch(files, behind)?;
+    Ok(first < base && second.is_some_and(|(next, ..)| next.0 == last.0 + 1))
 }
 
 /// The offset behind the batch at a position, if the batch is whole and right but for its format,
@@ -64,5 +77,5 @@ pub(super) fn unknown(
     let Some((header, last)) = header.and_then(|it| Some((it, it.last_offset()?))) else {
         return Ok(None);
     };
-    Ok(window.is_crc_right(files, at, &header)?.then_some(last + 1))
+    Ok(window.is_crc32c_right(files, at, &header)?.then_some(last + 1))
 }

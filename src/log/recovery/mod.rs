@@ -6,10 +6,10 @@
 //! Each retained segment is either trusted (sealed, synced before the recovery point) or walked:
 //! its batch headers are read, which rebuilds leader epochs and both indexes, and from where the
 //! data may not be durable the checksums are computed, too. The state of producers comes from the
-//! newest snapshot and the headers behind it.
+//! newest snapshot and the headers behind it. With a durable point that holds, both begin there.
 //!
-//! - A torn tail, with nothing valid behind it, is cut off; a last batch of an unknown format whose
-//!   checksum is right is kept aside.
+//! - A torn tail, with nothing valid behind it, is cut off. Of whatever else is cut a copy is kept.
+//! - A file that has a segment's name and is none keeps the log from opening, and is not touched.
 //! - Damage with valid batches behind it costs only itself: it is copied to
 //!   `NNNNNNNNNNNNNNNNNNNN.log.quarantine` (named by the first offset that is lost; Kafka ignores
 //!   such files), and the batches behind it become a segment of their own. Kafka would cut off all
@@ -19,6 +19,10 @@
 //!   aside.
 
 mod directory;
+
+pub(in crate::log) mod strangers;
+
+mod point;
 
 mod producers;
 
@@ -34,9 +38,17 @@ mod segments;
 
 mod walk;
 
-use std::collections::VecDeque;
+mod losses;
 
+mod scrub;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+pub use losses::Evidence;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
+pub use scrub::Scrub;
+pub use strangers::has_records;
 
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
@@ -45,12 +57,14 @@ use super::lifecycle::LogParts;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
-use crate::disk::{Disk, Step};
+use crate::disk::{Disk, Listed, Step};
+use crate::format::durable_points::{Point, Prefix};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId};
 use directory::Directory;
 use files::Files;
+use point::Proven;
 use producers::{Rebuild, Recovered, Span};
 use segments::{Examination, Examined, QUARANTINE_SUFFIX};
 use walk::Rebuilt;
@@ -91,9 +105,22 @@ impl PartitionLog {
         how: Opening,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        PartitionLog::open_at(disk, spec, (how, &[]), now)
+    }
+
+    /// The same, reading only what lies behind the first of these points that the files bear out.
+    ///
+    /// # Errors
+    /// As [`PartitionLog::open`].
+    pub fn open_at(
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        (how, points): (Opening, &[Arc<Point>]),
+        now: Timestamp,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let start = Start { files: 0, limit: Offset::MAX };
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        Recovery { spec, how, now, start }.run(&mut files)
+        Recovery { spec, how, now, start, points }.run(&mut files)
     }
 
     /// Brings a read-only log back into service, once there may be room again: everything behind
@@ -117,13 +144,14 @@ impl PartitionLog {
         let cursors = self.cursors;
         let how = Opening {
             clean: false,
-            // What only the journal holds is not durable in the files.
-            recovery_point: Some(cursors.recovery_point.max(self.on_file_end())),
+            // Not what was synced since: segments that were sealed meanwhile lack their flush.
+            recovery_point: Some(cursors.recovery_point),
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
         };
         let start = Start { files: self.files, limit: cursors.log_end };
-        let recovery = Recovery { spec: self.spec(), how, now, start };
+        let points = self.pointing.last.as_slice();
+        let recovery = Recovery { spec: self.spec(), how, now, start, points };
         let mut files = Files::new(disk, self.directory.clone(), self.number);
         let (log, report) = match recovery.run(&mut files) {
             Ok(opened) => opened,
@@ -143,6 +171,7 @@ impl PartitionLog {
             disk.run(crate::disk::Plan { tag, steps });
         }
         self.inherit_record(&before);
+        self.inherit_flaws(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;
         self.epochs.truncate_from_end(self.cursors.log_end);
@@ -163,14 +192,15 @@ impl PartitionLog {
     }
 }
 
-struct Recovery {
+struct Recovery<'a> {
+    points: &'a [Arc<Point>],
     spec: LogSpec,
     how: Opening,
     now: Timestamp,
     start: Start,
 }
 
-impl Recovery {
+impl Recovery<'_> {
     fn run(self, files: &mut Files<'_>) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         files.count = self.start.files;
         let opened = self.recover(files);
@@ -180,21 +210,31 @@ impl Recovery {
         opened
     }
 
-    fn recover(self, files: &mut Files<'_>) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+    fn recover(
+        mut self,
+        files: &mut Files<'_>,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
-        let directory = Directory::tidy(files, &mut report)?;
-        check_topic_id(files, &directory, self.spec.topic_id)?;
+        let listed = files.list()?;
+        report.strangers = strangers::among(&listed)?;
+        let has_id = has_topic_id(files, &listed, self.spec.topic_id)?;
+        let directory = Directory::tidy(files, &listed, &mut report)?;
         let on_disk = read_epochs(files, &directory)?;
         report.epochs_rebuilt = on_disk.is_none();
         let mut rebuilt = Rebuilt { epochs: on_disk.clone().unwrap_or_default() };
         let (snapshots, aborted_bytes) = (directory.snapshots.clone(), directory.txn_indexes());
+        let proven = self.prove(files, &directory, on_disk.as_ref())?;
+        let proven = proven.as_ref();
         let recovered = self.recovered(&directory);
-        let mut examined = self.examine(files, directory, &mut report, &mut rebuilt)?;
+        let mut examined = self.examine(files, (directory, proven), &mut report, &mut rebuilt)?;
+        if !has_id {
+            let text = partition_metadata::print(self.spec.topic_id).into_bytes();
+            files.replace(partition_metadata::FILE_NAME, text)?;
+        }
         let wanted = self.how.log_start.unwrap_or(Offset(0));
         let last = self.last_segment(files, &mut report, &mut examined, wanted)?;
         let (base, found, log_end) = last;
-        let first = examined.sealed.first().map_or(base, |segment| segment.base);
-        let log_start = wanted.max(first);
+        let log_start = wanted.max(examined.sealed.first().map_or(base, |first| first.base));
         let mut spans: Vec<Span> = examined.sealed.iter().map(Span::of).collect();
         spans.push(Span { base, end: log_end, bytes: found.size });
         let rebuild = Rebuild {
@@ -203,21 +243,20 @@ impl Recovery {
             spans: &spans,
             log_start,
             recovered,
+            proven,
             now: self.now,
             expiration_ms: self.spec.config.producer_expiration_ms,
         };
         let known = rebuild.run(snapshots, &aborted_bytes)?;
-        for segment in &mut examined.sealed {
-            segment.extras = known.extras(segment.base);
-        }
-        let aborted_bytes = known.aborted_files.get(&base).map_or(0, |it| it.0);
-        let found = Found { extras: known.extras(base), aborted_bytes, ..found };
-        let active = self.open_active(files, base, found)?;
+        examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
+        let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
+        let found = Found { extras: known.extras(base), txn_index, ..found };
+        let active = self.open_active(files, (base, found), proven)?;
         if !self.how.clean || !report.is_uneventful() {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;
-        (report.log_start, report.log_end) = (log_start, log_end);
+        (report.log_start, report.active, report.log_end) = (log_start, base, log_end);
         let recovery_point = self.recovery_point(log_start, log_end);
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka: by what is known of the start, not by the first segment that is there.
@@ -237,13 +276,25 @@ impl Recovery {
             files: files.count,
             now: self.now,
         };
-        let is_bumped = self.how.leader_epoch_bump && report.is_lossy();
-        let mut log = PartitionLog::assemble(self.spec, parts);
+        let mut log = self.assemble(parts, proven, &report);
         log.housekeeping.has_new_epochs = has_new_epochs;
-        if is_bumped {
+        Ok((log, report))
+    }
+
+    fn assemble(
+        self,
+        parts: LogParts,
+        proven: Option<&Proven>,
+        report: &RecoveryReport,
+    ) -> PartitionLog {
+        let mut log = PartitionLog::assemble(self.spec, parts);
+        if let Some(proven) = proven {
+            log.opened_at(proven.point.clone());
+        }
+        if self.how.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }
-        Ok((log, report))
+        log
     }
 
     fn recovered(&self, directory: &Directory) -> Recovered {
@@ -275,23 +326,26 @@ impl Recovery {
     fn examine(
         &self,
         files: &mut Files<'_>,
-        directory: Directory,
+        (directory, proven): (Directory, Option<&Proven>),
         report: &mut RecoveryReport,
         rebuilt: &mut Rebuilt,
     ) -> Result<Examined, OpenError> {
         let others = directory.others.into_keys();
         let quarantines = others.filter(|name| name.ends_with(QUARANTINE_SUFFIX)).collect();
+        report.quarantines.clone_from(&quarantines);
         let walks_all = report.epochs_rebuilt;
         Examination {
             files,
             config: &self.spec.config,
             report,
             rebuilt,
+            proven,
             clean: self.how.clean,
             recovery_point: self.how.recovery_point.unwrap_or(Offset(0)),
             limit: self.start.limit,
             quarantines,
             walks_all,
+            now: self.now,
         }
         .run(directory.segments)
     }
@@ -309,8 +363,8 @@ impl Recovery {
     fn open_active(
         &self,
         files: &mut Files<'_>,
-        base: Offset,
-        found: Found,
+        (base, found): (Offset, Found),
+        proven: Option<&Proven>,
     ) -> Result<ActiveSegment, OpenError> {
         let name = |kind: FileKind| SegmentFile::new(base, kind).to_string();
         let log = files.create(&name(FileKind::Log))?;
@@ -322,12 +376,19 @@ impl Recovery {
         let beginning = Beginning { base, files: segment_files, now: self.now, jitter_ms };
         let active = ActiveSegment::reopened(beginning, &self.spec.config, found);
         let (index_length, time_index_length) = active.index_lengths();
-        for (file, bytes, length) in
-            [(index, offsets, index_length), (time_index, times, time_index_length)]
-        {
+        // What a point counts on stays in place. It is written again after a kill all the same: a
+        // failed sync may have left it in the page cache only.
+        let point = proven.map(|it| &it.point).filter(|it| it.segment == base);
+        let kept = point.map(|it| it.indexes).unwrap_or_default();
+        for (file, bytes, length, kept) in [
+            (index, offsets, index_length, kept[0]),
+            (time_index, times, time_index_length, kept[1]),
+        ] {
             let length = length.max(ByteCount(crate::units::u64_of(bytes.len())));
-            files.step(Step::Truncate { file, length: ByteCount(0) })?;
-            files.write(file, Position(0), bytes.into())?;
+            files.step(Step::Truncate { file, length: kept.length })?;
+            if !self.how.clean || kept.length.0 < crate::units::u64_of(bytes.len()) {
+                files.write(file, Position(0), bytes.into())?;
+            }
             files.step(Step::Allocate { file, length })?;
         }
         Ok(active)
@@ -344,23 +405,23 @@ impl Found {
             first_timestamp: None,
             modified_ms: now.0,
             extras: Extras::default(),
-            aborted_bytes: 0,
+            last_batch: None,
+            txn_index: Prefix::default(),
         }
     }
 }
 
-fn check_topic_id(
+/// Whether the directory says whose it is; another topic's is refused.
+fn has_topic_id(
     files: &mut Files<'_>,
-    directory: &Directory,
+    listed: &[Listed],
     expected: TopicId,
-) -> Result<(), OpenError> {
+) -> Result<bool, OpenError> {
     let name = partition_metadata::FILE_NAME;
-    let Some(length) = directory.others.get(name) else {
-        return files.replace(name, partition_metadata::print(expected).into_bytes());
-    };
-    let bytes = files.read_range(name, 0, length.0.min(SMALL_FILE_BYTES_MAX))?;
+    let Some(entry) = listed.iter().find(|entry| entry.name == name) else { return Ok(false) };
+    let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
     let found = partition_metadata::parse(&bytes).map_err(OpenError::Metadata)?;
-    if found == expected { Ok(()) } else { Err(OpenError::TopicId { expected, found }) }
+    if found == expected { Ok(true) } else { Err(OpenError::TopicId { expected, found }) }
 }
 
 /// The leader epochs as the file has them; `None` when it is absent, empty or wrong, so that they

@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::files::Files;
+use super::point::Proven;
 use super::report::{OpenError, RecoveryReport};
 use super::walk::{Replay, Window};
 use crate::disk::Step;
 use crate::format::aborted::{self, AbortedTransaction};
+use crate::format::durable_points::Prefix;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot;
 use crate::log::producers::{Ended, Producers};
@@ -47,6 +49,7 @@ pub(super) struct Rebuild<'a, 'b> {
     pub log_start: Offset,
     /// Segments that Kafka replays as a whole.
     pub recovered: Recovered,
+    pub proven: Option<&'a Proven>,
     pub now: Timestamp,
     pub expiration_ms: u64,
 }
@@ -76,8 +79,8 @@ pub(super) struct RebuiltProducers {
     pub snapshots: BTreeSet<Offset>,
     /// Aborted transactions, by their markers' offsets.
     pub aborted: Vec<Ended>,
-    /// Lengths of the `.txnindex` files, by base.
-    pub aborted_files: BTreeMap<Offset, ByteCount>,
+    /// The `.txnindex` files, by base.
+    pub aborted_files: BTreeMap<Offset, Prefix>,
 }
 
 impl RebuiltProducers {
@@ -104,6 +107,7 @@ impl Rebuild<'_, '_> {
         let (mut at, mut producers) = self.load(&mut snapshots)?;
         let unsound = self.unsound(at, txn_indexes)?;
         let mut older = self.load_older(at, unsound, &snapshots)?;
+        let mut unflushed = self.unflushed(&snapshots)?;
         let mut snapshots: BTreeSet<Offset> = snapshots.into_keys().collect();
         let mut newest = snapshots.last().copied().unwrap_or(self.log_start);
         let end = self.spans.last().map_or(self.log_start, |last| last.end);
@@ -113,7 +117,7 @@ impl Rebuild<'_, '_> {
             let is_recovered = wanted.recovered.contains(&span.base);
             // Replayed up to here.
             if at == span.base && wanted.at.contains(&at) && newest < at {
-                write(self.files, &producers, at)?;
+                write_durably(self.files, &producers, at)?;
                 snapshots.insert(at);
                 newest = at;
                 if follows_recovered {
@@ -137,32 +141,45 @@ impl Rebuild<'_, '_> {
                 let from = std::mem::replace(from, span.end).max(span.base);
                 ended = replay(&mut self, *span, from, producers)?;
             }
-            // What was not replayed from its first batch on is as its file says.
+            if let Some((_, all)) = unflushed.take_if(|(base, _)| *base == span.base) {
+                (is_whole, ended) = (true, all);
+            }
             let length = match is_whole {
                 true => self.rewrite(span.base, &ended, listed)?,
-                false => {
-                    let known = self.read_aborted(*span, listed)?;
-                    ended.retain(|it| {
-                        known.last().is_none_or(|last| last.last_offset < it.last_offset)
-                    });
-                    let is_short = !ended.is_empty();
-                    ended.splice(0..0, known);
-                    if is_short { self.rewrite(span.base, &ended, listed)? } else { listed }
-                }
+                false => self.complete(*span, &mut ended, listed)?,
             };
-            aborted_files.extend(length.map(|length| (span.base, length)));
+            aborted_files.extend(length.map(|length| {
+                (span.base, Prefix { length, crc: crc32c::crc32c(&entries_of(&ended)) })
+            }));
             aborted.append(&mut ended);
         }
         aborted.retain(|it| self.log_start <= it.last_offset);
         if newest < end {
-            write(self.files, &producers, end)?;
-            snapshots.insert(end);
+            // With a durable point the next start has no use for it.
+            if self.proven.is_none() {
+                write(self.files, &producers, end)?;
+                snapshots.insert(end);
+            }
             if follows_recovered {
                 producers.reload(self.now, self.expiration_ms);
             }
         }
         producers.replicated(end);
         Ok(RebuiltProducers { producers, snapshots, aborted, aborted_files })
+    }
+
+    /// What was not replayed from its first batch on is as its file says.
+    fn complete(
+        &mut self,
+        span: Span,
+        ended: &mut Vec<Ended>,
+        listed: Option<ByteCount>,
+    ) -> Result<Option<ByteCount>, OpenError> {
+        let known = self.read_aborted(span, listed)?;
+        ended.retain(|it| known.last().is_none_or(|last| last.last_offset < it.last_offset));
+        let is_short = !ended.is_empty();
+        ended.splice(0..0, known);
+        if is_short { self.rewrite(span.base, ended, listed) } else { Ok(listed) }
     }
 
     /// Snapshots stand where a segment that is recovered begins and ends, and, so that the next
@@ -240,7 +257,7 @@ impl Rebuild<'_, '_> {
         length: Option<ByteCount>,
     ) -> Result<Option<ByteCount>, OpenError> {
         let name = SegmentFile::new(base, FileKind::TxnIndex).to_string();
-        let bytes: Vec<u8> = ended.iter().flat_map(|it| it.entry().encode()).collect();
+        let bytes = entries_of(ended);
         let wanted = byte_count(bytes.len());
         let is_there = match length {
             Some(length) if length == wanted => {
@@ -249,12 +266,14 @@ impl Rebuild<'_, '_> {
             Some(_) => false,
             None => bytes.is_empty(),
         };
-        if is_there {
+        // After a kill only the page cache may have it, and no flush is to come.
+        let is_doubted = self.recovered.recovery_point.is_some() && length.is_some();
+        if is_there && !(is_doubted && self.files.are_writable(std::slice::from_ref(&name))?) {
             return Ok(length);
         }
         let file = self.files.create(&name)?;
-        self.files.step(Step::Truncate { file, length: ByteCount(0) })?;
         self.files.write(file, Position(0), bytes.into())?;
+        self.files.truncate(file, wanted)?;
         self.files.close(file)?;
         Ok(Some(wanted))
     }
@@ -268,7 +287,7 @@ impl Rebuild<'_, '_> {
     ) -> Result<BTreeMap<Offset, ByteCount>, OpenError> {
         let last_base = self.spans.last().map_or(self.log_start, |last| last.base);
         let end = self.spans.last().map_or(self.log_start, |last| last.end);
-        let is_base = |at: Offset| self.spans.iter().any(|span| span.base == at);
+        let is_base = |at: Offset| self.spans.binary_search_by_key(&at, |it| it.base).is_ok();
         let stray = listed.keys().rev().copied().find(|at| !is_base(*at));
         let stray = stray.filter(|at| last_base <= *at);
         let mut kept = BTreeMap::new();
@@ -327,15 +346,41 @@ impl Rebuild<'_, '_> {
         if at <= from {
             return Ok(None);
         }
+        self.state_before(from, snapshots).map(Some)
+    }
+
+    /// Base and aborted transactions of the sealed segment that ends at the recovery point. The
+    /// point may have come there before the roll, and the `.txnindex` not have been flushed.
+    fn unflushed(
+        &mut self,
+        snapshots: &BTreeMap<Offset, ByteCount>,
+    ) -> Result<Option<(Offset, Vec<Ended>)>, OpenError> {
+        let mut sealed = self.spans.iter().rev().skip(1);
+        let Some(last) = sealed.find(|it| self.recovered.recovery_point == Some(it.end)) else {
+            return Ok(None);
+        };
+        let ((at, mut producers), mut ended) = (self.state_before(last.base, snapshots)?, None);
+        for span in self.spans.iter().filter(|it| at < it.end && it.base <= last.base) {
+            ended = Some((span.base, replay(self, *span, span.base, &mut producers)?));
+        }
+        Ok(ended)
+    }
+
+    /// The newest whole snapshot at or before an offset.
+    fn state_before(
+        &mut self,
+        from: Offset,
+        snapshots: &BTreeMap<Offset, ByteCount>,
+    ) -> Result<(Offset, Producers), OpenError> {
         for (at, length) in snapshots.range(..=from).rev() {
             let length = length.0.min(SNAPSHOT_BYTES_MAX);
             let bytes = self.files.read_range(&name(*at), 0, length)?;
             if let Ok(entries) = producer_snapshot::decode(&bytes) {
                 let producers = Producers::of_entries(&entries, self.now, self.expiration_ms);
-                return Ok(Some((*at, producers)));
+                return Ok((*at, producers));
             }
         }
-        Ok(Some((self.log_start, Producers::default())))
+        Ok((self.log_start, Producers::default()))
     }
 }
 
@@ -346,17 +391,17 @@ fn replay(
     from: Offset,
     producers: &mut Producers,
 ) -> Result<Vec<Ended>, OpenError> {
+    let (mut at, mut aborted) = (Position(0), Vec::new());
+    let is_ahead = |it: &&Proven| it.point.segment == span.base && from <= it.point.next;
+    if let Some(proven) = rebuild.proven.filter(is_ahead) {
+        producers.clone_from(&proven.producers);
+        (at, aborted) = (proven.point.at, proven.aborted.clone());
+    }
     let name = SegmentFile::new(span.base, FileKind::Log).to_string();
     let file = rebuild.files.open(&name)?;
     let mut window = Window::new(file, span.bytes);
-    let mut replay = Replay {
-        from,
-        end: span.end,
-        now: rebuild.now,
-        producers,
-        batches: 0,
-        aborted: Vec::new(),
-    };
+    let mut replay =
+        Replay { from, end: span.end, now: rebuild.now, producers, batches: 0, at, aborted };
     replay.run(rebuild.files, &mut window)?;
     let Replay { batches, aborted, .. } = replay;
     rebuild.report.replayed += batches;
@@ -364,10 +409,26 @@ fn replay(
     Ok(aborted)
 }
 
+fn entries_of(ended: &[Ended]) -> Vec<u8> {
+    ended.iter().flat_map(|it| it.entry().encode()).collect()
+}
+
 fn write(files: &mut Files<'_>, producers: &Producers, at: Offset) -> Result<(), OpenError> {
     let bytes = Bytes::from(producers.snapshot());
     let (file, place) = (files.new_file(), files.place(&name(at)));
     files.run(snapshot_steps(file, place, bytes).into_iter().collect()).map(drop)
+}
+
+/// For a segment's base: it lasts as long as the segment, and the roll's flush won't come again.
+fn write_durably(
+    files: &mut Files<'_>,
+    producers: &Producers,
+    at: Offset,
+) -> Result<(), OpenError> {
+    write(files, producers, at)?;
+    let file = files.open(&name(at))?;
+    files.step(Step::Sync { file })?;
+    files.close(file)
 }
 
 fn name(at: Offset) -> String {

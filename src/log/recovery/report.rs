@@ -37,16 +37,13 @@ pub enum OpenError {
         /// Its length.
         bytes: ByteCount,
     },
-    /// A segment begins with a message of format 0 or 1, which Kafka 0.10 and older wrote.
-    #[error(
-        "segment {base:020} begins with message format {magic}; let Kafka rewrite or delete it",
-        base = .segment.0
-    )]
-    Legacy {
-        /// Base offset.
-        segment: Offset,
-        /// Its magic.
-        magic: i8,
+    /// What has the name of one of the log's files is something else. It was left as it is.
+    #[error("{name:?} {why}; it is left as it is: put it right or move it away")]
+    Unusable {
+        /// Its name in the partition's directory.
+        name: String,
+        /// What is wrong with it.
+        why: &'static str,
     },
 }
 
@@ -107,6 +104,12 @@ pub struct RecoveryReport {
     pub checked: ByteCount,
     /// Torn tails.
     pub truncated: Vec<Truncated>,
+    /// Files that have those of them which could not be proven to be torn.
+    pub kept: Vec<String>,
+    /// Files that earlier recoveries have set aside.
+    pub quarantines: Vec<String>,
+    /// Names in the directory that are none of the log's; they are left alone.
+    pub strangers: Vec<String>,
     /// Damaged ranges.
     pub damages: Vec<Damage>,
     /// Offsets that no segment has; not looked for in compacted logs.
@@ -122,6 +125,8 @@ pub struct RecoveryReport {
     pub epochs_rebuilt: bool,
     /// First offset of the log.
     pub log_start: Offset,
+    /// Base offset of its last segment.
+    pub active: Offset,
     /// Its log end offset.
     pub log_end: Offset,
 }
@@ -146,6 +151,9 @@ impl fmt::Display for RecoveryReport {
         write!(f, "{batches} batch headers read, {checked} bytes checked")?;
         for Truncated { segment, at, bytes } in &self.truncated {
             write!(f, "; segment {segment}: torn tail of {bytes} bytes at {at} cut off")?;
+        }
+        for kept in &self.kept {
+            write!(f, "; what was cut off may be records and is kept in {kept}")?;
         }
         for damage in &self.damages {
             let Damage { segment, at, bytes, quarantine, lost_from, lost_to, .. } = damage;

@@ -2,13 +2,11 @@
 
 use super::files::Files;
 use super::report::OpenError;
-use super::walk::{WINDOW_BYTES, Window};
+use super::walk::{WINDOW_BYTES, Window, are_zeros};
 use crate::format::batch::{self, BatchHeader};
+use crate::format::{legacy, stored};
 use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
-
-/// A hole longer than this has nothing behind it: a preallocated tail is not searched to its end.
-const ZEROS_MAX: u64 = 16 << 20;
 
 /// How a disk writes: a write that was lost leaves at least one of these empty.
 const SECTOR_BYTES: u64 = 512;
@@ -25,58 +23,80 @@ pub(super) struct Search {
     pub limit: Offset,
     /// Where the bytes that are no batch begin.
     pub from: Position,
+    pub unpacked_max: ByteCount,
+}
+
+/// What stands behind bytes that are no batch of the segment.
+#[derive(Default)]
+pub(super) struct Behind {
+    /// Start and first offset of the first valid batch that goes on with the segment.
+    pub batch: Option<(Position, Offset)>,
+    /// Whether there is a whole batch whose offsets don't: somebody's records all the same.
+    pub has_misfit: bool,
 }
 
 impl Search {
-    /// Start and base offset of the first valid batch at or behind `from`.
-    pub fn run(
-        &self,
-        files: &mut Files<'_>,
-        window: &mut Window,
-    ) -> Result<Option<(Position, Offset)>, OpenError> {
-        let mut at = self.from;
-        let mut zeros = 0;
-        while at + byte_count(batch::HEADER_BYTES) <= window.length {
+    pub fn run(&self, files: &mut Files<'_>, window: &mut Window) -> Result<Behind, OpenError> {
+        let has_misfit = window.whole_batch(files, self.from)?.is_some();
+        let (mut at, mut behind) = (self.from, Behind { batch: None, has_misfit });
+        while behind.batch.is_none() && at + byte_count(legacy::BYTES_MIN) <= window.length {
             let (least, left) = (u64_of(batch::HEADER_BYTES), (window.length - at).0);
             let bytes = window.get(files, at, least, WINDOW_BYTES)?;
-            let places = bytes.len() - batch::HEADER_BYTES + 1;
-            let empty = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len());
-            zeros = if empty >= places { zeros + u64_of(places) } else { 0 };
-            if zeros > ZEROS_MAX {
-                return Ok(None);
-            }
-            let found = (0..places).find_map(|place| {
-                let header = self.candidate(&bytes[place..], left - u64_of(place))?;
-                Some((at + byte_count(place), header))
+            let is_end = u64_of(bytes.len()) == left;
+            let shortest = if is_end { legacy::BYTES_MIN } else { batch::HEADER_BYTES };
+            let places = bytes.len() - shortest + 1;
+            let found = (0..if are_zeros(bytes) { 0 } else { places }).find_map(|place| {
+                let header = candidate(&bytes[place..], left - u64_of(place))?;
+                // Much looks like the few fields of an old message: only its offset tells.
+                let is_news = !behind.has_misfit && !legacy::is_at(&bytes[place..]);
+                (is_news || self.fits(&header)).then_some((at + byte_count(place), header))
             });
             let Some((place, header)) = found else {
                 at += byte_count(places);
                 continue;
             };
             if window.is_crc_right(files, place, &header)? {
-                return Ok(header.base().map(|base| (place, base)));
+                let header = self.with_first_offset(files, window, (place, header))?;
+                behind.batch = Some(place).zip(header.base()).filter(|_| self.fits(&header));
+                behind.has_misfit |= behind.batch.is_none();
             }
             at = place + ByteCount(1);
         }
-        Ok(None)
+        Ok(behind)
     }
 
-    fn candidate(&self, bytes: &[u8], left: u64) -> Option<BatchHeader> {
-        const MAGIC_AT: usize = 16;
-        if bytes[MAGIC_AT] != batch::MAGIC_V2.unsigned_abs() {
-            return None;
+    /// A packed message of an old format says its last offset only.
+    fn with_first_offset(
+        &self,
+        files: &mut Files<'_>,
+        window: &mut Window,
+        (at, header): (Position, BatchHeader),
+    ) -> Result<BatchHeader, OpenError> {
+        if !window.is_legacy(files, at)? || self.unpacked_max < header.size {
+            return Ok(header);
         }
-        let header = BatchHeader::decode(bytes).ok()?;
-        let (first, last) = (header.base()?, header.last_offset()?);
+        let bytes = &window.get(files, at, header.size.0, 0)?[..usize_of(header.size.0)];
+        Ok(stored::unpack(&header, bytes, self.unpacked_max).map_or(header, |(whole, _)| whole))
+    }
+
+    fn fits(&self, header: &BatchHeader) -> bool {
+        let Some((first, last)) = header.base().zip(header.last_offset()) else { return false };
         // Not the next offset itself: what is damaged in front of it had one. The base offset is
         // not covered by the checksum, and reads 0 when its sector was lost.
-        let is_plausible = header.size.0 <= left
-            && self.next < first
-            && last < self.limit
-            && relative(self.base, first).is_some()
-            && header.codec().is_ok();
-        is_plausible.then_some(header)
+        self.next < first && last < self.limit && relative(self.base, first).is_some()
     }
+}
+
+/// A header that is worth its checksum.
+fn candidate(bytes: &[u8], left: u64) -> Option<BatchHeader> {
+    if batch::MAGIC_V2.unsigned_abs() < bytes[legacy::CRC_FROM] {
+        return None;
+    }
+    let header = stored::header(bytes).ok()?;
+    let has_offsets =
+        (0..=header.last_offset_delta.saturating_add(1)).contains(&header.record_count);
+    let is_plausible = header.size.0 <= left && has_offsets && header.codec().is_ok();
+    is_plausible.then_some(header)
 }
 
 /// Whether `[from, to)` looks like a write that never reached the device, and not like damage to

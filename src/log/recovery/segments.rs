@@ -7,16 +7,19 @@ use bytes::{Bytes, BytesMut};
 use super::directory::Seen;
 use super::files::Files;
 use super::formats;
+use super::point::Proven;
 use super::report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
-use super::search::{Search, has_empty_sector};
-use super::walk::{Rebuilt, Walk, Walked, Window};
+use super::search::{Behind, Search, has_empty_sector};
+use super::walk::{Rebuilt, Walk, Walked, Window, are_zeros};
 use crate::disk::Step;
+use crate::disk::plan::Steps;
 use crate::format::batch::HEADER_BYTES;
+use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::{Durability, LogConfig};
 use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment, relative};
-use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
+use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 /// What the positions of an index can address.
 const SEGMENT_BYTES_MAX: u64 = (1 << 31) - 1;
@@ -29,6 +32,7 @@ pub(super) struct Examination<'a, 'b> {
     pub config: &'a LogConfig,
     pub report: &'a mut RecoveryReport,
     pub rebuilt: &'a mut Rebuilt,
+    pub proven: Option<&'a Proven>,
     pub clean: bool,
     pub recovery_point: Offset,
     /// Nothing at or behind it is kept.
@@ -37,6 +41,7 @@ pub(super) struct Examination<'a, 'b> {
     pub quarantines: Vec<String>,
     /// Whether the headers of every segment are wanted.
     pub walks_all: bool,
+    pub now: Timestamp,
 }
 
 /// The segments in use afterwards.
@@ -69,8 +74,8 @@ impl Examination<'_, '_> {
             let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
             if let Some(next_base) = trusted
                 && self.are_indexes_sound(base, next_base, segment)?
+                && let Some(sealed) = self.trust(base, next_base, segment)?
             {
-                let sealed = self.trust(base, next_base, segment)?;
                 end = Some(next_base);
                 examined.sealed.push(sealed);
                 continue;
@@ -83,7 +88,7 @@ impl Examination<'_, '_> {
                     self.write_indexes(base, segment, &found.index)?;
                     examined.sealed.push(sealed(base, next_base, segment, &found));
                 }
-                None => examined.last = Some((base, found, next)),
+                None => self.end_with(base, Kept { found, next, segment }, &mut examined)?,
             }
         }
         // A segment whose batches are all gone leaves its place to the next one.
@@ -93,6 +98,39 @@ impl Examination<'_, '_> {
             next_base = Some(segment.base);
         }
         Ok(examined)
+    }
+
+    /// The last segment goes on as the active one. One that is read-only is sealed as it is, and a
+    /// new one follows.
+    fn end_with(
+        &mut self,
+        base: Offset,
+        kept: Kept,
+        examined: &mut Examined,
+    ) -> Result<(), OpenError> {
+        let Kept { mut found, next, segment } = kept;
+        let written = Seen { has_snapshot: false, ..segment };
+        if self.files.are_writable(&names(base, written))? {
+            examined.last = Some((base, found, next));
+            return Ok(());
+        }
+        if next == base {
+            // Empty, but its name says where the log goes on: that name is never without a file.
+            for name in names(base, written) {
+                let cleaned = format!("{name}{}", Suffix::Cleaned.as_str());
+                let file = self.files.create(&cleaned)?;
+                self.files.close(file)?;
+                self.files.rename(&cleaned, &name)?;
+            }
+        } else {
+            found.index.push_time(base, found.largest);
+            self.write_indexes(base, segment, &found.index)?;
+            examined.sealed.push(sealed(base, next, segment, &found));
+            let file = self.files.create(&SegmentFile::new(next, FileKind::Log).to_string())?;
+            self.files.close(file)?;
+        }
+        examined.last = Some((next, Found::nothing(next, self.now), next));
+        self.files.sync_directory()
     }
 
     /// Offsets missing before a segment, once: not where a former recovery has set bytes aside, and
@@ -121,17 +159,20 @@ impl Examination<'_, '_> {
             && next_base < self.limit
             && has_whole_entries(segment)
             && !is_full(segment.index_bytes)
+// A read loads it whole. Its entries are half as long again.
+&& !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
     }
 
     /// After a kill also the indexes of segments that aren't walked are looked at, which is little
-    /// to read beside the rest: Kafka keeps one that is garbage. A clean stop is trusted.
+    /// to read beside the rest: Kafka keeps one that is garbage. A clean stop is trusted, and
+    /// so is a durable point.
     fn are_indexes_sound(
         &mut self,
         base: Offset,
         next_base: Offset,
         segment: Segment,
     ) -> Result<bool, OpenError> {
-        if self.clean {
+        if self.clean || self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment) {
             return Ok(true);
         }
         let found = self.existing(base, segment)?;
@@ -150,12 +191,14 @@ impl Examination<'_, '_> {
             && time.is_none_or(|it| u64::from(it.relative_offset) < span))
     }
 
+    /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
+    /// active: retention would take it for a segment of 1970.
     fn trust(
         &mut self,
         base: Offset,
         next_base: Offset,
         segment: Segment,
-    ) -> Result<SealedSegment, OpenError> {
+    ) -> Result<Option<SealedSegment>, OpenError> {
         let length = segment.time_index_bytes.expect("trusted").0;
         let entry = u64_of(TIME_ENTRY_BYTES);
         let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
@@ -163,6 +206,9 @@ impl Examination<'_, '_> {
             Some(at) => self.files.read_range(&name, at, entry)?,
             None => BytesMut::new(),
         };
+        if !last.is_empty() && are_zeros(&last) {
+            return Ok(None);
+        }
         let times = IndexBytes { offsets: Vec::new(), times: last.to_vec() };
         let found = Found {
             size: segment.log_bytes,
@@ -171,14 +217,15 @@ impl Examination<'_, '_> {
             first_timestamp: None,
             modified_ms: segment.modified_ms,
             extras: Extras::default(),
-            aborted_bytes: 0,
+            last_batch: None,
+            txn_index: Prefix::default(),
         };
         let u32_of = |length: ByteCount| u32::try_from(length.0).unwrap_or(0);
-        Ok(SealedSegment {
+        Ok(Some(SealedSegment {
             index_bytes: segment.index_bytes.map_or(0, u32_of),
             time_index_bytes: u32_of(ByteCount(length)),
             ..sealed(base, next_base, segment, &found)
-        })
+        }))
     }
 
     /// Walks a segment and repairs it. `None` when nothing of it is left.
@@ -191,17 +238,26 @@ impl Examination<'_, '_> {
     ) -> Result<Option<Kept>, OpenError> {
         let name = SegmentFile::new(base, FileKind::Log).to_string();
         let is_durable = next_base.is_some_and(|it| it <= self.recovery_point);
-        if !self.clean && !is_durable {
-            self.files.forget(&name, segment.log_bytes)?;
+        let from = self.proven.filter(|it| it.point.segment == base);
+        let tail = from.map(|it| it.point.at);
+        let is_doubted = !self.clean && (!is_durable || from.is_some());
+        if is_doubted {
+            self.files.forget(&name, tail.unwrap_or_default(), segment.log_bytes)?;
+            // Retention goes by this time where records have none. Only the owner may set it.
+            let (place, modified_ms) = (self.files.place(&name), segment.modified_ms);
+            self.files
+                .is_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))?;
         }
         let file = self.files.open(&name)?;
         let mut window = Window::new(file, segment.log_bytes);
-        let existing = self.existing(base, segment)?;
+        let existing =
+            if from.is_some() { IndexBytes::default() } else { self.existing(base, segment)? };
         let limit = next_base.unwrap_or(Offset::MAX).min(self.limit);
         let walk = Walk {
             base,
             interval: self.config.index_interval_bytes,
-            checked_from: self.checked_from(base, next_base, &existing),
+            checked_from: tail.unwrap_or_else(|| self.checked_from(base, next_base, &existing)),
+            from,
             limit,
             existing: &existing,
         };
@@ -209,12 +265,9 @@ impl Examination<'_, '_> {
         self.report.walked += 1;
         self.report.batches += walked.batches;
         self.report.checked += walked.checked;
-        if walked.batches == 0 {
-            formats::refuse_legacy(self.files, base, &mut window)?;
-        }
         let broken = Broken { base, next_base, limit, segment, walked: &walked };
         let left = self.repair(&broken, &mut window, seen)?;
-        if !self.clean {
+        if !self.clean && !is_doubted {
             self.files.step(Step::Sync { file })?;
         }
         self.files.close(file)?;
@@ -223,7 +276,7 @@ impl Examination<'_, '_> {
             Left::Nothing => self.remove_segment(base, segment).map(|()| None),
             Left::Batches => {
                 let next = walked.next;
-                let kept = (self.clean || is_durable).then_some(existing);
+                let kept = (from.is_none() && (self.clean || is_durable)).then_some(existing);
                 let found = self.reindex(base, segment, walked, kept);
                 Ok(Some(Kept { found, next, segment }))
             }
@@ -298,7 +351,8 @@ impl Examination<'_, '_> {
             first_timestamp: walked.first_timestamp,
             modified_ms: segment.modified_ms,
             extras: Extras { snapshot: false, txn_index: segment.txn_index_bytes.is_some() },
-            aborted_bytes: 0,
+            last_batch: walked.last_batch,
+            txn_index: Prefix::default(),
         }
     }
 
@@ -324,7 +378,7 @@ impl Examination<'_, '_> {
         let name = file.to_string();
         if let Some(length) = length.filter(|it| *it == byte_count(bytes.len())) {
             if !self.clean {
-                self.files.forget(&name, length)?;
+                self.files.forget(&name, Position(0), length)?;
             }
             let found = self.files.read_range(&name, 0, length.0)?;
             if found == bytes {
@@ -352,10 +406,18 @@ impl Examination<'_, '_> {
         if from == end {
             return Ok(Left::Batches);
         }
-        // Batches behind the limit, or bytes behind which the next segment goes on: nothing is
-        // lost.
-        if walked.next == self.limit || broken.next_base == Some(walked.next) {
+        let name = SegmentFile::new(base, FileKind::Log).to_string();
+        if !self.files.are_writable(std::slice::from_ref(&name))? {
+            let why = "has bytes that are no batch, and permission to write it is denied";
+            return Err(OpenError::Unusable { name, why });
+        }
+        // What stands behind the limit was never acknowledged.
+        if walked.next == self.limit {
             return self.cut(base, from, window);
+        }
+        if broken.next_base == Some(walked.next) {
+            let has_misfit = window.whole_batch(self.files, from)?.is_some();
+            return self.cut_tail(broken, window, has_misfit);
         }
         if let Some((first, last)) = self.goes_on(broken, window)? {
             // A former start was cut off between the two steps of a split.
@@ -368,16 +430,40 @@ impl Examination<'_, '_> {
                 return self.split(broken, window, from, first, seen);
             }
         }
-        let search = Search { base, next: walked.next, limit, from };
+        let unpacked_max = self.config.decompressed_bytes_max;
+        let search = Search { base, next: walked.next, limit, from, unpacked_max };
         let behind = search.run(self.files, window)?;
-        match (behind, broken.next_base) {
+        if from == Position(0) {
+            if formats::is_misnamed(self.files, window, base)? {
+                let why = "has records from before the offset that its name says";
+                return Err(OpenError::Unusable { name, why });
+            }
+            if behind.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
+                let why = "has no batches: it is compressed, encrypted, or no segment";
+                return Err(OpenError::Unusable { name, why });
+            }
+        }
+        self.set_aside(broken, window, &behind, seen)
+    }
+
+    /// Takes what is no batch out of the segment.
+    fn set_aside(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        behind: &Behind,
+        seen: &mut BTreeMap<Offset, Seen>,
+    ) -> Result<Left, OpenError> {
+        let walked = broken.walked;
+        let (from, end) = (walked.end, window.length);
+        match (behind.batch, broken.next_base) {
             (None, None) => match formats::unknown(self.files, window, from)? {
                 Some(lost_to) if walked.next < lost_to => {
                     self.quarantine(broken, window, end, Some(lost_to))?;
                     self.files.truncate(window.file, ByteCount(from.0))?;
                     Ok(Left::Batches)
                 }
-                Some(_) | None => self.cut(base, from, window),
+                Some(_) | None => self.cut_tail(broken, window, behind.has_misfit),
             },
             (None, Some(next_base)) => {
                 self.quarantine(broken, window, end, Some(next_base))?;
@@ -413,6 +499,47 @@ impl Examination<'_, '_> {
             None => behind == window.length && broken.next_base.is_some(),
         };
         Ok(is_followed.then_some((first, last)))
+    }
+
+    /// Cuts off what no batch of the segment follows, and keeps a copy unless it is proven a torn
+    /// tail: it holds no whole batch, and it is what a crash found unsynced, a batch that the file
+    /// ends in, or zeros.
+    fn cut_tail(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        has_misfit: bool,
+    ) -> Result<Left, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let was_unsynced = !self.clean && self.recovery_point <= next;
+        let is_torn = !has_misfit
+            && (was_unsynced
+                || formats::is_cut_short(self.files, window, at)?
+                || window.is_empty_from(self.files, at)?);
+        if !is_torn {
+            let kept = self.keep(broken, window, window.length)?;
+            self.report.kept.push(kept);
+        }
+        self.cut(broken.base, at, window)
+    }
+
+    /// Copies the bytes from the last valid batch up to `to` to a name that nothing has yet.
+    fn keep(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        to: Position,
+    ) -> Result<String, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let further = (2_u64..).map(|number| format!("{:020}-{number}{QUARANTINE_SUFFIX}", next.0));
+        let mut names = std::iter::once(quarantine_name(next)).chain(further);
+        let name = names.find(|it| !self.quarantines.contains(it)).expect("numbers don't end");
+        if at < to {
+            self.files.copy(window.file, at, to, &name)?;
+            self.files.sync_directory()?;
+            self.quarantines.push(name.clone());
+        }
+        Ok(name)
     }
 
     fn cut(
@@ -457,11 +584,7 @@ impl Examination<'_, '_> {
         lost_to: Option<Offset>,
     ) -> Result<(), OpenError> {
         let Walked { end: at, next: lost_from, .. } = *broken.walked;
-        let quarantine = quarantine_name(lost_from);
-        if at < to {
-            self.files.copy(window.file, at, to, &quarantine)?;
-            self.files.sync_directory()?;
-        }
+        let quarantine = self.keep(broken, window, to)?;
         let was_unsynced = lost_to.is_none();
         let lost_to = lost_to.unwrap_or(lost_from);
         let (segment, bytes) = (broken.base, to - at);
@@ -503,15 +626,7 @@ impl Examination<'_, '_> {
     }
 
     fn remove_segment(&mut self, base: Offset, segment: Segment) -> Result<(), OpenError> {
-        let kinds = [
-            (FileKind::Index, segment.index_bytes.is_some()),
-            (FileKind::TimeIndex, segment.time_index_bytes.is_some()),
-            (FileKind::TxnIndex, segment.txn_index_bytes.is_some()),
-            (FileKind::Snapshot, segment.has_snapshot),
-            (FileKind::Log, true),
-        ];
-        for (kind, _) in kinds.into_iter().filter(|(_, is_present)| *is_present) {
-            let name = SegmentFile::new(base, kind).to_string();
+        for name in names(base, segment) {
             self.files.remove(&name)?;
             self.report.removed.push(name);
         }
@@ -520,6 +635,19 @@ impl Examination<'_, '_> {
 }
 
 type Segment = Seen;
+
+/// The files that a segment has, its `.log` last.
+fn names(base: Offset, segment: Segment) -> Vec<String> {
+    let kinds = [
+        (FileKind::Index, segment.index_bytes.is_some()),
+        (FileKind::TimeIndex, segment.time_index_bytes.is_some()),
+        (FileKind::TxnIndex, segment.txn_index_bytes.is_some()),
+        (FileKind::Snapshot, segment.has_snapshot),
+        (FileKind::Log, true),
+    ];
+    let present = kinds.into_iter().filter(|(_, is_present)| *is_present);
+    present.map(|(kind, _)| SegmentFile::new(base, kind).to_string()).collect()
+}
 
 /// Whether both indexes are there and no entry of them is cut.
 fn has_whole_entries(segment: Segment) -> bool {

@@ -1,4 +1,5 @@
-//! Walks the batches of a `.log` from its base: headers always, checksums from a given position on.
+//! Walks the batches of a `.log` from its base or a durable point: headers always, checksums from a
+//! given position on.
 //!
 //! On the way both indexes are built anew by the rule of an append, and the existing ones are
 //! checked: each of their entries must name the start and the last offset of a batch.
@@ -6,13 +7,15 @@
 use bytes::BytesMut;
 
 use super::files::Files;
+use super::point::Proven;
 use super::report::OpenError;
 use crate::disk::FileId;
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
-use crate::format::control;
+use crate::format::durable_points::BatchMark;
 use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan};
+use crate::format::{control, legacy};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{IndexBytes, Largest, relative};
@@ -49,7 +52,7 @@ impl Window {
     ) -> Result<bool, OpenError> {
         while at < self.length {
             let bytes = self.get(files, at, WINDOW_BYTES, WINDOW_BYTES)?;
-            if bytes.iter().any(|byte| *byte != 0) {
+            if !are_zeros(bytes) {
                 return Ok(false);
             }
             at += byte_count(bytes.len());
@@ -100,6 +103,26 @@ impl Window {
         at: Position,
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
+        if self.is_legacy(files, at)? {
+            let (from, mut crc) = (at + byte_count(legacy::CRC_FROM), flate2::Crc::new());
+            self.each(files, from, at + header.size, |bytes| crc.update(bytes))?;
+            return Ok(crc.sum() == header.crc);
+        }
+        self.is_crc32c_right(files, at, header)
+    }
+
+    /// Whether what stands at a position says that it is of format 0 or 1.
+    pub fn is_legacy(&mut self, files: &mut Files<'_>, at: Position) -> Result<bool, OpenError> {
+        Ok(legacy::is_at(self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?))
+    }
+
+    /// Whether the bytes have the header's CRC as a batch of format 2, whatever their magic.
+    pub fn is_crc32c_right(
+        &mut self,
+        files: &mut Files<'_>,
+        at: Position,
+        header: &BatchHeader,
+    ) -> Result<bool, OpenError> {
         let (from, end) = (at + ByteCount(CHECKSUMMED_FROM), at + header.size);
         let mut crc = 0;
         self.each(files, from, end, |bytes| crc = crc32c::crc32c_append(crc, bytes))?;
@@ -126,6 +149,11 @@ impl Window {
     }
 }
 
+/// Compares the bytes with themselves, shifted by one: `memcmp` passes a preallocated tail quickly.
+pub(super) fn are_zeros(bytes: &[u8]) -> bool {
+    bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
+}
+
 /// What a walk needs to know beforehand.
 pub(super) struct Walk<'a> {
     pub base: Offset,
@@ -135,6 +163,8 @@ pub(super) struct Walk<'a> {
     /// Batches that start at or after this offset are none of this walk's.
     pub limit: Offset,
     pub existing: &'a IndexBytes,
+    /// Where it begins, if not at the base.
+    pub from: Option<&'a Proven>,
 }
 
 /// State that is rebuilt from the headers of the batches that are walked.
@@ -156,6 +186,7 @@ pub(super) struct Walked {
     pub is_existing_right: bool,
     pub largest: Largest,
     pub first_timestamp: Option<Timestamp>,
+    pub last_batch: Option<BatchMark>,
     pub batches: u64,
     pub checked: ByteCount,
 }
@@ -169,10 +200,14 @@ impl Walk<'_> {
         rebuilt: &mut Rebuilt,
     ) -> Result<Walked, OpenError> {
         let mut state = State::new(self.base, self.existing);
+        if let Some(proven) = self.from {
+            state.skip_to(proven);
+        }
         let mut ahead = WINDOW_BYTES;
         while let Some(header) = self.header_at(files, window, &state.walked, ahead)? {
             let at = state.walked.end;
-            if at >= self.checked_from {
+            // A damaged magic must not make a batch pass for an old message.
+            if at >= self.checked_from || window.is_legacy(files, at)? {
                 if !window.is_crc_right(files, at, &header)? {
                     break;
                 }
@@ -215,6 +250,8 @@ impl Walk<'_> {
 pub(super) struct Replay<'a> {
     /// Batches that end before it are in the state already.
     pub from: Offset,
+    /// Where a batch begins, no later than the first one that is wanted.
+    pub at: Position,
     /// When the producers count as last seen.
     pub now: Timestamp,
     pub producers: &'a mut Producers,
@@ -229,7 +266,7 @@ pub(super) struct Replay<'a> {
 impl Replay<'_> {
     /// Reads headers up to the first bytes that are none.
     pub fn run(&mut self, files: &mut Files<'_>, window: &mut Window) -> Result<(), OpenError> {
-        let (mut at, end) = (Position(0), window.length);
+        let (mut at, end) = (self.at, window.length);
         let mut ahead = WINDOW_BYTES;
         loop {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
@@ -307,6 +344,7 @@ impl<'a> State<'a> {
                 is_existing_right: true,
                 largest: Largest::none(base),
                 first_timestamp: None,
+                last_batch: None,
                 batches: 0,
                 checked: ByteCount(0),
             },
@@ -316,6 +354,17 @@ impl<'a> State<'a> {
         }
     }
 
+    fn skip_to(&mut self, Proven { point, index, .. }: &Proven) {
+        let (walked, (timestamp, offset)) = (&mut self.walked, point.largest);
+        (walked.end, walked.next) = (point.at, point.next);
+        walked.index.clone_from(index);
+        walked.largest = Largest { timestamp, offset };
+        walked.first_timestamp = Some(point.first_timestamp);
+        walked.last_batch = Some(point.last_batch);
+        let indexed = index.offsets.last_chunk().map_or(0, |it| OffsetEntry::decode(it).position);
+        self.bytes_since_entry = point.at.0.saturating_sub(indexed.into());
+    }
+
     fn take(&mut self, header: &BatchHeader, base: Offset, interval: ByteCount) {
         let walked = &mut self.walked;
         let last = header.last_offset().expect("checked by the walk");
@@ -323,6 +372,8 @@ impl<'a> State<'a> {
             walked.largest = Largest { timestamp: header.max_timestamp, offset: last };
         }
         walked.first_timestamp.get_or_insert(header.max_timestamp);
+        walked.last_batch =
+            Some(BatchMark { at: walked.end, crc: header.crc, epoch: header.leader_epoch });
         if self.bytes_since_entry > interval.0 {
             walked.index.push_offset(base, last, walked.end);
             walked.index.push_time(base, walked.largest);

@@ -23,6 +23,9 @@ pub(super) fn request_fields(api_key: i16) -> Option<&'static [Field]> {
         api::DESCRIBE_LOG_DIRS => DESCRIBE_LOG_DIRS,
         api::SASL_AUTHENTICATE => SASL_AUTHENTICATE,
         api::CREATE_PARTITIONS => CREATE_PARTITIONS,
+        api::CREATE_DELEGATION_TOKEN => CREATE_TOKEN,
+        api::RENEW_DELEGATION_TOKEN | api::EXPIRE_DELEGATION_TOKEN => CHANGE_TOKEN,
+        api::DESCRIBE_DELEGATION_TOKEN => DESCRIBE_TOKENS,
         api::ELECT_LEADERS => ELECT_LEADERS,
         api::INCREMENTAL_ALTER_CONFIGS => INCREMENTAL_ALTER_CONFIGS,
         api::ALTER_PARTITION_REASSIGNMENTS => ALTER_PARTITION_REASSIGNMENTS,
@@ -42,6 +45,17 @@ pub(super) fn request_fields(api_key: i16) -> Option<&'static [Field]> {
 
 const SASL_HANDSHAKE: &[Field] = &[field("mechanism", Kind::Text, 0)];
 const SASL_AUTHENTICATE: &[Field] = &[field("authentication bytes", Kind::Blob, 0)];
+
+const CREATE_TOKEN: &[Field] = &[
+    field("owner type", Kind::Text, 3),
+    field("owner name", Kind::Text, 3),
+    field("renewers", array(&Kind::Struct(PRINCIPAL)), 0),
+    field("lifetime", INT64, 0),
+];
+const CHANGE_TOKEN: &[Field] = &[field("hmac", Kind::Blob, 0), field("period", INT64, 0)];
+const DESCRIBE_TOKENS: &[Field] = &[field("owners", array(&Kind::Struct(PRINCIPAL)), 0)];
+const PRINCIPAL: &[Field] =
+    &[field("principal type", Kind::Text, 0), field("principal name", Kind::Text, 0)];
 
 const DELETE_RECORDS: &[Field] =
     &[field("topics", array(&Kind::Struct(DELETE_RECORDS_TOPIC)), 0), field("timeout", INT32, 0)];

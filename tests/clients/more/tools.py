@@ -120,10 +120,10 @@ def rust(program):
         sources = [*sorted(here.glob("src/*.rs")), here / "Cargo.toml", here / "Cargo.lock"]
 
         def build():
-            must(["cargo", "build", "--locked"], here, CARGO_TARGET_DIR=str(folder))
+            must(["cargo", "build", "--locked", "--examples"], here, CARGO_TARGET_DIR=str(folder))
 
         stamped(folder, sources, build)
-        return [str(folder / "debug" / program)]
+        return [str(folder / "debug" / "examples" / program)]
 
     return prepare
 

@@ -8,10 +8,10 @@ other sizes, counts, timestamps, limits and places of damage.
     scripts/golden --list
     scripts/golden --out DIR                     every case
     scripts/golden --out DIR --seed 7 codecs retention
-    PROGRAMS_OUT=FOLDER PROPTEST_CASES=50 cargo test --test programs
+    PROGRAMS_OUT=FOLDER PROPTEST_CASES=50 cargo test --test log programs::
     scripts/golden --out DIR --programs FOLDER   those programs as a case of its own
-    GOLDEN_DIR=DIR cargo test --test golden      repeats them in uringlog and compares
-    GOLDEN_DIR=DIR cargo test --test dump        prints them as Kafka does
+    GOLDEN_DIR=DIR cargo test --test log golden::      repeats them in uringlog and compares
+    GOLDEN_DIR=DIR cargo test --test commands dump::        prints them as Kafka does
 
 Needs Java with its compiler, Maven, tar and zstd (scripts/client-deps); every case takes between
 ten seconds and some minutes.

@@ -1,4 +1,4 @@
-"""The programs that `cargo test --test programs` wrote down, run by Kafka: one case of a topic for
+"""The programs that `cargo test --test log programs::` wrote down, run by Kafka: one case of a topic for
 each, with a copy of the directory at every stop.
 """
 

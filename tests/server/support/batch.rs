@@ -74,6 +74,13 @@ pub fn large(seed: u64, value_bytes: usize) -> Vec<u8> {
     of(&[value])
 }
 
+/// One record with a key.
+pub fn keyed(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.push(&NewRecord { key: Some(key), ..NewRecord::value(now(), value) });
+    batch.build().as_bytes().to_vec()
+}
+
 /// The batch with bytes written over.
 pub fn patched(batch: &[u8], at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();

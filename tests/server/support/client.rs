@@ -18,6 +18,8 @@ use kafka_protocol::messages::{
     RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use uringlog::broker::metadata::placement::shard_of;
+use uringlog::{PartitionId, TopicId};
 
 use super::wait::PATIENCE;
 
@@ -109,7 +111,21 @@ impl Client {
     }
 
     pub fn try_open(port: u16) -> io::Result<Client> {
-        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+        Client::over(TcpStream::connect((Ipv4Addr::LOCALHOST, port))?)
+    }
+
+    /// From another loopback address than 127.0.0.1.
+    pub fn open_from(source: Ipv4Addr, port: u16) -> Client {
+        use rustix::net::{self, AddressFamily, SocketAddrV4, SocketFlags, SocketType};
+        let socket =
+            net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+                .expect("a socket");
+        net::bind(&socket, &SocketAddrV4::new(source, 0)).expect("a loopback address");
+        net::connect(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).expect("it accepts");
+        Client::over(socket.into()).expect("it is a TCP socket")
+    }
+
+    fn over(stream: TcpStream) -> io::Result<Client> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(PATIENCE))?;
@@ -194,6 +210,15 @@ impl Client {
         let mut partitions = answer.topics[0].partitions.clone();
         partitions.sort_by_key(|partition| partition.partition_index);
         partitions.iter().map(|partition| port(partition.leader_id)).collect()
+    }
+
+    /// Which of so many shards has each partition of a topic.
+    pub fn shards(&mut self, topic: &str, shards: usize) -> Vec<usize> {
+        let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let answer = self.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 12);
+        let id = TopicId(answer.topics[0].topic_id.into_bytes());
+        let numbers = (0..).map(PartitionId).take(answer.topics[0].partitions.len());
+        numbers.map(|number| shard_of(id, number, shards)).collect()
     }
 
     /// Error code of making a topic with these configs.

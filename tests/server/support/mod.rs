@@ -3,6 +3,7 @@
 
 pub mod batch;
 pub mod client;
+pub mod faulty_disk;
 pub mod files;
 pub mod load;
 pub mod mount;

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -156,7 +156,7 @@ impl Launch {
     }
 
     /// The port behind those of the shards is for HTTP.
-    fn spawn(&self, port: u16) -> Broker {
+    pub fn spawn(&self, port: u16) -> Broker {
         let http = port + self.shards;
         let mut words = self.wrapper.clone();
         words.push(self.binary.clone().into());
@@ -225,7 +225,7 @@ impl Output {
 pub struct Broker {
     child: Child,
     ports: Vec<u16>,
-    http: u16,
+    pub http: u16,
     output: Output,
     listening: Vec<JoinHandle<()>>,
     launch: Launch,
@@ -255,12 +255,12 @@ impl Broker {
         })
     }
 
-    /// A connection to the first shard.
+    /// A connection to the broker.
     pub fn connect(&self) -> Client {
         Client::open(self.ports[0])
     }
 
-    /// The ports of the shards.
+    /// The broker's port, then the side doors: connections there begin on the second shard and on.
     pub fn ports(&self) -> &[u16] {
         &self.ports
     }
@@ -285,6 +285,13 @@ impl Broker {
         self.child.kill().expect("it is ours");
         self.child.wait().expect("it is ours");
         self.launch.clone()
+    }
+
+    /// Sends it a signal, unless it has ended.
+    pub fn signal(&mut self, signal: Signal) {
+        if self.is_alive() {
+            kill_process(Pid::from_child(&self.child), signal).expect("it is ours");
+        }
     }
 
     /// Stops it in order (SIGTERM).
@@ -365,21 +372,23 @@ impl Broker {
     /// asked again.
     pub fn get(&self, path: &str) -> String {
         wait::for_some("the HTTP port answers", || {
-            let answer = self.http(path).expect("--http");
-            answer.starts_with("HTTP/1.1 200").then_some(answer)
+            let answer = http_get(self.http, path, "");
+            let is_down = |it: &str| it.starts_with("uringlog_shard_up") && it.ends_with(" 0");
+            (answer.starts_with("HTTP/1.1 200") && !answer.lines().any(is_down)).then_some(answer)
         })
     }
+}
 
-    fn http(&self, path: &str) -> io::Result<String> {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.http))?;
-        stream.set_read_timeout(Some(wait::PATIENCE))?;
-        let request =
-            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
-    }
+/// Head and body of the answer; each of `headers` ends in CRLF.
+pub fn http_get(port: u16, path: &str, headers: &str) -> String {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("--http");
+    stream.set_read_timeout(Some(wait::PATIENCE)).expect("not zero");
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes()).expect("sent");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("an answer");
+    answer
 }
 
 impl Drop for Broker {

@@ -1,5 +1,6 @@
 """Runs a program for which the kernel refuses io_uring's system calls: seccomp answers EPERM, as
-container runtimes do. Usage: without_io_uring.py PROGRAM [ARGUMENT ...]"""
+container runtimes do. Usage: without_io_uring.py PROGRAM [ARGUMENT ...]
+With PINNING=kills or PINNING=fails it is sched_setaffinity instead, as in hardened units."""
 
 import ctypes
 import os
@@ -13,6 +14,10 @@ LOAD_WORD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 ALLOW, FAIL_EPERM = 0x7FFF0000, 0x00050001
 # io_uring_setup, io_uring_enter, io_uring_register; the numbers are the same on x86-64 and arm64.
 REFUSED = (425, 426, 427)
+KILL_PROCESS = 0x80000000
+if "PINNING" in os.environ:
+    REFUSED = ({"x86_64": 203, "aarch64": 122}[os.uname().machine],)
+VERDICT = KILL_PROCESS if os.environ.get("PINNING") == "kills" else FAIL_EPERM
 
 
 def instruction(code, jump_true, jump_false, value):
@@ -23,7 +28,7 @@ program = [instruction(LOAD_WORD, 0, 0, 0)]
 for index, number in enumerate(REFUSED):
     program.append(instruction(JUMP_IF_EQUAL, len(REFUSED) - index, 0, number))
 program.append(instruction(RETURN, 0, 0, ALLOW))
-program.append(instruction(RETURN, 0, 0, FAIL_EPERM))
+program.append(instruction(RETURN, 0, 0, VERDICT))
 
 code = b"".join(program)
 buffer = ctypes.create_string_buffer(code, len(code))

@@ -199,13 +199,10 @@ impl Cluster {
     pub fn list(&self, states: &[&str]) -> Vec<String> {
         let states = states.iter().map(|it| text(it)).collect();
         let request = ListTransactionsRequest::default().with_state_filters(states);
-        let mut found = Vec::new();
-        for port in self.broker.ports() {
-            let answer = Client::open(*port).call(&request, 0);
-            assert_eq!(answer.error_code, 0);
-            let ids = answer.transaction_states.iter();
-            found.extend(ids.map(|it| it.transactional_id.to_string()));
-        }
+        let answer = self.broker.connect().call(&request, 0);
+        assert_eq!(answer.error_code, 0);
+        let ids = answer.transaction_states.iter();
+        let mut found: Vec<_> = ids.map(|it| it.transactional_id.to_string()).collect();
         found.sort();
         found
     }

@@ -13,10 +13,22 @@ pub fn declare(context: &Context, recorder: &mut Recorder) {
     let middle = programme::nearest(&percents, 50).unwrap_or(50);
     let most = programme::nearest(&percents, 100).unwrap_or(100);
     for load in [Load::Produce, Load::Fetch, Load::EndToEnd] {
+        at_fixed_rates(recorder, load);
         of_load(recorder, load, (middle, most));
     }
     of_factors(recorder);
     of_both_sides(recorder);
+}
+
+fn at_fixed_rates(recorder: &mut Recorder, load: Load) {
+    let figures = ["p50", "p99"].map(|it| format!("{}_latency_{it}", figure_name(load))).to_vec();
+    let picture = Picture::new(
+        &format!("{}-latency-at-fixed-rates", name(load)),
+        &format!("Latency of {} at the same rates for all engines", name(load)),
+        "A line ends at the last rate that is within the engine's maximum in every round.",
+        Kind::Scaling { figures, against: "fixed_rate".to_owned() },
+    );
+    recorder.picture(picture.only("load", name(load)));
 }
 
 fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {

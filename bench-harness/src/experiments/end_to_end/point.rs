@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::programme::{self, Shape, Sweep};
+use super::programme::{self, Offer, Shape, Sweep};
 use super::record::{self, Point};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::Usage;
@@ -81,8 +81,22 @@ impl Steps<'_> {
         progress.advance(1);
         for percent in self.sweep.percents.clone() {
             recorder.vary("percent", percent);
-            let outcome = self.point((percent, rate), recorder, table);
+            let offered = rate * f64_of(percent) / 100.0;
+            let outcome = self.point((Offer::Share(percent), offered), recorder, table);
             recorder.forget("percent");
+            outcome?;
+            progress.advance(1);
+        }
+        for fixed in self.sweep.rates.clone() {
+            recorder.vary("fixed_rate", fixed);
+            // Beyond the maximum, latency says only for how long the queue was let grow.
+            let outcome = if given == 0 && rate < f64_of(fixed) {
+                recorder.figure("rate_beyond_maximum", 1, unit::COUNT.told());
+                Ok(())
+            } else {
+                self.point((Offer::Fixed(fixed), f64_of(fixed)), recorder, table)
+            };
+            recorder.forget("fixed_rate");
             outcome?;
             progress.advance(1);
         }
@@ -124,7 +138,8 @@ impl Steps<'_> {
         };
         let plan = Plan { pace: Pace::Closed { requests_max }, ..plan };
         let observed = self.observed(plan, "maximum", recorder)?;
-        let point = Point { percent: None, offered: None, rate_given: 0, observed: &observed };
+        let point =
+            Point { offer: Offer::Maximum, offered: None, rate_given: 0, observed: &observed };
         let rate = observed.measured.answered_rate();
         record::point(recorder, self.sweep, &point, table);
         let bytes = observed.measured.bytes_rate();
@@ -143,13 +158,13 @@ impl Steps<'_> {
 
     fn point(
         &mut self,
-        (percent, maximum): (u64, f64),
+        (offer, rate): (Offer, f64),
         recorder: &mut Recorder,
         table: &mut crate::record::Table,
     ) -> Result<(), Failure> {
         let parameters = &self.context.parameters;
-        let rate = maximum * f64_of(percent) / 100.0;
-        let topic = self.topic_of(&percent.to_string());
+        let label = offer.shown();
+        let topic = self.topic_of(&label.replace(|it: char| !it.is_ascii_alphanumeric(), ""));
         let what = (self.sweep.kind, &self.sweep.shape, topic.clone());
         let mut plan = Plan { pace: Pace::Rate(rate), ..plan(self.context, self.server, what) };
         if self.sweep.kind != Kind::Fetch {
@@ -165,10 +180,9 @@ impl Steps<'_> {
             }
         }
         let scheduled = programme::scheduled(rate, plan.warm_up + plan.counted);
-        let label = format!("{percent} %");
         let observed = self.observed(plan, &label, recorder)?;
         let point = Point {
-            percent: Some(percent),
+            offer,
             offered: Some(rate),
             rate_given: self.context.parameters.number("rate"),
             observed: &observed,

@@ -59,13 +59,44 @@ pub fn figure_name(kind: Kind) -> String {
     name(kind).replace('-', "_")
 }
 
-/// One load in one shape: its maximum, then shares of that.
+/// One load in one shape: its maximum, then shares of that, then fixed rates.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Sweep {
     pub kind: Kind,
     pub shape: Shape,
     /// Rising.
     pub percents: Vec<u64>,
+    /// Requests a second, rising.
+    pub rates: Vec<u64>,
+}
+
+impl Sweep {
+    /// At most.
+    pub fn points(&self) -> usize {
+        self.percents.len() + self.rates.len()
+    }
+}
+
+/// How much load a point gets.
+#[derive(Clone, Copy)]
+pub enum Offer {
+    /// As much as is answered.
+    Maximum,
+    /// Percent of that.
+    Share(u64),
+    /// Requests a second, whatever the engine.
+    Fixed(u64),
+}
+
+impl Offer {
+    /// In words.
+    pub fn shown(self) -> String {
+        match self {
+            Offer::Maximum => "the maximum".to_owned(),
+            Offer::Share(percent) => format!("{percent} %"),
+            Offer::Fixed(rate) => format!("{rate}/s"),
+        }
+    }
 }
 
 /// Everything that one cell measures. One factor is varied at a time: batch size, partitions and
@@ -117,9 +148,20 @@ pub fn of_parameters(parameters: &Parameters, is_full: bool) -> Vec<Sweep> {
             let mut percents = parameters.numbers(name);
             percents.sort_unstable();
             percents.dedup();
-            Sweep { kind, shape: shape.clone(), percents }
+            let rates = if is_base { fixed_rates(parameters) } else { Vec::new() };
+            Sweep { kind, shape: shape.clone(), percents, rates }
         })
         .collect()
+}
+
+/// Shares of a given `rate` are fixed rates already.
+fn fixed_rates(parameters: &Parameters) -> Vec<u64> {
+    let is_wanted = parameters.number("rate") == 0 || parameters.is_any_set(&["rates"]);
+    let mut rates = parameters.numbers("rates");
+    rates.retain(|it| is_wanted && 0 < *it);
+    rates.sort_unstable();
+    rates.dedup();
+    rates
 }
 
 /// What acks may be.
@@ -148,7 +190,7 @@ pub fn estimate(parameters: &Parameters, warm_up: &str, sweeps: &[Sweep]) -> Dur
     let maximum = if is_given { Duration::ZERO } else { seconds("maximum_seconds") };
     let point = seconds("warm_up_seconds") + seconds("seconds") + BESIDE_EACH;
     let of = |sweep: &Sweep| {
-        let points = u32::try_from(sweep.percents.len()).unwrap_or(u32::MAX);
+        let points = u32::try_from(sweep.points()).unwrap_or(u32::MAX);
         maximum + BESIDE_EACH + point * points
     };
     SERVER + seconds(warm_up) + sweeps.iter().map(of).sum::<Duration>()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::programme::{self, Sweep, figure_name, name};
+use super::programme::{self, Offer, Sweep, figure_name, name};
 use crate::engines::usage::Usage;
 use crate::experiments::load::Kind;
 use crate::experiments::load::served::Observed;
@@ -17,10 +17,9 @@ pub const MEMORY: &str = "server memory";
 /// And its CPU.
 pub const CPU: &str = "server CPU";
 
-/// The maximum, or a share of it.
+/// The maximum, a share of it, or a fixed rate.
 pub struct Point<'a> {
-    /// `None`: the maximum.
-    pub percent: Option<u64>,
+    pub offer: Offer,
     /// Requests a second by the schedule.
     pub offered: Option<f64>,
     /// The parameter, which may leave it to be found.
@@ -73,12 +72,12 @@ pub fn point(recorder: &mut Recorder, sweep: &Sweep, point: &Point<'_>, table: &
     if point.observed.measured.broken_off.is_some() {
         return broken_off(recorder, sweep.kind, point);
     }
-    match point.percent {
-        None => maximum(recorder, point),
-        Some(_) => share(recorder, sweep.kind, point),
+    match point.offer {
+        Offer::Maximum => maximum(recorder, point),
+        Offer::Share(_) | Offer::Fixed(_) => scheduled(recorder, sweep.kind, point),
     }
     if let Some(why) = point.observed.measured.bottleneck() {
-        let what = shown_percent(point.percent);
+        let what = point.offer.shown();
         recorder.note(&format!(
             "Mark: at {what} of {} the load generator itself was the bottleneck ({why}); a server \
              may be faster than such a point says. It has one thread; servers have the other \
@@ -100,7 +99,7 @@ fn maximum(recorder: &mut Recorder, point: &Point<'_>) {
     recorder.figure("maximum_generator_is_bottleneck", is_bottleneck, unit::COUNT.told());
 }
 
-fn share(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
+fn scheduled(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
     let (measured, of) = (&point.observed.measured, figure_name(kind));
     let tally = &measured.tally;
     recorder.latency(&format!("{of}_latency"), &tally.latencies);
@@ -124,13 +123,12 @@ fn share(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
     if is_bottleneck {
         recorder.figure(&format!("{of}_latency_p99_of_a_late_generator"), p99, unit::NS.told());
     }
+    let Offer::Share(percent) = point.offer else { return };
     recorder.forget("percent");
     recorder.vary("rate", offered.round());
     recorder.figure(&format!("{of}_latency_p99_at_rate"), p99, unit::NS.told());
     recorder.vary("rate", point.rate_given);
-    if let Some(percent) = point.percent {
-        recorder.vary("percent", percent);
-    }
+    recorder.vary("percent", percent);
 }
 
 fn server(recorder: &mut Recorder, observed: &Observed) {
@@ -158,14 +156,10 @@ fn broken_off(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
         "Partial: {} at {} broke off after {after:.1} s, with {} requests answered and {} not: \
          {why}. Points before it are whole; those after it are missing.",
         name(kind),
-        shown_percent(point.percent),
+        point.offer.shown(),
         measured.tally.answers() - measured.tally.failed_count(),
         measured.tally.open() + measured.tally.failed_count(),
     ));
-}
-
-fn shown_percent(percent: Option<u64>) -> String {
-    percent.map_or_else(|| "the maximum".to_owned(), |it| format!("{it} %"))
 }
 
 fn row(point: &Point<'_>) -> Vec<String> {
@@ -181,7 +175,7 @@ fn row(point: &Point<'_>) -> Vec<String> {
         (None, None, open) => format!("{open} unanswered"),
     };
     vec![
-        shown_percent(point.percent),
+        point.offer.shown(),
         point.offered.map_or_else(|| "closed loop".to_owned(), |it| format!("{it:.0}")),
         format!("{:.0}", measured.answered_rate()),
         format!("{:.1}", measured.bytes_rate() / 1e6),

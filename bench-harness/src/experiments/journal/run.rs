@@ -360,6 +360,7 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         short_writes: after.short_writes - before.short_writes,
         punts: after.punts - before.punts,
         waited: after.waited - before.waited,
+        inline_plans: after.inline_plans - before.inline_plans,
     }
 }
 

@@ -158,6 +158,8 @@ impl<'a> Scene<'a> {
         remove(&data)?;
         let source = if case == Case::Clean { &self.clean } else { &self.killed };
         copy(source, &data)?;
+        // These cases are about what Kafka's files say; `startup` has durable points.
+        remove_file(&data.join(uringlog::format::durable_points::FILE_NAME))?;
         match case {
             Case::Clean | Case::Killed => {}
             Case::KilledBeforeCheckpoint => remove_file(&data.join(CHECKPOINT))?,
@@ -179,7 +181,10 @@ impl<'a> Scene<'a> {
     /// # Errors
     /// Those of the server.
     pub fn start(&self) -> Result<Server, Failure> {
-        start(self.context, SERVER, SETTINGS)
+        // A background sync would make what a start scans depend on when the kill comes.
+        let is_ours = self.context.engine().is_some_and(|it| it.of_library().is_some());
+        let own = is_ours.then_some(("uringlog.sync.interval.ms", "0"));
+        start(self.context, SERVER, &[SETTINGS, own.as_slice()].concat())
     }
 
     /// The log that Kafka keeps of its start; empty for others.

@@ -3,6 +3,10 @@
 //! One thread serves; one more reads from all connections, each with one request under way. A
 //! *cold* point begins with none of the file in the page cache, and asks for no part twice.
 
+mod many;
+mod pipes;
+mod server;
+
 use std::fs::File;
 use std::time::Duration;
 
@@ -11,15 +15,16 @@ use rustix::fs::{Advice, fadvise};
 use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
 use super::{pictures, point_time};
 use crate::experiments::measure::{self, u64_of};
-use crate::experiments::splice::{Many, Mode, Read, WhenFull, fill, measure_many};
 use crate::experiments::{Doing, Failure};
 use crate::record::{Better, Recorder, Unit};
 use crate::run::Context;
+use many::{Many, Read, fill, measure_many};
+use server::Mode;
 
 const WAYS: [(Mode, &str, Side); 5] = [
     (Mode::ReadSend, "read-send", Side::Other),
     (Mode::Sendfile, "sendfile", Side::Other),
-    (Mode::Splice(WhenFull::Steal), "splice", Side::Ring),
+    (Mode::Splice, "splice", Side::Ring),
     (Mode::ReadSendZeroCopy, "send-zc", Side::Ring),
     (Mode::Mapped, "mmap-send", Side::Other),
 ];

@@ -1,19 +1,25 @@
 //! From socket to file: frames as long as Produce requests, written by linked chains, by calls, and
-//! not at all. What chains cost in between is [`chains`]' own question; this is its short form.
+//! not at all.
+
+mod client;
+mod point;
+mod server;
+mod storage;
+
+use std::time::Duration;
 
 use super::pictures;
+use crate::experiments::Failure;
 use crate::experiments::measure;
-use crate::experiments::{Failure, chains};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 use crate::run::Context;
+use storage::WAYS;
 
-const FRAME_BYTES: u64 = 10_240;
-/// As that experiment names them.
-const WAYS: [&str; 5] = ["network", "pwrite", "chain", "due", "late"];
+const FRAME_BYTES: usize = 10_240;
 const CPU_PER_FRAME: Unit = Unit { name: "CPU us/frame", better: Better::Lower };
 const MB_PER_SECOND: Unit = Unit { name: "MB/s", better: Better::Higher };
 
-/// That experiment's figures as they are named here.
+/// A point's figures as they are recorded.
 const FIGURES: [(&str, &str, Unit); 5] = [
     ("MB/s", "frame_rate", MB_PER_SECOND),
     ("CPU us/batch", "frame_cpu", CPU_PER_FRAME),
@@ -21,6 +27,14 @@ const FIGURES: [(&str, &str, Unit); 5] = [
     ("punts/batch", "frame_punted", unit::RATIO),
     ("batches/plan", "frames_in_a_plan", unit::RATIO),
 ];
+
+/// The frames that the client keeps under way.
+#[derive(Clone, Copy)]
+struct Load {
+    frame_bytes: usize,
+    connections: usize,
+    in_flight: usize,
+}
 
 /// Every number of frames under way.
 ///
@@ -38,10 +52,12 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let millis = context.parameters.number("point_ms").max(60);
     for in_flight in context.parameters.numbers("in_flight") {
         recorder.vary("in_flight", in_flight);
-        for way in super::in_turn(context, &WAYS) {
+        for (variant, way) in super::in_turn(context, &WAYS) {
             context.check()?;
-            let load = format!("{FRAME_BYTES}:1:{in_flight}");
-            let measured = chains::measured(&context.folder, (&load, way), false, millis)?;
+            let in_flight = measure::usize_of(in_flight);
+            let load = Load { frame_bytes: FRAME_BYTES, connections: 1, in_flight };
+            let measured =
+                point::measured(&context.folder, load, variant, Duration::from_millis(millis))?;
             recorder.as_engine(way);
             let mut row = vec![in_flight.to_string(), way.to_owned()];
             for (theirs, ours, unit) in FIGURES {

@@ -12,14 +12,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::api::transactions::{Joining, members};
-use crate::broker::errors::Refusal;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::homes::Home;
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::node::Node;
 use crate::coordinator::transactions::{Producer, TopicPartition, TransactionalId};
-use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::acl::Operation;
+use crate::format::batch::BatchHeader;
 use crate::log::producers::Standing;
-use crate::log::{AppendError, Appended};
-use crate::shard::Partition;
-use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 use crate::wire::produce::ProduceFrame;
 
@@ -31,81 +31,64 @@ const ADDS_FROM: i16 = 12;
 
 /// What the coordinator says of the partitions that asked; nobody else is in here.
 #[derive(Default, Debug)]
-pub struct Vouched {
-    refused: BTreeMap<TopicPartition, Refusal>,
-    /// Where the producer stood when it was asked.
-    accepted: BTreeMap<TopicPartition, Option<Standing>>,
-}
+pub struct Vouched(BTreeMap<TopicPartition, Result<Option<Standing>, Refusal>>);
 
 /// What the coordinator is asked.
 pub struct Question {
     id: TransactionalId,
     version: i16,
     producer: Producer,
-    /// With where the producer stands.
-    partitions: BTreeMap<TopicPartition, Option<Standing>>,
+    partitions: BTreeMap<TopicPartition, Home>,
 }
 
 impl Vouched {
-    /// Why a partition may not take its batch.
-    pub fn refusal(&self, partition: &TopicPartition) -> Option<&Refusal> {
-        self.refused.get(partition)
-    }
-
-    /// Appends a batch, with what the coordinator has said of its partition.
+    /// Where the producer stood on a partition when the coordinator was asked, if it was.
     ///
     /// # Errors
-    /// As [`Partition::append`].
-    pub fn append(
-        &self,
-        name: &TopicPartition,
-        partition: &Partition,
-        batch: RecordBatch,
-    ) -> Result<Appended, AppendError> {
-        let producer_id = batch.header().producer_id;
-        match self.accepted.get(name) {
-            Some(stood) if *stood == partition.standing(producer_id) => {
-                partition.append_verified(batch)
-            }
-            _ => partition.append(batch),
-        }
+    /// Why the partition may not take its batch.
+    pub fn of(&self, partition: &TopicPartition) -> Result<Option<Option<Standing>>, Refusal> {
+        self.0.get(partition).cloned().transpose()
     }
 }
 
 impl Question {
-    /// The partitions of this shard whose batches go on with no open transaction; `None` when
+    /// The partitions that are not known here to have the transaction open; `None` when
     /// there is none.
     ///
     /// # Errors
-    /// INVALID_PRODUCER_ID_MAPPING for batches of more than one producer.
+    /// INVALID_PRODUCER_ID_MAPPING for batches of more than one producer; as [`Caller::check`] for
+    /// the transactional id.
     pub fn of(
         node: &Node,
+        caller: Caller<'_>,
         version: i16,
         frame: &ProduceFrame,
     ) -> Result<Option<Question>, ErrorCode> {
         // Such batches are refused one by one.
         let Some(id) = &frame.transactional_id else { return Ok(None) };
+        if frame.partitions.iter().any(|sent| transactional(&sent.batch).is_some()) {
+            caller.check(Operation::Write, Resource::TransactionalId(id))?;
+        }
         let mut producer: Option<Producer> = None;
         let mut asking = BTreeMap::new();
         let mut partitions = frame.partitions.iter();
         for group in &frame.topics {
-            let topic = node.topic(&group.key);
+            let topic = caller.topic(Operation::Write, &group.key);
             for sent in partitions.by_ref().take(group.partitions) {
                 let Some(header) = transactional(&sent.batch) else { continue };
                 let its = Producer { id: header.producer_id, epoch: header.producer_epoch };
                 if *producer.get_or_insert(its) != its {
                     return Err(ErrorCode::InvalidProducerIdMapping);
                 }
-                let Ok(topic) = &topic else { continue };
-                let Ok(partition) = node.partition(topic, sent.index) else { continue };
-                let standing = partition.standing(its.id);
-                if standing.is_some_and(|it| it.is_open && it.epoch == its.epoch) {
-                    continue;
+                let home = node.home(topic.as_deref(), sent.index);
+                let (Ok(topic), Ok(home)) = (&topic, home) else { continue };
+                let is_open_here = home.shard == node.shard
+                    && node.partition(home).is_ok_and(|it| goes_on(it.standing(its.id), its));
+                if !is_open_here {
+                    let name =
+                        TopicPartition { topic: topic.name.clone(), partition: home.partition };
+                    asking.insert(name, home);
                 }
-                let number = u32::try_from(sent.index).expect("the partition was found");
-                let partition = PartitionId(number);
-                let name = TopicPartition { topic: topic.name.clone(), partition };
-                asking.insert(name, standing);
             }
         }
         let producer = producer.filter(|_| !asking.is_empty());
@@ -115,32 +98,39 @@ impl Question {
         }))
     }
 
-    /// Asks.
+    /// Asks the partitions where the producer stands, behind the batches that went there before,
+    /// then the coordinator for those that it has no open transaction on.
     pub async fn put(self, node: &Node) -> Vouched {
-        let joining = match self.version {
-            ..ADDS_FROM => Joining::Asking,
-            ADDS_FROM.. => Joining::Writing,
-        };
-        let partitions = self.partitions.keys().cloned().collect();
-        let answer = members(node, (&self.id, self.producer), &partitions, joining).await;
-        self.vouched(&answer)
-    }
-
-    fn vouched(self, answer: &Result<BTreeSet<TopicPartition>, ErrorCode>) -> Vouched {
-        let mut vouched = Vouched::default();
-        for (partition, stood) in self.partitions {
-            let code = match answer {
-                Ok(verified) if verified.contains(&partition) => {
-                    vouched.accepted.insert(partition, stood);
-                    continue;
-                }
+        let Question { id, version, producer, partitions } = self;
+        let homes = partitions.values().map(|home| (Ok(*home), producer.id));
+        let standings = node.visit(homes, async |_, it, id| Ok(it.standing(id))).await;
+        let asking = partitions.into_keys().zip(standings);
+        let asking = asking.filter(|(_, stood)| !stood.is_ok_and(|it| goes_on(it, producer)));
+        let refused = |code: ErrorCode| Refusal::new(code, code.name());
+        let mut words: BTreeMap<_, _> =
+            asking.map(|(it, stood)| (it, stood.map_err(refused))).collect();
+        let names = words.iter().filter(|(_, stood)| stood.is_ok()).map(|(name, _)| name.clone());
+        let names: BTreeSet<_> = names.collect();
+        if names.is_empty() {
+            return Vouched(words);
+        }
+        let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
+        let answer = members(node, (&id, producer), &names, joining).await;
+        for name in names {
+            let code = match &answer {
+                Ok(verified) if verified.contains(&name) => continue,
                 Ok(_) => ErrorCode::TransactionAbortable,
                 Err(code) => *code,
             };
-            vouched.refused.insert(partition, as_produce(code, self.version));
+            words.insert(name, Err(as_produce(code, version)));
         }
-        vouched
+        Vouched(words)
     }
+}
+
+/// Whether the producer has its transaction open there.
+fn goes_on(standing: Option<Standing>, producer: Producer) -> bool {
+    standing.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
 }
 
 /// The header of a transaction's batch. What is no batch is refused later.

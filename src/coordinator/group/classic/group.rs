@@ -1,7 +1,7 @@
 //! A classic group: its members and what follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -47,7 +47,7 @@ impl State {
 /// A member of a classic group.
 #[derive(Clone, Debug)]
 pub struct Member {
-    pub id: Rc<str>,
+    pub id: Arc<str>,
     pub instance: Option<String>,
     pub client_id: String,
     pub client_host: String,
@@ -66,7 +66,7 @@ pub struct Member {
 
 impl Member {
     /// A member as a request describes it.
-    pub fn new(id: Rc<str>, metadata: MemberMetadata, protocols: Vec<(String, Bytes)>) -> Member {
+    pub fn new(id: Arc<str>, metadata: MemberMetadata, protocols: Vec<(String, Bytes)>) -> Member {
         Member {
             id,
             instance: metadata.instance,
@@ -107,21 +107,21 @@ pub fn said_bytes(protocols: &[(String, Bytes)]) -> usize {
 /// A classic group.
 #[derive(Clone, Debug)]
 pub struct ClassicGroup {
-    pub id: Rc<str>,
+    pub id: Arc<str>,
     state: State,
     /// Since when it has its state; none when that isn't known.
     pub state_timestamp: Timestamp,
     pub generation: i32,
     pub protocol_type: Option<String>,
     pub protocol: Option<String>,
-    pub leader: Option<Rc<str>>,
-    members: BTreeMap<Rc<str>, Member>,
+    pub leader: Option<Arc<str>>,
+    members: BTreeMap<Arc<str>, Member>,
     /// Member ids by instance id.
-    instances: BTreeMap<String, Rc<str>>,
+    instances: BTreeMap<String, Arc<str>>,
     /// Ids that were given out to members which have not joined with them yet.
-    pub pending: BTreeSet<Rc<str>>,
+    pub pending: BTreeSet<Arc<str>>,
     /// Members of this generation that have not asked for their assignment yet.
-    pub unsynced: BTreeSet<Rc<str>>,
+    pub unsynced: BTreeSet<Arc<str>>,
     /// For how many members each protocol is right; none is listed for nobody.
     supported: BTreeMap<String, usize>,
     /// Bytes of what the members say of themselves.
@@ -138,7 +138,7 @@ pub struct ClassicGroup {
 
 impl ClassicGroup {
     /// A group without members.
-    pub fn new(id: Rc<str>, now: Timestamp) -> ClassicGroup {
+    pub fn new(id: Arc<str>, now: Timestamp) -> ClassicGroup {
         ClassicGroup {
             id,
             state: State::Empty,
@@ -161,7 +161,7 @@ impl ClassicGroup {
     }
 
     /// A group as its record says.
-    pub fn from_record(id: Rc<str>, record: GroupMetadata) -> ClassicGroup {
+    pub fn from_record(id: Arc<str>, record: GroupMetadata) -> ClassicGroup {
         let GroupMetadata { protocol_type, generation, .. } = record;
         let GroupMetadata { protocol, leader, state_timestamp, members, .. } = record;
         let mut group = ClassicGroup::new(id, state_timestamp);
@@ -176,7 +176,7 @@ impl ClassicGroup {
             let protocols = vec![(name.clone(), member.subscription.clone())];
             group.add(Member::new(member.id.as_str().into(), member, protocols), None);
         }
-        let leader = leader.map(Rc::from).filter(|id: &Rc<str>| group.has(id));
+        let leader = leader.map(Arc::from).filter(|id: &Arc<str>| group.has(id));
         if leader.is_some() {
             group.leader = leader;
         }
@@ -186,7 +186,7 @@ impl ClassicGroup {
 
     /// A stable group whose members had another protocol; all have one of their protocols.
     pub fn converted(
-        id: Rc<str>,
+        id: Arc<str>,
         generation: i32,
         members: Vec<Member>,
         now: Timestamp,
@@ -255,7 +255,7 @@ impl ClassicGroup {
         self.members.values()
     }
 
-    pub fn member_ids(&self) -> Vec<Rc<str>> {
+    pub fn member_ids(&self) -> Vec<Arc<str>> {
         self.members.keys().cloned().collect()
     }
 
@@ -276,7 +276,7 @@ impl ClassicGroup {
     }
 
     /// The member with that instance id.
-    pub fn instance(&self, instance: &str) -> Option<Rc<str>> {
+    pub fn instance(&self, instance: &str) -> Option<Arc<str>> {
         self.instances.get(instance).cloned()
     }
 
@@ -323,7 +323,7 @@ impl ClassicGroup {
 
     /// Gives the place of a static member, with its assignment, to another id. Returns the requests
     /// of the old one that wait.
-    pub fn replace(&mut self, old: &str, new: &Rc<str>) -> (Option<Ticket>, Option<Ticket>) {
+    pub fn replace(&mut self, old: &str, new: &Arc<str>) -> (Option<Ticket>, Option<Ticket>) {
         let was_leader = self.is_leader(old);
         let mut member = self.remove(old).expect("an instance id names a member");
         let waiting = (member.joining.take(), member.syncing.take());
@@ -471,6 +471,11 @@ impl ClassicGroup {
             Some(topics) => topics.contains(topic),
             None => self.is_consumer(),
         }
+    }
+
+    /// The topics that its members are known to subscribe to.
+    pub fn names(&self) -> BTreeSet<&str> {
+        self.topics.iter().flatten().map(String::as_str).collect()
     }
 
     fn subscribed_topics(&self) -> Option<BTreeSet<String>> {

@@ -1,6 +1,6 @@
 //! JoinGroup.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -81,13 +81,13 @@ impl Turn<'_> {
         if self.group.pending.len() >= self.settings.members_max {
             return self.refuse_join(ticket, "", GroupError::GroupMaxSizeReached);
         }
-        let id: Rc<str> = join.fresh_id.as_str().into();
+        let id: Arc<str> = join.fresh_id.as_str().into();
         self.group.pending.insert(id.clone());
         self.start_session(&id, i64::from(join.session_timeout_ms));
         self.refuse_join(ticket, &id, GroupError::MemberIdRequired);
     }
 
-    fn add_member(&mut self, ticket: Ticket, id: Rc<str>, join: Join) {
+    fn add_member(&mut self, ticket: Ticket, id: Arc<str>, join: Join) {
         if self.group.len() == 0 {
             self.group.protocol_type = Some(join.protocol_type);
         }
@@ -156,7 +156,7 @@ impl Turn<'_> {
     fn join_replacing(&mut self, ticket: Ticket, old: &str, join: Join) {
         let can_skip = join.can_skip_assignment;
         let former_leader = self.group.leader_text();
-        let id: Rc<str> = join.fresh_id.as_str().into();
+        let id: Arc<str> = join.fresh_id.as_str().into();
         let (joining, syncing) = self.group.replace(old, &id);
         if let Some(ticket) = joining {
             self.refuse_join(ticket, old, GroupError::FencedInstanceId);

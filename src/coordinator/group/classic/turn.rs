@@ -1,7 +1,7 @@
 //! One event for one classic group: what it may change.
 
 use std::convert::Infallible;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::{ClassicGroup, Member, State};
@@ -15,17 +15,17 @@ use crate::units::Timestamp;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Timer {
     /// A member of a group is silent.
-    Session(Rc<str>, Rc<str>),
+    Session(Arc<str>, Arc<str>),
     /// A member has not given up what it is to give up.
-    Revoke(Rc<str>, Rc<str>),
+    Revoke(Arc<str>, Arc<str>),
     /// A member with the classic protocol in a group with the other has not joined again.
-    Rejoin(Rc<str>, Rc<str>),
+    Rejoin(Arc<str>, Arc<str>),
     /// It has not asked for its assignment.
-    Resync(Rc<str>, Rc<str>),
+    Resync(Arc<str>, Arc<str>),
     /// The members of a group join.
-    Join(Rc<str>),
+    Join(Arc<str>),
     /// They ask for their assignments.
-    Sync(Rc<str>),
+    Sync(Arc<str>),
     /// Offsets that nobody uses are looked for.
     Retention,
 }
@@ -65,11 +65,11 @@ impl Turn<'_> {
         self.timers.start(timer, self.now, timeout_ms);
     }
 
-    pub(super) fn start(&mut self, timer: fn(Rc<str>) -> Timer, after_ms: i64) {
+    pub(super) fn start(&mut self, timer: fn(Arc<str>) -> Timer, after_ms: i64) {
         self.timers.start(timer(self.group.id.clone()), self.now, after_ms);
     }
 
-    pub(super) fn cancel(&mut self, timer: fn(Rc<str>) -> Timer) {
+    pub(super) fn cancel(&mut self, timer: fn(Arc<str>) -> Timer) {
         self.timers.cancel(&timer(self.group.id.clone()));
     }
 

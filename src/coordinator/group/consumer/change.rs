@@ -1,6 +1,6 @@
 //! What can change in a group: the records of the consumer protocol.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::Record;
 use crate::coordinator::group::consumer::Partitions;
@@ -13,15 +13,15 @@ use crate::format::group_records::{
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
     /// What a member says about itself.
-    Member(Rc<str>, Option<ModernMember>),
+    Member(Arc<str>, Option<ModernMember>),
     /// The group's epoch, and the hash of the topics that it looks at.
     Epoch(i32, i64),
     /// The target's epoch.
     TargetEpoch(TargetEpoch),
     /// What a member is to have.
-    Target(Rc<str>, Option<Partitions>),
+    Target(Arc<str>, Option<Partitions>),
     /// What a member has.
-    Current(Rc<str>, Option<CurrentAssignment>),
+    Current(Arc<str>, Option<CurrentAssignment>),
     /// The topics that a regular expression names.
     Regex(String, Option<RegularExpression>),
 }

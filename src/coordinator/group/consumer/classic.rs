@@ -2,7 +2,7 @@
 //! clients are changed over one by one. To them a rebalance is to join again: the coordinator
 //! assigns, and nobody leads.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -27,12 +27,12 @@ impl Turn<'_> {
         if is_unknown && join.needs_id && join.instance.is_none() {
             return Ok(Joined::refused(&join.fresh_id, GroupError::MemberIdRequired));
         }
-        let id: Rc<str> =
+        let id: Arc<str> =
             if is_unknown { join.fresh_id.as_str().into() } else { join.member.as_str().into() };
         let said = said(join, &subscription);
         self.check_fits(&id, &said)?;
         let is_new = self.take_place(&id, join)?;
-        let has_subscribed = self.subscribe(&id, said, is_new);
+        let has_subscribed = self.subscribe(&id, said, is_new, &join.client);
         self.retarget();
         let owned = self.with_ids(&subscription);
         self.reconcile(&id, has_subscribed, Some(&owned))?;
@@ -53,7 +53,7 @@ impl Turn<'_> {
     }
 
     /// Finds or makes the member's place, whether it is new.
-    fn take_place(&mut self, id: &Rc<str>, join: &Join) -> Result<bool, GroupError> {
+    fn take_place(&mut self, id: &Arc<str>, join: &Join) -> Result<bool, GroupError> {
         let Some(instance) = &join.instance else { return Ok(self.group.member(id).is_none()) };
         let known = self.group.instance(instance).map(|it| it.id.clone());
         match known {
@@ -183,8 +183,8 @@ impl Turn<'_> {
     pub fn leavers(
         &self,
         members: &[(String, Option<String>)],
-    ) -> (Vec<Result<(), GroupError>>, Vec<Rc<str>>) {
-        let mut ids: Vec<Rc<str>> = Vec::new();
+    ) -> (Vec<Result<(), GroupError>>, Vec<Arc<str>>) {
+        let mut ids: Vec<Arc<str>> = Vec::new();
         let mut outcomes = Vec::with_capacity(members.len());
         for (id, instance) in members {
             // An administrator removes a static member by its instance id.

@@ -1,7 +1,7 @@
 //! A group with the consumer protocol: what its records say and what follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::Record;
 use crate::coordinator::group::answer::{DescribedConsumer, DescribedConsumerGroup, listed};
@@ -17,16 +17,16 @@ const EPOCH_INITIAL: i32 = 1;
 /// A group.
 #[derive(Clone, Debug)]
 pub struct ConsumerGroup {
-    pub id: Rc<str>,
+    pub id: Arc<str>,
     epoch: i32,
     hash: i64,
     target_epoch: TargetEpoch,
-    members: BTreeMap<Rc<str>, Member>,
+    members: BTreeMap<Arc<str>, Member>,
     /// Member ids by instance id.
-    instances: BTreeMap<String, Rc<str>>,
-    targets: BTreeMap<Rc<str>, Partitions>,
+    instances: BTreeMap<String, Arc<str>>,
+    targets: BTreeMap<Arc<str>, Partitions>,
     /// Who answers for a partition: has it, or has not given it up yet.
-    owners: BTreeMap<(TopicId, i32), Rc<str>>,
+    owners: BTreeMap<(TopicId, i32), Arc<str>>,
     /// Regular expressions with the topics that they name.
     regexes: BTreeMap<String, RegularExpression>,
     /// Version of the topics that the hash is known to be right for; in memory only.
@@ -37,7 +37,7 @@ pub struct ConsumerGroup {
 
 impl ConsumerGroup {
     /// A group that has no records yet.
-    pub fn new(id: Rc<str>) -> ConsumerGroup {
+    pub fn new(id: Arc<str>) -> ConsumerGroup {
         ConsumerGroup {
             id,
             epoch: EPOCH_INITIAL,
@@ -134,7 +134,7 @@ impl ConsumerGroup {
         self.members.values()
     }
 
-    pub fn member_ids(&self) -> Vec<Rc<str>> {
+    pub fn member_ids(&self) -> Vec<Arc<str>> {
         self.members.keys().cloned().collect()
     }
 

@@ -1,12 +1,12 @@
 //! ConsumerGroupHeartbeat.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Beat, listed};
 use crate::coordinator::group::consumer::member::{EPOCH_AWAY, without_epochs};
 use crate::coordinator::group::consumer::{Change, Member, Turn, is_valid};
 use crate::coordinator::group::error::GroupError;
-use crate::coordinator::group::request::ConsumerHeartbeat;
+use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::settings::OWN_HEARTBEAT_INTERVAL;
 use crate::format::group_records::{ModernMember, TEXT_BYTES_MAX};
 
@@ -74,7 +74,7 @@ pub(super) enum Who {
     New,
     Known,
     /// A static member that comes back under another id, or after it has left.
-    Replaces(Rc<str>),
+    Replaces(Arc<str>),
 }
 
 impl Turn<'_> {
@@ -84,7 +84,7 @@ impl Turn<'_> {
     /// # Errors
     /// Why it isn't a member, or can't be one. Nothing has changed then.
     pub fn heartbeat(&mut self, beat: &ConsumerHeartbeat) -> Result<Beat, GroupError> {
-        let id: Rc<str> = match beat.member.as_str() {
+        let id: Arc<str> = match beat.member.as_str() {
             "" => beat.fresh_id.as_str().into(),
             member => member.into(),
         };
@@ -98,7 +98,8 @@ impl Turn<'_> {
             self.replace(old, &id);
         }
         let before = self.group.member(&id).map(|it| it.assigned.clone()).unwrap_or_default();
-        let has_subscribed = self.subscribe(&id, self.updated(&id, beat), who == Who::New);
+        let has_subscribed =
+            self.subscribe(&id, self.updated(&id, beat), who == Who::New, &beat.client);
         self.retarget();
         self.reconcile(&id, has_subscribed, beat.owned.as_deref())?;
         self.heard_of(&id);
@@ -164,7 +165,7 @@ impl Turn<'_> {
     }
 
     /// Gives the place of a static member, with what it has, to another id.
-    pub(super) fn replace(&mut self, old: &str, new: &Rc<str>) {
+    pub(super) fn replace(&mut self, old: &str, new: &Arc<str>) {
         let member = self.group.member(old).expect("it was looked up").clone();
         let target = self.group.target(old).cloned().unwrap_or_default();
         self.stop_timers_of(old);
@@ -202,7 +203,13 @@ impl Turn<'_> {
 
     /// Keeps what a member says about itself, and what follows for the group's epoch. Whether its
     /// subscription has changed.
-    pub(super) fn subscribe(&mut self, id: &Rc<str>, said: ModernMember, is_new: bool) -> bool {
+    pub(super) fn subscribe(
+        &mut self,
+        id: &Arc<str>,
+        said: ModernMember,
+        is_new: bool,
+        client: &Client,
+    ) -> bool {
         let before = self.group.member(id).map_or_else(nothing, |it| it.said.clone());
         let names_differ = before.topics != said.topics;
         if is_new || before != said {
@@ -211,7 +218,7 @@ impl Turn<'_> {
         let regex = |said: &ModernMember| said.regex.clone().filter(|it| !it.is_empty());
         let (old, new) = (regex(&before), regex(&said));
         let regex_differs = old != new;
-        let topics_differ = self.follow_regexes(old.as_deref(), new.as_deref());
+        let topics_differ = self.follow_regexes(old.as_deref(), new.as_deref(), client);
         self.follow_topics(is_new || names_differ || topics_differ);
         names_differ || regex_differs
     }

@@ -1,6 +1,6 @@
 //! Members that leave, or are out.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::consumer::member::EPOCH_AWAY;
 use crate::coordinator::group::consumer::{Change, Member, Standing, Turn};
@@ -14,7 +14,7 @@ impl Turn<'_> {
     /// # Errors
     /// Why it isn't the member that it names.
     pub fn leave(&mut self, beat: &ConsumerHeartbeat) -> Result<bool, GroupError> {
-        let id: Rc<str> = beat.member.as_str().into();
+        let id: Arc<str> = beat.member.as_str().into();
         self.leaving(&id, beat.instance.as_deref())?;
         let is_away = beat.instance.is_some() && beat.epoch == EPOCH_AWAY;
         if is_away {
@@ -36,7 +36,7 @@ impl Turn<'_> {
         }
     }
 
-    fn go_away(&mut self, id: &Rc<str>) {
+    fn go_away(&mut self, id: &Arc<str>) {
         let mut member = self.group.member(id).expect("it was checked").clone();
         member.epoch = EPOCH_AWAY;
         member.revoking.clear();
@@ -47,7 +47,7 @@ impl Turn<'_> {
     }
 
     /// Takes members out; the others get what they had (`consumerGroupFenceMembers`).
-    pub fn fence(&mut self, ids: &[Rc<str>]) {
+    pub fn fence(&mut self, ids: &[Arc<str>]) {
         if ids.is_empty() {
             return;
         }
@@ -69,7 +69,7 @@ impl Turn<'_> {
 
     /// Takes a member out of the records.
     pub(super) fn remove(&mut self, id: &str) {
-        let id: Rc<str> = id.into();
+        let id: Arc<str> = id.into();
         self.write(Change::Current(id.clone(), None));
         self.write(Change::Target(id.clone(), None));
         self.write(Change::Member(id, None));

@@ -1,7 +1,7 @@
 //! A member of a group with the consumer protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::consumer::Partitions;
 use crate::format::group_records::{CurrentAssignment, ModernMember, TopicPartitions};
@@ -49,7 +49,7 @@ impl Standing {
 /// A member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    pub id: Rc<str>,
+    pub id: Arc<str>,
     /// What it said about itself; topics are sorted.
     pub said: ModernMember,
     /// The target epoch that it has come to; 0 when new, -2 when it is away.
@@ -64,7 +64,7 @@ pub struct Member {
 
 impl Member {
     /// A member that has nothing yet.
-    pub fn new(id: Rc<str>, said: ModernMember) -> Member {
+    pub fn new(id: Arc<str>, said: ModernMember) -> Member {
         Member {
             id,
             said,

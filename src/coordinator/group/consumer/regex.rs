@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use regex::{Regex, RegexBuilder};
 
 use crate::coordinator::group::consumer::{Change, Turn};
+use crate::coordinator::group::request::Client;
 use crate::format::group_records::RegularExpression;
 
 /// Least time between two looks (`REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
@@ -30,7 +31,12 @@ fn compile(text: &str) -> Option<Regex> {
 impl Turn<'_> {
     /// A member has changed its regular expression, or has not. Resolves the expressions of the
     /// group when it is time to, and says whether somebody's topics have changed.
-    pub(super) fn follow_regexes(&mut self, old: Option<&str>, new: Option<&str>) -> bool {
+    pub(super) fn follow_regexes(
+        &mut self,
+        old: Option<&str>,
+        new: Option<&str>,
+        client: &Client,
+    ) -> bool {
         let has_changed = old != new;
         if let Some(old) = old
             && has_changed
@@ -40,7 +46,7 @@ impl Turn<'_> {
             self.write(Change::Regex(old.to_owned(), None));
         }
         let is_new = new.is_some_and(|new| !self.group.regexes().contains_key(new));
-        let changes = (is_new || self.is_time_to_resolve()) && self.resolve();
+        let changes = (is_new || self.is_time_to_resolve()) && self.resolve(client);
         has_changed || changes
     }
 
@@ -69,7 +75,8 @@ impl Turn<'_> {
     }
 
     /// Finds the topics of all expressions that members have; whether any has others than before.
-    fn resolve(&mut self) -> bool {
+    /// As in Kafka, the rights of the member that happens to ask count for all.
+    fn resolve(&mut self, client: &Client) -> bool {
         let version = self.topics.version();
         self.group.resolved = Some((self.now, version));
         let used: BTreeSet<String> =
@@ -78,6 +85,7 @@ impl Turn<'_> {
         for text in used {
             let Some(regex) = compile(&text) else { continue };
             let names = self.topics.names().filter(|name| regex.is_match(name));
+            let names = names.filter(|name| self.topics.is_visible(name, client));
             let topics: Vec<String> = names.map(str::to_owned).collect();
             let before = self.group.regexes().get(&text).map(|it| &it.topics);
             if before.is_some_and(|before| *before == topics) {

@@ -1,6 +1,6 @@
 //! One event for one group: what it may change.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::consumer::member::without_epochs;
@@ -36,7 +36,7 @@ impl Turn<'_> {
     ///
     /// # Errors
     /// UNKNOWN_SERVER_ERROR, as in Kafka, which finds it out when it writes the record.
-    pub(super) fn check_fits(&self, id: &Rc<str>, said: &ModernMember) -> Result<(), GroupError> {
+    pub(super) fn check_fits(&self, id: &Arc<str>, said: &ModernMember) -> Result<(), GroupError> {
         let record = Change::Member(id.clone(), Some(said.clone())).record(&self.group.id);
         if self.settings.fits(&record) { Ok(()) } else { Err(GroupError::UnknownServerError) }
     }
@@ -66,7 +66,7 @@ impl Turn<'_> {
 
     pub(super) fn start(
         &mut self,
-        timer: fn(Rc<str>, Rc<str>) -> Timer,
+        timer: fn(Arc<str>, Arc<str>) -> Timer,
         member: &str,
         after_ms: i32,
     ) {
@@ -74,7 +74,7 @@ impl Turn<'_> {
         self.timers.start(timer, self.now, i64::from(after_ms));
     }
 
-    pub(super) fn cancel(&mut self, timer: fn(Rc<str>, Rc<str>) -> Timer, member: &str) {
+    pub(super) fn cancel(&mut self, timer: fn(Arc<str>, Arc<str>) -> Timer, member: &str) {
         self.timers.cancel(&timer(self.group.id.clone(), member.into()));
     }
 

@@ -60,7 +60,11 @@ impl Consumer {
             regex: self.regex.clone(),
             assignor: self.assignor.clone(),
             owned: Some(owned.collect()),
-            client: Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned() },
+            client: Client {
+                id: "client".to_owned(),
+                host: "/127.0.0.1".to_owned(),
+                principal: "User:a".into(),
+            },
             fresh_id: "fresh".to_owned(),
             brings_id: true,
         }

@@ -64,6 +64,10 @@ impl Topics for TopicTable {
         Box::new(self.topics.keys().map(String::as_str))
     }
 
+    fn is_visible(&self, _: &str, _: &Client) -> bool {
+        true
+    }
+
     fn group_config(&self, group: &str, name: &str) -> Option<i32> {
         self.configs.get(&(group.to_owned(), name.to_owned())).copied()
     }
@@ -212,7 +216,11 @@ impl World {
             group: GROUP.to_owned(),
             member: member.to_owned(),
             instance: None,
-            client: Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned() },
+            client: Client {
+                id: "client".to_owned(),
+                host: "/127.0.0.1".to_owned(),
+                principal: "User:a".into(),
+            },
             fresh_id: self.fresh_id(),
             needs_id: true,
             can_skip_assignment: true,

@@ -6,6 +6,8 @@
 //! begun anew, and its records mean nothing from then on. The recovery of each log follows; it
 //! brings the indexes up to date and cuts off what stands behind the last whole batch.
 
+mod folders;
+mod found;
 mod place;
 mod records;
 
@@ -16,16 +18,17 @@ use std::sync::Arc;
 use super::file::{JournalError, forget_count, write_superblock};
 use crate::disk::{Disk, Listed};
 use crate::format::journal::{
-    BLOCK_BYTES, Generation, RECORDS_START, Record, SUFFIX, Superblock, SuperblockError, file_name,
-    shard_of,
+    BLOCK_BYTES, Generation, Record, SUFFIX, Superblock, SuperblockError, file_name,
 };
-use crate::format::journal_count;
 use crate::format::properties::DirectoryId;
+use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::units::{ByteCount, Offset, u64_of};
-use place::{Partition, Written, partitions};
+use folders::Folders;
+use found::{Found, Head};
+use place::{Partition, Written};
 use records::{Loaded, live_entries, load, usable};
 
 /// Holes that a report names one by one.
@@ -56,6 +59,26 @@ pub struct Replayed {
     pub kept: Option<String>,
 }
 
+impl Replayed {
+    fn nothing(shard: u32) -> Replayed {
+        Replayed {
+            shard,
+            records: 0,
+            written: ByteCount(0),
+            present: ByteCount(0),
+            voided: 0,
+            deleted: 0,
+            holes: Vec::new(),
+            damaged: None,
+            kept: None,
+        }
+    }
+
+    fn is_uneventful(&self) -> bool {
+        self.records == 0 && self.damaged.is_none()
+    }
+}
+
 /// What the replay of a directory did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalReplay {
@@ -71,7 +94,7 @@ impl JournalReplay {
 
     /// Whether there was nothing to do: no journal had records.
     pub fn is_uneventful(&self) -> bool {
-        self.journals.iter().all(|it| it.records == 0 && it.damaged.is_none())
+        self.journals.iter().all(Replayed::is_uneventful)
     }
 }
 
@@ -109,7 +132,7 @@ impl fmt::Display for JournalReplay {
 
 /// Replays every journal in a data directory and leaves them empty. `shards` is how many there will
 /// be: journals of further ones are removed. `nonce` is a random number, `owner` a number that no
-/// log of the disk has.
+/// log of the disk has. The clean-shutdown marker goes before a partition's file is written to.
 ///
 /// # Errors
 /// [`JournalError`]. Nothing is lost by it: replaying again begins anew.
@@ -128,37 +151,20 @@ pub fn replay(
     replayed
 }
 
-/// Whether the journals in a directory are its own, and none is missing: what [`replay`] asks
-/// before it changes anything.
+/// Whether the journals are as a stop in order leaves them, so that [`replay`] would find nothing.
+/// Reads their first blocks and changes nothing.
 ///
 /// # Errors
-/// As [`replay`]'s.
-pub fn check(
-    disk: &mut dyn Disk,
-    (owner, root): (u32, &Arc<Path>),
-    directory: DirectoryId,
-) -> Result<(), JournalError> {
-    let run = Run { root: root.clone(), directory, shards: 0, nonce: 0 };
-    let mut files = Files::new(disk, root.clone(), owner);
-    let found = run.found(&mut files);
-    files.abandon();
-    found.map(drop)
-}
-
-/// Whether [`replay`] would find every journal empty. Reads all of them and changes nothing.
-///
-/// # Errors
-/// As [`replay`]'s.
-pub fn is_empty(
+/// As [`replay`]'s: one is missing, or another's.
+pub fn are_retired(
     disk: &mut dyn Disk,
     (owner, root): (u32, &Arc<Path>),
     directory: DirectoryId,
 ) -> Result<bool, JournalError> {
-    let run = Run { root: root.clone(), directory, shards: 0, nonce: 0 };
     let mut files = Files::new(disk, root.clone(), owner);
-    let is_empty = run.is_empty(&mut files);
+    let found = Found::of(&mut files, directory);
     files.abandon();
-    is_empty
+    found.map(|found| found.journals.iter().all(|head| head.is_retired))
 }
 
 struct Run {
@@ -168,24 +174,18 @@ struct Run {
     nonce: u64,
 }
 
-/// All journals, in the order of their shards.
-struct Found {
-    /// What they begin with, and how long the files are.
-    journals: Vec<(Superblock, ByteCount)>,
-    /// Files with a journal's name that are none, and that hold nothing by all that is known.
-    others: Vec<String>,
-    /// Whether they may hold what is nowhere else. If not, the last stop was in order, or somebody
-    /// has decided to do without them.
-    is_counted: bool,
-}
-
 impl Run {
     fn all(&self, files: &mut Files<'_>) -> Result<JournalReplay, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
-        let found = self.found(files)?;
+        let mut found = Found::of(files, self.directory)?;
         let mut report = JournalReplay::default();
-        for journal in &found.journals {
-            let loaded = self.load(files, *journal, found.is_counted)?;
+        for head in &mut found.journals {
+            if head.is_retired {
+                report.journals.push(Replayed::nothing(head.superblock.shard));
+                continue;
+            }
+            head.await_late_writes(files)?;
+            let loaded = self.load(files, *head, found.is_counted)?;
             report.journals.push(self.one(files, &loaded)?);
         }
         Run::name_kept(files, &mut report).map_err(failed)?;
@@ -201,9 +201,9 @@ impl Run {
         found: &Found,
         report: &JournalReplay,
     ) -> Result<(), OpenError> {
-        for ((superblock, _), one) in found.journals.iter().zip(&report.journals) {
-            if one.kept.is_none() {
-                self.empty(files, *superblock)?;
+        for (head, one) in found.journals.iter().zip(&report.journals) {
+            if one.kept.is_none() && !head.is_retired {
+                self.empty(files, head.superblock)?;
             }
         }
         forget_count(files)?;
@@ -228,56 +228,12 @@ impl Run {
         Ok(())
     }
 
-    fn found(&self, files: &mut Files<'_>) -> Result<Found, JournalError> {
-        let listed = files.list().map_err(|error| JournalError::disk(&self.root, error))?;
-        let mut shards: Vec<(u32, ByteCount)> = listed
-            .iter()
-            .filter(|entry| !entry.is_directory)
-            .filter_map(|entry| Some((shard_of(&entry.name)?, entry.length)))
-            .collect();
-        shards.sort_unstable();
-        let counted = listed.iter().find(|entry| entry.name == journal_count::FILE_NAME);
-        let count = match counted {
-            Some(entry) => self.count(files, entry.length)?,
-            None => 0,
-        };
-        let is_there = |shard: &u32| shards.iter().any(|(it, _)| it == shard);
-        if let Some(shard) = (0..count).find(|shard| !is_there(shard)) {
-            let directory = self.root.to_path_buf();
-            return Err(JournalError::Missing { directory, shard, shards: count });
-        }
-        let is_counted = counted.is_some();
-        let mut found = Found { journals: Vec::new(), others: Vec::new(), is_counted };
-        for (shard, length) in shards {
-            match self.head(files, shard, length) {
-                Ok(superblock) => found.journals.push((superblock, length)),
-                Err(error) if !is_counted && error.is_no_journal() => {
-                    found.others.push(file_name(shard));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(found)
-    }
-
-    fn is_empty(&self, files: &mut Files<'_>) -> Result<bool, JournalError> {
-        let found = self.found(files)?;
-        for journal in found.journals {
-            let loaded = self.load(files, journal, found.is_counted)?;
-            let usable = usable(&loaded);
-            if !usable.records.is_empty() || usable.damaged.is_some() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Reads a journal. One of whose superblocks one can't be read is refused when a record shows
     /// that this was the newer one: which of its records count is not known then.
     fn load(
         &self,
         files: &mut Files<'_>,
-        (superblock, length): (Superblock, ByteCount),
+        Head { superblock, length, .. }: Head,
         is_counted: bool,
     ) -> Result<Loaded, JournalError> {
         let loaded = load(files, superblock, length);
@@ -295,62 +251,36 @@ impl Run {
         Ok(loaded)
     }
 
-    fn head(
-        &self,
-        files: &mut Files<'_>,
-        shard: u32,
-        length: ByteCount,
-    ) -> Result<Superblock, JournalError> {
-        let name = file_name(shard);
-        let path = self.root.join(&name);
-        let head = files.read_range(&name, 0, length.0.min(RECORDS_START));
-        let head = head.map_err(|error| JournalError::disk(&self.root, error))?;
-        let superblock = Superblock::newest(&head)
-            .map_err(|error| JournalError::Superblock { path: path.clone(), error })?;
-        if superblock.directory != self.directory {
-            let (found, own) = (superblock.directory, self.directory);
-            return Err(JournalError::OtherDirectory { path, found, own });
-        }
-        if superblock.shard != shard {
-            return Err(JournalError::OtherShard { path, found: superblock.shard });
-        }
-        Ok(superblock)
-    }
-
-    /// How many journals there were while the last program ran, if it was cut short.
-    fn count(&self, files: &mut Files<'_>, length: ByteCount) -> Result<u32, JournalError> {
-        let name = journal_count::FILE_NAME;
-        let bytes = files.read_range(name, 0, length.0.min(journal_count::BYTES_MAX));
-        let bytes = bytes.map_err(|error| JournalError::disk(&self.root, error))?;
-        journal_count::parse(&bytes).ok_or_else(|| JournalError::Count(self.root.join(name)))
-    }
-
     fn one(&self, files: &mut Files<'_>, loaded: &Loaded) -> Result<Replayed, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
         let usable = usable(loaded);
         let mut report = Replayed {
-            shard: loaded.superblock.shard,
             records: u64_of(usable.records.len()),
-            written: ByteCount(0),
-            present: ByteCount(0),
-            voided: 0,
-            deleted: 0,
-            holes: Vec::new(),
             damaged: usable.damaged,
-            kept: None,
+            ..Replayed::nothing(loaded.superblock.shard)
         };
-        let (mut entries, voided) = live_entries(&usable);
+        if !report.is_uneventful() {
+            // The partitions are as after a crash until they have been recovered.
+            files.remove(clean_shutdown::FILE_NAME).map_err(failed)?;
+            files.sync_directory().map_err(failed)?;
+        }
+        let (entries, voided) = live_entries(&usable);
         report.voided = voided;
         if !entries.is_empty() {
-            let mut written = Written::new(self.root.join(&loaded.name));
-            for (name, directory) in partitions(files, &self.root).map_err(failed)? {
-                let Some(entries) = entries.remove(&name) else { continue };
+            let journal = self.root.join(&loaded.name);
+            let numbers = entries.keys().map(|name| name.partition).collect();
+            let folders = Folders::of(files, &numbers).map_err(failed)?;
+            let mut written = Written::new(journal.clone());
+            for (name, entries) in entries {
+                let Some(directory) = folders.find(name, &journal)? else {
+                    report.deleted += u64_of(entries.len());
+                    continue;
+                };
                 let place = Partition { directory: directory.into() };
                 place.apply(files, &entries, (&mut report, &mut written))?;
             }
             written.sync(files)?;
         }
-        report.deleted += entries.values().map(|it| u64_of(it.len())).sum::<u64>();
         Ok(report)
     }
 

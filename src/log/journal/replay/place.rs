@@ -7,53 +7,21 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::Replayed;
-use crate::disk::{FileId, Step};
+use crate::disk::plan::Steps;
+use crate::disk::{FileId, Finished, Lane, Plan, PlanTag, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
-use crate::format::journal::{Data, PartitionName};
-use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile};
-use crate::format::partition_metadata;
+use crate::format::journal::Data;
+use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
 use crate::log::journal::JournalError;
-use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
+use crate::log::recovery::{OpenError, strangers};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Longest piece that is read and written at a time, but for a single entry.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 /// How many files are written before they are synced.
 const OPEN_LOGS_MAX: usize = 256;
-
-/// The partitions in use, by topic id and number.
-pub(super) fn partitions(
-    files: &mut Files<'_>,
-    root: &Path,
-) -> Result<Vec<(PartitionName, PathBuf)>, OpenError> {
-    let mut found = Vec::new();
-    for entry in files.list()?.into_iter().filter(|entry| entry.is_directory) {
-        let Ok(directory) = PartitionDirectory::parse(&entry.name) else { continue };
-        if directory.state != DirectoryState::Live {
-            continue;
-        }
-        let path = root.join(&entry.name);
-        let of = files.directory.clone();
-        files.directory = path.as_path().into();
-        let topic = topic_id(files);
-        files.directory = of;
-        if let Some(topic) = topic? {
-            found.push((PartitionName { topic, partition: directory.partition }, path));
-        }
-    }
-    Ok(found)
-}
-
-fn topic_id(files: &mut Files<'_>) -> Result<Option<crate::units::TopicId>, OpenError> {
-    const BYTES_MAX: u64 = 1 << 10;
-    let name = partition_metadata::FILE_NAME;
-    let listed = files.list()?;
-    let Some(entry) = listed.iter().find(|it| it.name == name) else { return Ok(None) };
-    let bytes = files.read_range(name, 0, entry.length.0.min(BYTES_MAX))?;
-    Ok(partition_metadata::parse(&bytes).ok())
-}
 
 /// A partition's directory.
 pub(super) struct Partition {
@@ -81,8 +49,20 @@ impl Written {
     }
 
     pub fn sync(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
-        for log in self.logs.drain(..) {
-            let synced = files.step(Step::Sync { file: log.file });
+        // All at once: a disk that runs them side by side shares the device's flushes.
+        let logs = std::mem::take(&mut self.logs);
+        for (number, log) in (0..).zip(&logs) {
+            let tag = PlanTag { owner: files.owner, lane: Lane::Housekeeping, number };
+            files
+                .disk
+                .submit(Plan { tag, steps: Steps::from_iter([Step::Sync { file: log.file }]) });
+        }
+        files.disk.enter();
+        let over = logs.iter().map(|_| files.disk.reap(true).expect("each has a plan"));
+        for Finished { plan, result } in Vec::from_iter(over) {
+            let log = &logs[usize_of(plan.tag.number)];
+            let synced = result
+                .map_err(|it| OpenError::Disk { what: "sync a file".to_owned(), error: it.error });
             let closed = synced.and_then(|()| files.close(log.file));
             closed.map_err(|error| JournalError::replay(&self.journal, &log.path, error))?;
         }
@@ -141,6 +121,11 @@ impl Partition {
     ) -> Result<Vec<OpenLog>, JournalError> {
         let failed = |error| JournalError::replay(journal, &self.directory, error);
         let listed = files.list().map_err(failed)?;
+        if let Err(error) = strangers::among(&listed) {
+            let (journal, partition) = (journal.to_owned(), self.directory.to_path_buf());
+            let why = format!("can't be opened ({error})");
+            return Err(JournalError::Unplaced { journal, partition, why });
+        }
         let lengths: HashMap<&str, u64> =
             listed.iter().map(|entry| (entry.name.as_str(), entry.length.0)).collect();
         let mut open: BTreeMap<Offset, OpenLog> = BTreeMap::new();
@@ -156,7 +141,7 @@ impl Partition {
                         report.deleted += u64_of(piece.entries.len());
                         continue;
                     };
-                    let (path, file) = (self.directory.join(&name), files.open(&name));
+                    let (path, file) = (self.directory.join(&name), files.create(&name));
                     entry.insert(OpenLog { path, file: file.map_err(failed)?, length })
                 }
             };

@@ -1,6 +1,6 @@
 //! Which records of a journal count, and what they say is to be there.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 
@@ -86,7 +86,7 @@ pub(super) fn usable(loaded: &Loaded) -> Usable<'_> {
     usable
 }
 
-pub(super) type Entries<'a> = HashMap<PartitionName, Vec<Data<'a>>>;
+pub(super) type Entries<'a> = BTreeMap<PartitionName, Vec<Data<'a>>>;
 
 /// What the records say is to be there, by partition, in order, and how many entries were taken
 /// back.

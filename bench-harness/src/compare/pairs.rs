@@ -1,0 +1,140 @@
+//! Runs two builds in turns, A B, B A, A B, so that what else the machine does weighs on both.
+//!
+//! Each turn is an ordinary run of one round, which any version of the harness can do. `OUT/a` and
+//! `OUT/b` gather the figures of the whole pairs so far, as runs of their own.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::experiments::{DoingTo, Failure};
+use crate::record::Output;
+use crate::record::output::{MACHINE_FILE, NOISE_FILE, State};
+use crate::report::load::Run;
+use crate::run::{Interrupt, clock};
+
+/// Two runs are pairs when this file is the same in both.
+const PAIRS_FILE: &str = "pairs.txt";
+const SIDES: [&str; 2] = ["a", "b"];
+
+/// What `pairs` takes.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The bench-harness program before the change.
+    #[arg(value_name = "PROGRAM_A")]
+    before: PathBuf,
+    /// The one after it.
+    #[arg(value_name = "PROGRAM_B")]
+    after: PathBuf,
+    /// How many pairs.
+    #[arg(long, value_name = "N", default_value_t = 12)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// A new folder for both runs [default: results/run-DATE].
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Judge only figures whose name holds this text; may be repeated.
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+    /// Experiments and options, as `run` takes them.
+    #[arg(last = true, required = true, value_name = "RUN")]
+    run: Vec<String>,
+}
+
+/// Whether the two were measured by one `pairs`.
+pub fn are_paired(before: &Path, after: &Path) -> bool {
+    let [before, after] = [before, after].map(|it| fs::read(it.join(PAIRS_FILE)).ok());
+    before.is_some() && before == after
+}
+
+/// Runs the pairs, then compares.
+///
+/// # Errors
+/// Bad options, a turn that fails, a regression.
+pub fn run(options: &Options) -> Result<(), Failure> {
+    let stamp = clock::stamp();
+    let out = options.out.clone().unwrap_or_else(|| format!("results/run-{stamp}").into());
+    check(options, &out)?;
+    let (folders, interrupt) = (SIDES.map(|it| out.join(it)), Interrupt::listen()?);
+    let mark = format!("pairs begun {stamp} by process {}\n", std::process::id());
+    let mut gathered = [None, None];
+    for round in 0..options.rounds {
+        let of_round = |side: usize| folders[side].join(format!("round-{round}"));
+        for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
+            if interrupt.is_set() {
+                return Err(Failure::Interrupted);
+            }
+            eprintln!("pair {} of {}: {}", round + 1, options.rounds, SIDES[side]);
+            turn([&options.before, &options.after][side], &options.run, &of_round(side))?;
+        }
+        for (side, so_far) in gathered.iter_mut().enumerate() {
+            let all = joined(so_far.take(), Run::load(&of_round(side))?, round, options.rounds);
+            write(so_far.insert(all), &Output::reopen(&folders[side]), &mark)?;
+        }
+    }
+    super::run(&folders[0], &folders[1], &options.only)
+}
+
+fn check(options: &Options, out: &Path) -> Result<(), Failure> {
+    let mut names = options.run.iter().filter_map(|it| it.split('=').next());
+    if let Some(name) = names.find(|it| ["--rounds", "--out", "--resume"].contains(it)) {
+        let text = format!("{name} can't follow `--`: each turn is a new run of one round");
+        return Err(Failure::Usage(text));
+    }
+    if fs::read_dir(out).is_ok_and(|mut it| it.next().is_some()) {
+        let text = format!("{} holds files; name a new folder with --out", out.display());
+        return Err(Failure::Usage(text));
+    }
+    for program in [&options.before, &options.after] {
+        let said = command(program).arg("--version").output().doing_to("start", program)?;
+        if !said.stdout.starts_with(b"bench-harness") {
+            return Err(Failure::Usage(format!("{} is no bench-harness", program.display())));
+        }
+    }
+    Ok(())
+}
+
+/// A bare name is a file here, not another build that happens to be in the path.
+fn command(program: &Path) -> Command {
+    Command::new(Path::new(".").join(program))
+}
+
+fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), Failure> {
+    let mut command = command(program);
+    command.arg("run").args(run).args(["--rounds", "1", "--out"]).arg(out).stdout(Stdio::null());
+    match command.status().doing_to("start", program)? {
+        status if status.success() => Ok(()),
+        status => Err(Failure::Wrong(format!(
+            "{} ended with {status}; `compare` takes the pairs before this one, if any",
+            program.display()
+        ))),
+    }
+}
+
+fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
+    let cells = turn.state.cells.iter_mut().map(|it| &mut it.place);
+    for place in cells.chain(turn.figures.iter_mut().map(|it| &mut it.place)) {
+        place.round = round;
+    }
+    turn.state.planned *= usize::try_from(rounds).expect("at most 1000");
+    turn.state.state = if round + 1 == rounds { State::Complete } else { State::Partial };
+    turn.state.command = crate::experiments::journal::machine::command();
+    turn.machine.rounds = rounds;
+    // A run records the revision of the folder that it starts in, which is the same for both.
+    "unknown".clone_into(&mut turn.machine.revision);
+    let Some(mut all) = so_far else { return turn };
+    all.figures.extend(turn.figures);
+    all.noise.extend(turn.noise);
+    all.state.cells.extend(turn.state.cells);
+    (all.state.state, all.state.ended) = (turn.state.state, turn.state.ended);
+    all
+}
+
+fn write(run: &Run, output: &Output, mark: &str) -> Result<(), Failure> {
+    let noise = run.noise.iter().map(|it| format!("{}\n", serde_json::json!(it)));
+    output.write(NOISE_FILE, &noise.collect::<String>())?;
+    output.write(MACHINE_FILE, &format!("{:#}\n", serde_json::json!(run.machine)))?;
+    output.write(PAIRS_FILE, mark)?;
+    output.write_figures(&run.figures)?;
+    output.write_state(&run.state)
+}

@@ -1,0 +1,273 @@
+//! Start-up as clients see it, by partitions and data, with default settings and on the same port.
+//!
+//! Nothing is copied, so that 20 GB need 20 GB. The server is killed right after the last
+//! acknowledgement of a load at full speed: whatever it does in the background has had no rest.
+
+use std::cell::{Cell, RefCell};
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use uringlog::client::{Acks, Client, ClientOptions, Target, timestamp};
+use uringlog::{RecordBatch, now};
+
+use super::scene::TOPIC;
+use crate::engines::batches;
+use crate::engines::server::{Server, block_on, free_port};
+use crate::engines::sink::Sink;
+use crate::experiments::measure::{f64_of, usize_of};
+use crate::experiments::{DoingTo, Failure, page_cache};
+use crate::record::{Latency, Recorder, unit};
+use crate::run::Context;
+
+/// Of the server in the cell's folder.
+const SERVER: &str = "startup";
+const IN_FLIGHT: usize = 16;
+const AGAIN_AFTER: Duration = Duration::from_millis(2);
+/// After the server has said that it is ready.
+const ACK_WAIT_MAX: Duration = Duration::from_secs(120);
+/// One part in so many is appended before each further kill.
+const FURTHER_SHARE: u64 = 20;
+
+/// Name, whether it is killed, and whether the cache is dropped; warm ones while it still is.
+const STARTS: [(&str, bool, bool); 4] = [
+    ("killed-warm", true, false),
+    ("stopped-warm", false, false),
+    ("killed-cold", true, true),
+    ("stopped-cold", false, true),
+];
+
+/// Every pair of partitions and bytes.
+///
+/// # Errors
+/// Those of the server.
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    let all =
+        ["startup_partitions", "startup_bytes"].map(|it| (it, context.parameters.numbers(it)));
+    for partitions in &all[0].1 {
+        for bytes in &all[1].1 {
+            recorder.vary("startup_partitions", *partitions);
+            recorder.vary("startup_bytes", *bytes);
+            let size = (u32::try_from(*partitions).expect("at most 10,000"), *bytes);
+            match context.parameters.choice("part") {
+                "syncs" => syncs(context, size, recorder)?,
+                _ => starts(context, size, recorder)?,
+            }
+        }
+    }
+    all.into_iter().for_each(|(name, values)| recorder.vary(name, values));
+    Ok(())
+}
+
+fn starts(
+    context: &Context,
+    (partitions, bytes): (u32, u64),
+    recorder: &mut Recorder,
+) -> Result<(), Failure> {
+    let mut server = fresh(context, partitions, &[])?;
+    let (mut acknowledged, mut more) = (0, bytes);
+    for (case, is_killed, is_cold) in STARTS {
+        let (address, data) = (server.address.clone(), server.data.clone());
+        if is_killed {
+            acknowledged += load(context, &server, (partitions, more))?.total().len();
+            more = bytes / FURTHER_SHARE;
+            server.kill()?;
+        } else {
+            server.stop()?;
+        }
+        if is_cold {
+            drop_cache(context, &data)?;
+        }
+        recorder.vary("case", case);
+        server = timed_start(context, (&address, partitions - 1), recorder)?;
+        acknowledged += 1;
+        let lost = acknowledged.saturating_sub(stored(&server, partitions)?);
+        recorder.expect("startup_records_lost", (lost, 0), "what was acknowledged is there");
+    }
+    recorder.forget("case");
+    discard(context, server)
+}
+
+/// The same load with background syncs and without, in turn.
+fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result<(), Failure> {
+    if context.engine().is_none_or(|it| it.of_library().is_none()) {
+        return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));
+    }
+    let mut cases = [("with", &[][..]), ("without", &[("uringlog.sync.interval.ms", "0")])];
+    cases.rotate_left(usize::from(context.round.is_multiple_of(2)));
+    for (case, settings) in cases {
+        recorder.vary("case", case);
+        let server = fresh(context, size.0, settings)?;
+        let began = Instant::now();
+        recorder.latency("load", &load(context, &server, size)?);
+        let rate = f64_of(size.1) / began.elapsed().as_secs_f64();
+        recorder.figure("load_rate", rate, unit::BYTES_PER_SECOND);
+        discard(context, server)?;
+    }
+    recorder.forget("case");
+    Ok(())
+}
+
+fn fresh(context: &Context, partitions: u32, settings: &[(&str, &str)]) -> Result<Server, Failure> {
+    let address = format!("127.0.0.1:{}", free_port()?);
+    let server = Server::start_on(context, (SERVER, &address), settings)?;
+    block_on(Sink::wire(&server, (TOPIC, partitions), &[]))?;
+    Ok(server)
+}
+
+fn discard(context: &Context, server: Server) -> Result<(), Failure> {
+    server.kill()?;
+    let folder = context.folder.join(SERVER);
+    fs::remove_dir_all(&folder).doing_to("remove", &folder)
+}
+
+fn batch(value_bytes: u64) -> RecordBatch {
+    batches::uniform(&[&batches::bytes(usize_of(value_bytes), 1)], now())
+}
+
+/// Batches of one record to all partitions by turns, as fast as they are acknowledged.
+fn load(
+    context: &Context,
+    server: &Server,
+    (partitions, bytes): (u32, u64),
+) -> Result<Latency, Failure> {
+    let length = context.parameters.number("cost_batch_bytes");
+    let left = Rc::new(Cell::new(bytes.div_ceil(length)));
+    let latency = Rc::new(RefCell::new(Latency::new()));
+    block_on(async {
+        let client = Rc::new(server.client().await?);
+        // Learns the leaders once for all producers.
+        client.list_offsets(TOPIC, 0, timestamp::LATEST).await?;
+        let mut producers = tokio::task::JoinSet::<Result<(), Failure>>::new();
+        for _ in 0..IN_FLIGHT {
+            let (client, left, latency) = (client.clone(), left.clone(), latency.clone());
+            let batch = batch(length.saturating_sub(batches::length(1, 0))).freeze();
+            producers.spawn_local(async move {
+                while let Some(number) = left.get().checked_sub(1) {
+                    left.set(number);
+                    let partition = i32::try_from(number % u64::from(partitions)).expect("a rest");
+                    let sent = Instant::now();
+                    client
+                        .try_produce(
+                            Target { topic: TOPIC, partition, acks: Acks::All },
+                            batch.clone(),
+                        )
+                        .await?;
+                    latency.borrow_mut().record(sent.elapsed());
+                }
+                Ok(())
+            });
+        }
+        loop {
+            match tokio::time::timeout(Duration::from_millis(100), producers.join_next()).await {
+                Ok(Some(ended)) => ended.expect("none panics")?,
+                Ok(None) => return Ok(latency.replace(Latency::new())),
+                Err(_) => context.check()?,
+            }
+        }
+    })
+}
+
+fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
+    block_on(async {
+        let (sink, mut sum) = (Sink::attach(server, (TOPIC, partitions)).await?, 0);
+        for partition in 0..partitions {
+            sum += sink.end(partition).await?;
+        }
+        Ok(sum)
+    })
+}
+
+fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
+    if context.parameters.flag("drop_caches") {
+        let switch = Path::new("/proc/sys/vm/drop_caches");
+        rustix::fs::sync();
+        return fs::write(switch, "3").doing_to("write", switch);
+    }
+    if path.is_file() {
+        return page_cache::sync_file(path).and_then(|()| page_cache::drop_file(path));
+    }
+    let mut entries = fs::read_dir(path).doing_to("list", path)?;
+    entries.try_for_each(|entry| drop_cache(context, &entry.doing_to("list", path)?.path()))
+}
+
+/// A producer and a bystander knock from before the process is there.
+fn timed_start(
+    context: &Context,
+    (address, partition): (&str, u32),
+    recorder: &mut Recorder,
+) -> Result<Server, Failure> {
+    let (began, is_over) = (Instant::now(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let producer = scope.spawn(|| block_on(first_ack((address, partition), &is_over)));
+        let bystander = scope.spawn(|| longest_waits(address, &is_over));
+        let server = Server::start_on(context, (SERVER, address), &[]);
+        let ready = began.elapsed();
+        while server.is_ok() && !producer.is_finished() && began.elapsed() < ready + ACK_WAIT_MAX {
+            std::thread::sleep(AGAIN_AFTER);
+        }
+        is_over.store(true, Ordering::Relaxed);
+        let server = server?;
+        let first_ack = producer.join().expect("it doesn't panic")? - began;
+        let (connect, answer) = bystander.join().expect("it doesn't panic");
+        for (name, took) in [
+            ("first_ack", first_ack),
+            ("all_ready", ready),
+            ("longest_connect", connect),
+            ("longest_answer", answer),
+        ] {
+            recorder.figure(name, took.as_secs_f64(), unit::SECONDS);
+        }
+        Ok(server)
+    })
+}
+
+async fn first_ack(
+    (address, partition): (&str, u32),
+    is_over: &AtomicBool,
+) -> Result<Instant, Failure> {
+    let partition = i32::try_from(partition).expect("partitions are few");
+    while !is_over.load(Ordering::Relaxed) {
+        // The client would pause for longer after a refusal.
+        if TcpStream::connect(address).is_ok()
+            && let Ok(client) = Client::connect(address, ClientOptions::default()).await
+        {
+            let target = Target { topic: TOPIC, partition, acks: Acks::All };
+            if client.try_produce(target, batch(100).freeze()).await.is_ok() {
+                return Ok(Instant::now());
+            }
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
+    }
+    Err(Failure::Wrong("the server acknowledges nothing after its start".to_owned()))
+}
+
+/// For a connection or its refusal, and for an answer to ApiVersions.
+fn longest_waits(address: &str, is_over: &AtomicBool) -> (Duration, Duration) {
+    let (mut connect, mut answer, mut stream) = (Duration::ZERO, Duration::ZERO, None);
+    while !is_over.load(Ordering::Relaxed) {
+        let began = Instant::now();
+        if stream.is_some() {
+            stream.take_if(|stream| ask_versions(stream).is_err());
+            answer = answer.max(began.elapsed());
+        } else {
+            stream = TcpStream::connect(address).ok();
+            connect = connect.max(began.elapsed());
+        }
+        std::thread::sleep(AGAIN_AFTER);
+    }
+    (connect, answer)
+}
+
+fn ask_versions(stream: &mut TcpStream) -> io::Result<u64> {
+    // Length, API 18, version 0, correlation id 0, no client id.
+    stream.write_all(b"\0\0\0\x0a\0\x12\0\0\0\0\0\0\xff\xff")?;
+    stream.set_read_timeout(Some(ACK_WAIT_MAX))?;
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    io::copy(&mut stream.take(u32::from_be_bytes(length).into()), &mut io::sink())
+}

@@ -1,0 +1,67 @@
+//! Figures of `end-to-end` that follow from recorded ones, some only once all rounds are there.
+
+use std::collections::BTreeMap;
+
+use super::stats::spread;
+use crate::record::{Better, Figure, unit};
+
+/// Adds them to a run's figures.
+pub fn add(figures: &mut Vec<Figure>) {
+    let (mut loads, others): (Vec<_>, Vec<_>) =
+        figures.drain(..).partition(|it| it.place.experiment == "end-to-end");
+    // A rate that only the good rounds reached would show the good rounds alone.
+    let beyond: Vec<_> = named(&loads, "rate_beyond_maximum").map(point).collect();
+    let is_judged = |it: &Figure| it.figure.contains("_latency_") || it.better != Better::None;
+    loads.retain(|it| {
+        let is_fixed = it.parameters.contains_key("fixed_rate");
+        let is_beyond = is_fixed && is_judged(it) && beyond.contains(&point(it));
+        !is_beyond && !it.figure.ends_with("_at_rate")
+    });
+    let added = [at_median_rates(&loads), cpu_at_maxima(&loads)];
+    figures.extend(others.into_iter().chain(loads).chain(added.into_iter().flatten()));
+}
+
+fn named<'a>(figures: &'a [Figure], name: &'a str) -> impl Iterator<Item = &'a Figure> {
+    figures.iter().filter(move |it| it.figure == name)
+}
+
+/// What the rounds of a point have in common.
+fn point(it: &Figure) -> String {
+    format!("{:?}", (&it.place.engine, &it.place.tier, &it.place.file_system, &it.parameters))
+}
+
+/// A share of the maximum is another rate in each round. Drawn at those, rounds would join to a
+/// zigzag; so all stand at their median.
+fn at_median_rates(figures: &[Figure]) -> Vec<Figure> {
+    let mut rates: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+    for it in named(figures, "offered_rate") {
+        rates.entry(point(it)).or_default().extend(it.number());
+    }
+    let ends = ["_latency_p50", "_latency_p99", "server_cpu_per_gb"];
+    let moved = |of: &Figure| {
+        let mut it = of.clone();
+        it.parameters.remove("percent")?;
+        let rate = spread(rates.get(&point(of))?)?.median;
+        it.parameters.insert("rate".to_owned(), rate.round().into());
+        it.figure += "_at_rate";
+        Some(it)
+    };
+    let drawn = figures.iter().filter(|it| ends.iter().any(|end| it.figure.ends_with(end)));
+    drawn.filter_map(moved).collect()
+}
+
+fn cpu_at_maxima(figures: &[Figure]) -> Vec<Figure> {
+    let throughputs: Vec<_> = named(figures, "maximum_throughput").collect();
+    let cost = |cores: &Figure| {
+        let mut all = throughputs.iter();
+        let bytes = all.find(|it| it.place == cores.place && it.parameters == cores.parameters)?;
+        Some(Figure {
+            figure: "maximum_server_cpu_per_gb".to_owned(),
+            value: (1e9 * cores.number()? / bytes.number().filter(|it| 0.0 < *it)?).into(),
+            unit: unit::CPU_SECONDS_PER_GB.name.to_owned(),
+            better: Better::Lower,
+            ..cores.clone()
+        })
+    };
+    named(figures, "maximum_server_cpu").filter_map(cost).collect()
+}

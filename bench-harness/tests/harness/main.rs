@@ -1,0 +1,7 @@
+//! The harness as its user runs it.
+
+mod loads;
+mod phenomena;
+mod reports;
+mod runs;
+mod support;

@@ -1,0 +1,122 @@
+# Alert rules for Prometheus; name this file under rule_files. UringlogDown expects the scrape job
+# to be called uringlog. Fit the thresholds of lag and latency to your load.
+groups:
+  - name: uringlog
+    rules:
+      - alert: UringlogDown
+        expr: up{job="uringlog"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} can't be scraped"
+          description: The process has ended, its HTTP port is out of reach, or the token is wrong.
+
+      - alert: UringlogNotReady
+        expr: uringlog_ready == 0 or uringlog_coordinators_loading > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is still recovering or loading groups"
+          description: See /readyz and the log. Groups that are not loaded have no lag metrics.
+
+      - alert: UringlogShardHangs
+        expr: uringlog_shard_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} doesn't answer"
+          description: Its partitions and groups are not served. Look for I/O errors in the kernel's log.
+
+      - alert: UringlogPartitionsOffline
+        expr: uringlog_partitions{state="offline"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Offline partitions on {{ $labels.instance }}: {{ $value }}"
+          description: The status page and the log give the cause. Remove it, then restart the broker.
+
+      - alert: UringlogRecordsLost
+        # Not by the counter: a loss that a start finds is counted before the first scrape.
+        expr: time() - max without (shard) (uringlog_last_loss_timestamp_seconds > 0) < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found records lost or unreadable {{ $value | humanizeDuration }} ago"
+          description: The log names the partition, and its lost.jsonl the offsets. Check the disk.
+
+      - alert: UringlogPartitionsReadOnly
+        # A partition that retries on a full disk is writable for moments.
+        expr: max_over_time(uringlog_partitions{state="read_only"}[2m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Read-only partitions on {{ $labels.instance }}: {{ $value }}"
+          description: Disk space or open files ran out. Writing resumes by itself when there is room.
+
+      - alert: UringlogDiskAlmostFull
+        expr: uringlog_disk_free_bytes / uringlog_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
+          description: Lower the retention of the largest topics (uringlog top --sort size), or add space.
+
+      - alert: UringlogDiskFillsUp
+        expr: >
+          predict_linear(uringlog_disk_free_bytes[1h], 4 * 3600) < 0
+          and uringlog_disk_free_bytes / uringlog_disk_size_bytes < 0.4
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate the disk of {{ $labels.instance }} is full within 4 hours"
+          description: uringlog top shows the partitions that grow fastest.
+
+      - alert: UringlogGroupFallsBehind
+        # The last line stands in where the scraper is shown no names.
+        expr: >
+          (uringlog_group_lag_records > 10000 and delta(uringlog_group_lag_records[10m]) >= 0)
+          or on (job, instance)
+          (uringlog_max_group_lag_records > 10000 and delta(uringlog_max_group_lag_records[10m]) >= 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ or $labels.group "A group" }} is {{ $value | humanize }} records behind and not catching up'
+          description: uringlog group describe shows where. Delete the group if it is abandoned.
+
+      - alert: UringlogGroupLagUnknown
+        expr: uringlog_group_lag_unknown_partitions > 0 and uringlog_group_members > 0
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.group }} reads partitions without committing offsets"
+          description: Its lag there is unknown, so no alert would notice it falling behind.
+
+      - alert: UringlogSyncsSlow
+        expr: histogram_quantile(0.99, sum without (shard) (rate(uringlog_stage_sync_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Durable writes on {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)"
+          description: Producers wait this long. The disk is saturated or failing; uringlog doctor measures it.
+
+      - alert: UringlogCompactionStopped
+        expr: sum without (shard) (uringlog_cleaner_uncleanable_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} that can't be compacted: {{ $value }}"
+          description: They keep growing. The log names them and the cause.
+
+      - alert: UringlogOpenFilesNearLimit
+        expr: process_open_fds / process_max_fds > 0.9 and uringlog_ready
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          description: Raise LimitNOFILE= or ulimit -Hn.
+
+      - alert: UringlogCertificateExpires
+        expr: uringlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+          description: Replace its file; no restart is needed. If you have, the log says why it was not taken.

@@ -1,0 +1,275 @@
+//! Answers to requests that are refused as a whole, with the error where Kafka puts it
+//! (`AbstractRequest#getErrorResponse`). They are made of the request alone, so they give nothing
+//! away.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kafka_protocol::messages::*;
+
+use crate::broker::api::add_partitions_to_txn::MANY_FROM;
+use crate::broker::api::{create_acls, delete_acls};
+use crate::wire::control::encode;
+use crate::wire::error::WireError;
+use crate::wire::frame::RequestHeader;
+use crate::wire::{StrBytes, admin, txn_markers};
+
+type Frame = Result<Bytes, WireError>;
+
+/// A request that can be refused as a whole.
+pub(super) trait Deny {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame;
+}
+
+/// Only refusals for a right on the cluster have words.
+const MESSAGE: &str = "Cluster authorization failed.";
+
+fn message() -> Option<StrBytes> {
+    Some(StrBytes::from_static_str(MESSAGE))
+}
+
+/// Answers that have one error and repeat nothing of the request.
+macro_rules! with_one_error {
+    ($($request:ident => $answer:expr,)*) => {
+        $(impl Deny for $request {
+            fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+                encode(header, $answer.with_error_code(code))
+            }
+        })*
+    };
+}
+
+with_one_error! {
+    AddOffsetsToTxnRequest => AddOffsetsToTxnResponse::default(),
+    ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse::default(),
+    DescribeAclsRequest => DescribeAclsResponse::default().with_error_message(message()),
+    DescribeClientQuotasRequest =>
+        DescribeClientQuotasResponse::default().with_error_message(message()).with_entries(None),
+    DescribeQuorumRequest => DescribeQuorumResponse::default().with_error_message(message()),
+    EndTxnRequest => EndTxnResponse::default(),
+    HeartbeatRequest => HeartbeatResponse::default(),
+    InitProducerIdRequest => InitProducerIdResponse::default().with_producer_epoch(-1),
+    JoinGroupRequest => JoinGroupResponse::default().with_protocol_name(None),
+    LeaveGroupRequest => LeaveGroupResponse::default(),
+    ListConfigResourcesRequest => ListConfigResourcesResponse::default(),
+    OffsetDeleteRequest => OffsetDeleteResponse::default(),
+    SyncGroupRequest => SyncGroupResponse::default(),
+    UnregisterBrokerRequest => UnregisterBrokerResponse::default().with_error_message(message()),
+    UpdateFeaturesRequest => UpdateFeaturesResponse::default().with_error_message(message()),
+}
+
+impl Deny for CreateAclsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        encode(header, create_acls::refuse(self, code, MESSAGE))
+    }
+}
+
+impl Deny for DeleteAclsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        encode(header, delete_acls::refuse(self, code, MESSAGE))
+    }
+}
+
+impl Deny for DescribeLogDirsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        admin::encode_log_dirs(header, DescribeLogDirsResponse::default().with_error_code(code))
+    }
+}
+
+impl Deny for OffsetCommitRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use offset_commit_response::*;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(code)
+            });
+            OffsetCommitResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_topic_id(topic.topic_id)
+                .with_partitions(partitions.collect())
+        });
+        encode(header, OffsetCommitResponse::default().with_topics(topics.collect()))
+    }
+}
+
+impl Deny for TxnOffsetCommitRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use txn_offset_commit_response::*;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                TxnOffsetCommitResponsePartition::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(code)
+            });
+            TxnOffsetCommitResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        encode(header, TxnOffsetCommitResponse::default().with_topics(topics.collect()))
+    }
+}
+
+impl Deny for AddPartitionsToTxnRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use add_partitions_to_txn_response::*;
+        let answer = AddPartitionsToTxnResponse::default();
+        if MANY_FROM <= header.version {
+            return encode(header, answer.with_error_code(code));
+        }
+        let topics = self.v3_and_below_topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                AddPartitionsToTxnPartitionResult::default()
+                    .with_partition_index(*it)
+                    .with_partition_error_code(code)
+            });
+            AddPartitionsToTxnTopicResult::default()
+                .with_name(topic.name.clone())
+                .with_results_by_partition(partitions.collect())
+        });
+        encode(header, answer.with_results_by_topic_v3_and_below(topics.collect()))
+    }
+}
+
+impl Deny for txn_markers::WriteTxnMarkersRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use write_txn_markers_response::*;
+        let markers = self.markers.iter().map(|marker| {
+            let topics = marker.topics.iter().map(|(name, numbers)| {
+                let partitions = numbers.iter().map(|it| {
+                    WritableTxnMarkerPartitionResult::default()
+                        .with_partition_index(*it)
+                        .with_error_code(code)
+                });
+                WritableTxnMarkerTopicResult::default()
+                    .with_name(TopicName(name.clone()))
+                    .with_partitions(partitions.collect())
+            });
+            WritableTxnMarkerResult::default()
+                .with_producer_id(marker.producer_id.0.into())
+                .with_topics(topics.collect())
+        });
+        encode(header, WriteTxnMarkersResponse::default().with_markers(markers.collect()))
+    }
+}
+
+impl Deny for AlterReplicaLogDirsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use alter_replica_log_dirs_response::*;
+        let topics = self.dirs.iter().flat_map(|it| &it.topics).map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                AlterReplicaLogDirPartitionResult::default()
+                    .with_partition_index(*it)
+                    .with_error_code(code)
+            });
+            AlterReplicaLogDirTopicResult::default()
+                .with_topic_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        encode(header, AlterReplicaLogDirsResponse::default().with_results(topics.collect()))
+    }
+}
+
+impl Deny for ElectLeadersRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use elect_leaders_response::*;
+        let topics = self.topic_partitions.iter().flatten().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                PartitionResult::default()
+                    .with_partition_id(*it)
+                    .with_error_code(code)
+                    .with_error_message(message())
+            });
+            ReplicaElectionResult::default()
+                .with_topic(topic.topic.clone())
+                .with_partition_result(partitions.collect())
+        });
+        let answer = ElectLeadersResponse::default().with_error_code(code);
+        encode(header, answer.with_replica_election_results(topics.collect()))
+    }
+}
+
+impl Deny for AlterPartitionReassignmentsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use alter_partition_reassignments_response::*;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                ReassignablePartitionResponse::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(code)
+                    .with_error_message(message())
+            });
+            ReassignableTopicResponse::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        let answer =
+            AlterPartitionReassignmentsResponse::default().with_responses(topics.collect());
+        encode(header, answer.with_error_code(code).with_error_message(message()))
+    }
+}
+
+impl Deny for ListPartitionReassignmentsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use list_partition_reassignments_response::*;
+        let topics = self.topics.iter().flatten().map(|topic| {
+            let partitions = topic
+                .partition_indexes
+                .iter()
+                .map(|it| OngoingPartitionReassignment::default().with_partition_index(*it));
+            OngoingTopicReassignment::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        let answer = ListPartitionReassignmentsResponse::default().with_topics(topics.collect());
+        encode(header, answer.with_error_code(code).with_error_message(message()))
+    }
+}
+
+impl Deny for AlterClientQuotasRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use alter_client_quotas_response::*;
+        let entries = self.entries.iter().map(|entry| {
+            let parts = entry.entity.iter().map(|part| {
+                EntityData::default()
+                    .with_entity_type(part.entity_type.clone())
+                    .with_entity_name(part.entity_name.clone())
+            });
+            EntryData::default()
+                .with_entity(parts.collect())
+                .with_error_code(code)
+                .with_error_message(message())
+        });
+        encode(header, AlterClientQuotasResponse::default().with_entries(entries.collect()))
+    }
+}
+
+impl Deny for DescribeUserScramCredentialsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use describe_user_scram_credentials_response::*;
+        let results = self.users.iter().flatten().map(|_| {
+            DescribeUserScramCredentialsResult::default()
+                .with_error_code(code)
+                .with_error_message(message())
+        });
+        let answer =
+            DescribeUserScramCredentialsResponse::default().with_results(results.collect());
+        encode(header, answer.with_error_code(code).with_error_message(message()))
+    }
+}
+
+impl Deny for AlterUserScramCredentialsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        use alter_user_scram_credentials_response::*;
+        let mut users: BTreeSet<_> = self.deletions.iter().map(|it| &it.name).collect();
+        users.extend(self.upsertions.iter().map(|it| &it.name));
+        let results = users.into_iter().map(|user| {
+            AlterUserScramCredentialsResult::default()
+                .with_user(user.clone())
+                .with_error_code(code)
+                .with_error_message(message())
+        });
+        encode(header, AlterUserScramCredentialsResponse::default().with_results(results.collect()))
+    }
+}

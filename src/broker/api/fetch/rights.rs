@@ -1,0 +1,44 @@
+//! Who may fetch. A session's topics are checked at each of its requests, as if it had named them.
+
+use std::sync::Arc;
+
+use super::Readings;
+use super::share::Reading;
+use crate::broker::authorization::{Caller, Resource};
+use crate::broker::metadata::image::Topic;
+use crate::broker::node::Node;
+use crate::format::acl::Operation;
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::FetchRequest;
+use crate::wire::topics::TopicKey;
+
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+/// A topic of the request, if it may be read. Who calls itself a replica needs a broker's right.
+pub fn topic(
+    node: &Node,
+    caller: Caller<'_>,
+    request: &FetchRequest,
+    key: &TopicKey,
+) -> Result<Arc<Topic>, ErrorCode> {
+    if request.replica.0 < 0 {
+        return caller.topic(Operation::Read, key);
+    }
+    match caller.check(Operation::ClusterAction, Resource::Cluster) {
+        Ok(()) => node.topic(key),
+        Err(ErrorCode::ClusterAuthorizationFailed) => Err(DENIED),
+        Err(code) => Err(code),
+    }
+}
+
+/// A request may have waited for minutes, for records or for a recovery, and must not get what was
+/// written after its right ended.
+pub fn check_again(node: &Node, caller: Caller<'_>, request: &FetchRequest, all: &mut Readings) {
+    let mut readings = all.iter_mut();
+    for group in &request.topics {
+        let is_denied = topic(node, caller, request, &group.key).err() == Some(DENIED);
+        for reading in readings.by_ref().take(group.partitions).filter(|_| is_denied) {
+            *reading = Reading::refused(reading.answer.index, DENIED);
+        }
+    }
+}

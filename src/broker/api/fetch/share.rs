@@ -1,0 +1,362 @@
+//! One shard's share of a Fetch: its partitions are read, and waited for, on that shard.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::Poll;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::broker::homes::Home;
+use crate::broker::metadata::errors;
+use crate::broker::node::Node;
+use crate::log::Cursors;
+use crate::log::producers::Ended;
+use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
+use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::{
+    AbortedTransaction, EpochEnd, FetchPartition, FetchRequest, PartitionAnswer, Records,
+};
+
+/// The partitions of a request that one shard has, in the request's order.
+pub struct Share {
+    pub shard: usize,
+    pub wanted: Vec<Wanted>,
+    /// Those of the whole request: no share knows what the others find.
+    pub limits: Limits,
+    pub is_committed: bool,
+}
+
+/// A partition of a request.
+#[derive(Clone, Copy)]
+pub struct Wanted {
+    /// Where it stands among all partitions of the request.
+    pub place: usize,
+    pub home: Home,
+    pub asked: FetchPartition,
+}
+
+/// What a partition gives.
+pub struct Reading<R> {
+    pub answer: PartitionAnswer,
+    /// `None` also where the answer names a length that was only counted.
+    pub records: Option<R>,
+    /// Whether waiting is of no use: an error, or an older segment.
+    pub is_final: bool,
+    /// Where a copy counts, if it is sent; a slice counts itself.
+    pub meter: Option<Arc<AtomicU64>>,
+}
+
+/// Records on their way to the shard of the connection.
+pub enum Handed {
+    /// A range of a file, to be spliced there.
+    Lent(LentSlice),
+    /// So few that they would be copied anyway.
+    Copied(Bytes),
+}
+
+impl Share {
+    /// One pass over the partitions.
+    pub async fn read(&self, node: &Node) -> Vec<Reading<ReadSlice>> {
+        node.open_all(self.wanted.iter().map(|wanted| wanted.home)).await;
+        let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
+        for wanted in &self.wanted {
+            let reading = self.read_one(node, wanted, limits.of(&wanted.asked)).await;
+            let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
+            limits.take(reading.length());
+            readings.push(reading);
+        }
+        readings
+    }
+
+    /// The same for another shard. While the request may go on waiting, records are only counted.
+    pub async fn read_for_other(&self, node: &Node, is_last: bool) -> Vec<Reading<Handed>> {
+        let readings = self.read(node).await;
+        if !is_last && !self.limits.is_due(&readings) {
+            return readings.into_iter().map(|reading| reading.map(|_| None)).collect();
+        }
+        let left = ByteCount(node.shared.copies.allowance() / u64_of(node.shared.shards - 1));
+        let (mut copies, mut handed) = (Limits { left, ..self.limits }, Vec::new());
+        for (wanted, reading) in self.wanted.iter().zip(readings) {
+            let one = self.hand_over(node, (wanted, reading), &mut copies).await;
+            handed.push(one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code)));
+        }
+        handed
+    }
+
+    /// Waits until a partition is beyond the end that it had.
+    pub async fn changed(&self, node: &Node, ends: Vec<Offset>) {
+        let change = async |(wanted, end): (&Wanted, Offset)| match node.partition(wanted.home) {
+            Ok(partition) if self.is_committed => partition.changed_stable(end).await,
+            Ok(partition) => partition.changed(end).await,
+            Err(_) => {}
+        };
+        let mut changes =
+            Vec::from_iter(self.wanted.iter().zip(ends).map(|it| Box::pin(change(it))));
+        poll_fn(|context| {
+            let is_over = changes.iter_mut().any(|it| it.as_mut().poll(context).is_ready());
+            if is_over { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    async fn read_one(
+        &self,
+        node: &Node,
+        Wanted { home, asked, .. }: &Wanted,
+        (bytes_max, at_least_one): (ByteCount, bool),
+    ) -> Result<Reading<ReadSlice>, ErrorCode> {
+        let partition = node.partition(*home)?;
+        let (cursors, stable) = (partition.cursors(), partition.last_stable());
+        let diverging = diverging(asked, &partition);
+        // Who has read beyond the log's end hears where the logs part, as from Kafka.
+        let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
+        let offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
+        let diverging = diverging?;
+        let located = if diverging.is_some() || (bytes_max.0 == 0 && !at_least_one) {
+            Ok(None)
+        } else if self.is_committed {
+            partition.locate_stable((offset, stable), bytes_max, at_least_one).await
+        } else {
+            partition.locate(offset, bytes_max, at_least_one).await
+        };
+        let slice = located.map_err(|error| unreadable(node, *home, error))?;
+        let aborted = slice.iter().flat_map(|slice| partition.aborted_in(offset, slice));
+        let answer = PartitionAnswer {
+            index: asked.index,
+            error: ErrorCode::None,
+            high_watermark: cursors.high_watermark.to_wire(),
+            last_stable: stable.to_wire(),
+            log_start: cursors.log_start.to_wire(),
+            aborted: self.is_committed.then(|| aborted.map(aborted_answer).collect()),
+            preferred_replica: -1,
+            diverging,
+            leader: None,
+            records: slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length)),
+        };
+        let is_old = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
+        Ok(Reading { answer, records: slice, is_final: is_old || diverging.is_some(), meter: None })
+    }
+
+    /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
+    /// all loans the others go on by copies, with smaller answers.
+    async fn hand_over(
+        &self,
+        node: &Node,
+        (wanted, mut reading): (&Wanted, Reading<ReadSlice>),
+        copies: &mut Limits,
+    ) -> Result<Reading<Handed>, ErrorCode> {
+        let fits = reading.length() <= copies.left;
+        // What goes beyond this shard's part of the request's limit is likely to be cut off.
+        let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(node.shared.shards);
+        let to_lend = reading.records.as_ref().filter(|slice| !(pays && slice.is_small()));
+        if let Some(lent) = to_lend.and_then(|slice| slice.lend(node.shared.lent_files_max)) {
+            return Ok(reading.map(|_| Some(Handed::Lent(lent))));
+        }
+        if !fits {
+            reading = self.read_one(node, wanted, copies.of(&wanted.asked)).await?;
+            reading.is_final = true;
+        }
+        copies.take(reading.length());
+        let Some(slice) = &reading.records else { return Ok(reading.map(|_| None)) };
+        let bytes = BytesMut::zeroed(usize_of(slice.length.0));
+        let bytes = slice.read_into(bytes).await.map_err(|it| unreadable(node, wanted.home, it))?;
+        node.engine.core.stats.slices_copied.add(1);
+        reading.meter = Some(slice.meter().clone());
+        Ok(reading.map(|_| Some(Handed::Copied(node.shared.copies.charge(bytes)))))
+    }
+}
+
+impl<R> Reading<R> {
+    pub fn refused(index: i32, code: ErrorCode) -> Reading<R> {
+        // Kafka has an empty list for a partition that is unknown or denied, and none for others.
+        let is_unknown =
+            matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
+        let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
+        let answer = PartitionAnswer { aborted, ..PartitionAnswer::refused(index, code) };
+        Reading { answer, records: None, is_final: true, meter: None }
+    }
+
+    pub fn length(&self) -> ByteCount {
+        self.answer.records.length()
+    }
+
+    /// With its records in another form.
+    pub fn map<T>(self, form: impl FnOnce(R) -> Option<T>) -> Reading<T> {
+        Reading {
+            answer: self.answer,
+            records: self.records.and_then(form),
+            is_final: self.is_final,
+            meter: self.meter,
+        }
+    }
+}
+
+fn unreadable(node: &Node, home: Home, error: ReadError) -> ErrorCode {
+    let partition = match node.partition(home) {
+        Ok(partition) => partition,
+        Err(deleted) => return deleted,
+    };
+    node.complain(|| format!("{}: {error}", partition.directory().display()));
+    errors::of_read(&error)
+}
+
+/// The byte limits of a request, and what has been used of them.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    bytes_min: ByteCount,
+    left: ByteCount,
+    taken: ByteCount,
+}
+
+impl Limits {
+    pub fn new(request: &FetchRequest, broker_bytes_max: ByteCount) -> Limits {
+        let left = bytes(request.bytes_max).min(broker_bytes_max);
+        let bytes_min = bytes(request.bytes_min).min(left);
+        Limits { bytes_min, left, taken: ByteCount(0) }
+    }
+
+    /// How much a partition may give, and whether its first batch comes whatever its size.
+    pub fn of(&self, wanted: &FetchPartition) -> (ByteCount, bool) {
+        (bytes(wanted.bytes_max).min(self.left), self.taken.0 == 0)
+    }
+
+    pub fn take(&mut self, length: ByteCount) {
+        self.left = ByteCount(self.left.0.saturating_sub(length.0));
+        self.taken += length;
+    }
+
+    /// Whether a request that has found this is answered.
+    pub fn is_due<R>(&self, readings: &[Reading<R>]) -> bool {
+        let found = readings.iter().map(|reading| reading.length().0).sum();
+        self.bytes_min.0 <= found || readings.iter().any(|reading| reading.is_final)
+    }
+}
+
+/// A limit off the wire; a negative one is none of anything.
+fn bytes(limit: i32) -> ByteCount {
+    ByteCount(u64::try_from(limit).unwrap_or(0))
+}
+
+/// Checks epoch and offset against where the partition stands, and returns the offset.
+fn check(
+    wanted: &FetchPartition,
+    epoch: LeaderEpoch,
+    cursors: &Cursors,
+) -> Result<Offset, ErrorCode> {
+    check_epoch(wanted.leader_epoch, epoch)?;
+    let offset = Offset::from_wire(wanted.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
+    let readable = cursors.log_start..=cursors.log_end;
+    if readable.contains(&offset) { Ok(offset) } else { Err(ErrorCode::OffsetOutOfRange) }
+}
+
+/// Checks the leader epoch that a client believes in, if it names one.
+///
+/// # Errors
+/// FENCED_LEADER_EPOCH for an old one, UNKNOWN_LEADER_EPOCH for one that is yet to come.
+pub fn check_epoch(believed: LeaderEpoch, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    if believed == LeaderEpoch::NONE || believed == epoch {
+        Ok(())
+    } else if believed < epoch {
+        Err(ErrorCode::FencedLeaderEpoch)
+    } else {
+        Err(ErrorCode::UnknownLeaderEpoch)
+    }
+}
+
+/// Where the client's log departs from ours, if it says what its last record's epoch is.
+fn diverging(
+    wanted: &FetchPartition,
+    partition: &Partition,
+) -> Result<Option<EpochEnd>, ErrorCode> {
+    let last = wanted.last_fetched_epoch;
+    if last == LeaderEpoch::NONE {
+        return Ok(None);
+    }
+    let (epoch, end) = partition.end_offset_for_epoch(last);
+    let end = end.ok_or(ErrorCode::OffsetOutOfRange)?.to_wire();
+    let departs = epoch < last || end < wanted.offset;
+    Ok(departs.then_some(EpochEnd { epoch, end_offset: end }))
+}
+
+fn aborted_answer(ended: Ended) -> AbortedTransaction {
+    AbortedTransaction {
+        producer_id: ended.producer_id.0,
+        first_offset: ended.first_offset.to_wire(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(offset: i64, epoch: i32) -> FetchPartition {
+        FetchPartition {
+            index: 0,
+            leader_epoch: LeaderEpoch(epoch),
+            offset,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            log_start: -1,
+            bytes_max: 1_000,
+        }
+    }
+
+    fn cursors() -> Cursors {
+        Cursors {
+            log_start: Offset(10),
+            high_watermark: Offset(20),
+            log_end: Offset(30),
+            next: Offset(30),
+            durable_end: Offset(20),
+            recovery_point: Offset(10),
+        }
+    }
+
+    #[test]
+    fn offsets_between_log_start_and_log_end_are_in_range() {
+        let outcome = |offset| check(&wanted(offset, -1), LeaderEpoch(3), &cursors());
+        for inside in [10, 20, 30] {
+            assert_eq!(outcome(inside).map(Offset::to_wire), Ok(inside));
+        }
+        for outside in [-1, 0, 9, 31, i64::MAX] {
+            assert_eq!(outcome(outside), Err(ErrorCode::OffsetOutOfRange), "{outside}");
+        }
+    }
+
+    #[test]
+    fn epochs_are_checked_when_they_are_named() {
+        let outcome = |epoch| check(&wanted(10, epoch), LeaderEpoch(3), &cursors());
+        assert_eq!(outcome(2), Err(ErrorCode::FencedLeaderEpoch));
+        assert_eq!(outcome(3), Ok(Offset(10)));
+        assert_eq!(outcome(4), Err(ErrorCode::UnknownLeaderEpoch));
+    }
+
+    #[test]
+    fn what_all_partitions_give_counts_towards_the_least_that_is_wanted() {
+        let limits =
+            Limits { bytes_min: ByteCount(100), left: ByteCount(500), taken: ByteCount(0) };
+        let refused = || Reading::<()>::refused(0, ErrorCode::OffsetOutOfRange);
+        let found = |bytes| {
+            let records = Records::Slice(ByteCount(bytes));
+            let answer = PartitionAnswer { records, ..refused().answer };
+            Reading { answer, records: Some(()), is_final: false, meter: None }
+        };
+        assert!(!limits.is_due(&[found(60), found(39)]));
+        assert!(limits.is_due(&[found(60), found(40)]));
+        assert!(limits.is_due(&[found(1), refused()]));
+    }
+
+    #[test]
+    fn the_first_partition_with_records_ignores_the_limits_and_the_others_share_them() {
+        let mut limits =
+            Limits { bytes_min: ByteCount(1), left: ByteCount(1_500), taken: ByteCount(0) };
+        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
+        limits.take(ByteCount(0));
+        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
+        limits.take(ByteCount(1_200));
+        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(300), false));
+        limits.take(ByteCount(400));
+        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(0), false));
+    }
+}

@@ -1,0 +1,174 @@
+//! One batch on its way to its partition, on this shard or another, and its answer on the way back.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use crate::broker::homes::Home;
+use crate::broker::metadata::errors;
+use crate::broker::node::Node;
+use crate::broker::peers::{Asked, Away};
+use crate::format::batch::RecordBatch;
+use crate::log::producers::Standing;
+use crate::log::{AppendError, Appended, Guard};
+use crate::shard::{Partition, Reached};
+use crate::wire::error::ErrorCode;
+use crate::wire::produce::{PartitionAnswer, RecordError};
+
+/// A batch whose CRC was checked where it arrived; it is still a slice of its frame.
+pub struct Parcel {
+    pub index: i32,
+    pub home: Home,
+    /// What is no batch goes along, too: its refusal tells where the log starts.
+    pub batch: Result<RecordBatch, AppendError>,
+    /// If the transaction's coordinator has vouched for it: where its producer stood then.
+    pub stood: Option<Option<Standing>>,
+}
+
+/// A partition's part of the answer; as a future, the wait until that may be told.
+pub struct Pending {
+    answer: PartitionAnswer,
+    due: Option<Due>,
+}
+
+enum Due {
+    Here(Reached),
+    There(Asked<PartitionAnswer>),
+}
+
+impl Parcel {
+    /// Appends the batch, or hands it to its shard behind those that went there before.
+    pub fn deliver(self, node: &Node) -> Pending {
+        if self.home.shard == node.shard {
+            return self.append(node);
+        }
+        let answer = timed_out(self.index);
+        let asked = node.peers.ask(self.home.shard, |node| self.append(&node).told());
+        Pending { answer, due: Some(Due::There(asked)) }
+    }
+
+    /// A batch waits for a partition that is being opened, however long: were it refused, the one
+    /// behind it might be taken.
+    fn append(self, node: &Node) -> Pending {
+        if !node.is_pending(self.home.topic, self.home.partition) {
+            return self.append_now(node);
+        }
+        let answer = timed_out(self.index);
+        let appended = node.when_open(self.home, |node| self.append_now(node));
+        let told = async { appended.await.expect("every opening ends").told().await };
+        Pending { answer, due: Some(Due::There(Asked::Here(Box::pin(told)))) }
+    }
+
+    fn append_now(self, node: &Node) -> Pending {
+        let Parcel { index, home, batch, stood } = self;
+        let partition = match node.partition(home) {
+            Ok(partition) => partition,
+            Err(code) => return PartitionAnswer::refused(index, code).into(),
+        };
+        let appended = batch.and_then(|batch| {
+            let holds =
+                stood.is_some_and(|it| it == partition.standing(batch.header().producer_id));
+            partition.append_guarded(batch, if holds { Guard::Verified } else { Guard::Unverified })
+        });
+        match appended {
+            Ok(appended) => {
+                let due = Some(Due::Here(partition.reached(appended.due)));
+                Pending { answer: accepted(index, &appended), due }
+            }
+            Err(error) => {
+                node.complain(|| format!("{}: {error}", partition.directory().display()));
+                with_log_start(&partition, failed(index, &error)).into()
+            }
+        }
+    }
+}
+
+impl Pending {
+    async fn told(mut self) -> PartitionAnswer {
+        (&mut self).await;
+        self.answer
+    }
+
+    /// What is told now. A batch that isn't due has timed out, and may be durable all the same.
+    pub fn answer(&self) -> PartitionAnswer {
+        if self.is_due() { self.answer.clone() } else { timed_out(self.answer.index) }
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.due.is_none()
+    }
+}
+
+impl From<PartitionAnswer> for Pending {
+    fn from(answer: PartitionAnswer) -> Pending {
+        Pending { answer, due: None }
+    }
+}
+
+impl Future for Pending {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let Pending { answer, due } = self.get_mut();
+        match due {
+            Some(Due::Here(reached)) => {
+                if let Err(error) = ready!(Pin::new(reached).poll(context)) {
+                    *answer = failed(answer.index, &error);
+                }
+            }
+            Some(Due::There(asked)) => {
+                let told = ready!(Pin::new(asked).poll(context));
+                *answer = told.unwrap_or_else(|Away| timed_out(answer.index));
+            }
+            None => {}
+        }
+        *due = None;
+        Poll::Ready(())
+    }
+}
+
+fn timed_out(index: i32) -> PartitionAnswer {
+    PartitionAnswer::refused(index, ErrorCode::RequestTimedOut)
+}
+
+fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
+    PartitionAnswer {
+        index,
+        error: ErrorCode::None,
+        base_offset: appended.base_offset.to_wire(),
+        log_append_time: appended.log_append_time.0,
+        log_start: appended.log_start.to_wire(),
+        record_errors: Vec::new(),
+        message: None,
+        leader: None,
+    }
+}
+
+fn failed(index: i32, error: &AppendError) -> PartitionAnswer {
+    let record_errors = error.record_errors().iter().map(|record| RecordError {
+        batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
+        message: Some(record.message.clone()),
+    });
+    PartitionAnswer {
+        record_errors: record_errors.collect(),
+        message: Some(error.to_string()),
+        ..PartitionAnswer::refused(index, errors::of_append(error))
+    }
+}
+
+/// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
+/// looks into the batch, and for what is wrong with the log itself.
+fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> PartitionAnswer {
+    let is_early = matches!(
+        answer.error,
+        ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::CorruptMessage
+            | ErrorCode::KafkaStorageError
+    );
+    if is_early {
+        return answer;
+    }
+    PartitionAnswer { log_start: partition.cursors().log_start.to_wire(), ..answer }
+}

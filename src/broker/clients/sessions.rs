@@ -1,0 +1,600 @@
+//! Fetch sessions (KIP-227): what a client fetches is remembered by its shard, so that a request
+//! names only what changes and an answer only what has something new. Pure: time and the ids of new
+//! sessions are arguments.
+//!
+//! - A full request (epoch 0) makes a session, if there is room; epoch -1 ends one. Otherwise the
+//!   epoch has to be the next one.
+//! - The room is `max.incremental.fetch.session.cache.slots` sessions for each shard, and
+//!   [`PARTITIONS_MAX`] partitions of all sessions together. A new session takes the place of one
+//!   that nobody has used for [`STALE_MS`], or of a smaller one that is that old.
+//! - A partition that gave records goes to the end, so that none starves where limits are small.
+
+use std::collections::{BTreeMap, HashMap};
+
+use smallvec::SmallVec;
+
+use crate::wire::StrBytes;
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionAnswer, Records};
+use crate::wire::topics::{TopicGroup, TopicGroups, TopicKey};
+
+/// Partitions that all sessions of a shard may have together: some 60 MB.
+pub const PARTITIONS_MAX: usize = 400_000;
+
+/// How long a session has to be unused, or old, to make room
+/// (`ServerConfigs#MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
+pub const STALE_MS: u64 = 120_000;
+
+/// No session.
+pub const NONE: i32 = 0;
+
+/// The epoch that makes a session.
+const INITIAL: i32 = 0;
+
+/// The epoch that wants none.
+const FINAL: i32 = -1;
+
+/// What a request has to do with a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Context {
+    /// Nothing.
+    Sessionless,
+    /// Its answer makes one.
+    Full,
+    /// It goes on with this one, whose epoch is then this.
+    Incremental {
+        /// The session.
+        id: i32,
+        /// Its epoch, as long as no further request comes.
+        epoch: i32,
+    },
+}
+
+/// The sessions of one shard.
+#[derive(Debug)]
+pub struct Sessions {
+    slots_max: usize,
+    sessions: HashMap<i32, Session>,
+    /// Partitions of all of them.
+    partitions: usize,
+}
+
+/// What one client fetches.
+#[derive(Debug)]
+pub struct Session {
+    /// Whether its topics are named by id.
+    by_id: bool,
+    epoch: i32,
+    created_ms: u64,
+    used_ms: u64,
+    /// In the order in which they are read.
+    order: Order,
+    /// Where each topic's partitions stand in it.
+    places: HashMap<TopicKey, Places>,
+}
+
+/// Partitions by their places.
+#[derive(Default, Debug)]
+struct Order {
+    by_place: BTreeMap<u64, Cached>,
+    next: u64,
+}
+
+/// Places of a topic's partitions: a name is looked up once, however many it has.
+type Places = HashMap<i32, u64>;
+
+/// A partition of a session: what was asked, and what was last told.
+#[derive(Debug)]
+struct Cached {
+    topic: TopicKey,
+    wanted: FetchPartition,
+    high_watermark: i64,
+    log_start: i64,
+}
+
+impl Sessions {
+    /// No sessions yet; at most so many.
+    pub fn new(slots_max: usize) -> Sessions {
+        Sessions { slots_max, sessions: HashMap::new(), partitions: 0 }
+    }
+
+    /// How many sessions there are.
+    pub fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Finds out what a request has to do with a session. One that goes on with a session asks for
+    /// all of its partitions from here on.
+    ///
+    /// # Errors
+    /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
+    pub fn begin(
+        &mut self,
+        request: &mut FetchRequest,
+        by_id: bool,
+        now_ms: u64,
+    ) -> Result<Context, ErrorCode> {
+        let (id, epoch) = (request.session_id, request.session_epoch);
+        if [INITIAL, FINAL].contains(&epoch) {
+            self.remove(id);
+            return Ok(if epoch == FINAL { Context::Sessionless } else { Context::Full });
+        }
+        let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if session.by_id != by_id {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        let before = session.order.len();
+        session.update(request);
+        let after = session.order.len();
+        session.used_ms = now_ms;
+        session.epoch = next(epoch);
+        let context = Context::Incremental { id, epoch: session.epoch };
+        if after != 0 {
+            session.ask(request);
+        }
+        self.partitions = self.partitions - before + after;
+        if after == 0 {
+            self.remove(id);
+            return Ok(Context::Sessionless);
+        }
+        if PARTITIONS_MAX < self.partitions {
+            // The client starts anew, and finds out whether there is room for all of it.
+            self.remove(id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        Ok(context)
+    }
+
+    /// Which partitions of the request the answer has to name, by their place; `None` for all.
+    ///
+    /// # Errors
+    /// INVALID_FETCH_SESSION_EPOCH when a further request came meanwhile,
+    /// FETCH_SESSION_ID_NOT_FOUND when the session had to make room.
+    pub fn select(
+        &self,
+        context: Context,
+        request: &FetchRequest,
+        answers: &[PartitionAnswer],
+    ) -> Result<Option<Vec<bool>>, ErrorCode> {
+        let Context::Incremental { id, epoch } = context else { return Ok(None) };
+        let session = self.sessions.get(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        let mut answers = answers.iter();
+        let mut selected = Vec::with_capacity(answers.len());
+        for group in &request.topics {
+            let places = session.places.get(&group.key);
+            for answer in answers.by_ref().take(group.partitions) {
+                let place = places.and_then(|places| places.get(&answer.index));
+                let cached = place.and_then(|place| session.order.by_place.get(place));
+                selected.push(cached.is_none_or(|cached| cached.must_tell(answer)));
+            }
+        }
+        Ok(Some(selected))
+    }
+
+    /// The answer is on its way: what it tells is known to the client from here on. A full
+    /// request's answer makes its session now. Returns the session's id, or [`NONE`].
+    pub fn commit(
+        &mut self,
+        context: Context,
+        (request, answers): (&FetchRequest, &[PartitionAnswer]),
+        (new_id, by_id, now_ms): (i32, bool, u64),
+    ) -> i32 {
+        match context {
+            Context::Sessionless => NONE,
+            Context::Full => {
+                let count = answers.len();
+                if !self.has_room(count, now_ms) || self.sessions.contains_key(&new_id) {
+                    return NONE;
+                }
+                let mut session = Session::new(by_id, now_ms);
+                let mut asked = request.partitions.iter().zip(answers);
+                for group in request.topics.iter().filter(|group| 0 < group.partitions) {
+                    let (topic, places, order) = session.of_topic(&group.key);
+                    for (wanted, answer) in asked.by_ref().take(group.partitions) {
+                        order.add((&topic, places), *wanted);
+                        order.told(places, answer);
+                    }
+                }
+                self.partitions += session.order.len();
+                self.sessions.insert(new_id, session);
+                new_id
+            }
+            Context::Incremental { id, .. } => {
+                if let Some(session) = self.sessions.get_mut(&id) {
+                    session.told(request, answers);
+                }
+                id
+            }
+        }
+    }
+
+    /// Takes a session out: it is over, or goes with its connection to another shard.
+    pub fn remove(&mut self, id: i32) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.partitions -= session.order.len();
+        Some(session)
+    }
+
+    /// Takes a session in that comes with its connection. Without room its client starts anew.
+    pub fn adopt(&mut self, id: i32, session: Session, now_ms: u64) {
+        if self.has_room(session.order.len(), now_ms) && !self.sessions.contains_key(&id) {
+            self.partitions += session.order.len();
+            self.sessions.insert(id, session);
+        }
+    }
+
+    /// Whether a session of so many partitions fits, once another has made room for it.
+    fn has_room(&mut self, count: usize, now_ms: u64) -> bool {
+        if count == 0 || PARTITIONS_MAX < count || self.slots_max == 0 {
+            return false;
+        }
+        while self.slots_max <= self.sessions.len() || PARTITIONS_MAX < self.partitions + count {
+            match self.dispensable(count, now_ms) {
+                Some(id) => drop(self.remove(id)),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    /// The session that makes room for one of so many partitions.
+    fn dispensable(&self, count: usize, now_ms: u64) -> Option<i32> {
+        let is_past = |since_ms: u64| STALE_MS < now_ms.saturating_sub(since_ms);
+        let stale = self.sessions.iter().min_by_key(|(_, session)| session.used_ms);
+        if let Some((id, _)) = stale.filter(|(_, session)| is_past(session.used_ms)) {
+            return Some(*id);
+        }
+        let old = self.sessions.iter().filter(|(_, session)| is_past(session.created_ms));
+        let smallest = old.min_by_key(|(id, session)| (session.order.len(), **id));
+        smallest.filter(|(_, session)| session.order.len() <= count).map(|(id, _)| *id)
+    }
+}
+
+/// The epoch after this one; it never becomes that of a full request again.
+fn next(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+/// A key that keeps no frame in memory.
+fn own(key: &TopicKey) -> TopicKey {
+    match key {
+        TopicKey::Name(name) => TopicKey::Name(StrBytes::from_string(name.to_string())),
+        TopicKey::Id(id) => TopicKey::Id(*id),
+    }
+}
+
+impl Session {
+    fn new(by_id: bool, now_ms: u64) -> Session {
+        Session {
+            by_id,
+            epoch: next(INITIAL),
+            created_ms: now_ms,
+            used_ms: now_ms,
+            order: Order::default(),
+            places: HashMap::new(),
+        }
+    }
+
+    /// What is there of a topic, new or not, and its key, which all of its partitions share.
+    fn of_topic(&mut self, key: &TopicKey) -> (TopicKey, &mut Places, &mut Order) {
+        let kept = self.places.get_key_value(key).map(|(kept, _)| kept.clone());
+        let key = kept.unwrap_or_else(|| own(key));
+        (key.clone(), self.places.entry(key).or_default(), &mut self.order)
+    }
+
+    fn update(&mut self, request: &FetchRequest) {
+        let mut asked = request.partitions.iter();
+        for group in request.topics.iter().filter(|group| 0 < group.partitions) {
+            let (topic, places, order) = self.of_topic(&group.key);
+            for wanted in asked.by_ref().take(group.partitions) {
+                order.add((&topic, places), *wanted);
+            }
+        }
+        for forgotten in &request.forgotten {
+            let Some(places) = self.places.get_mut(&forgotten.key) else { continue };
+            for index in &forgotten.partitions {
+                if let Some(place) = places.remove(index) {
+                    self.order.by_place.remove(&place);
+                }
+            }
+            if places.is_empty() {
+                self.places.remove(&forgotten.key);
+            }
+        }
+    }
+
+    /// Has the request ask for all partitions.
+    fn ask(&self, request: &mut FetchRequest) {
+        let mut topics = TopicGroups::new();
+        let mut partitions = SmallVec::with_capacity(self.order.len());
+        for cached in self.order.by_place.values() {
+            match topics.last_mut() {
+                Some(group) if is_same(&group.key, &cached.topic) => group.partitions += 1,
+                _ => topics.push(TopicGroup { key: cached.topic.clone(), partitions: 1 }),
+            }
+            partitions.push(cached.wanted);
+        }
+        request.topics = topics;
+        request.partitions = partitions;
+    }
+
+    /// Remembers what the client is told.
+    fn told(&mut self, request: &FetchRequest, answers: &[PartitionAnswer]) {
+        let mut answers = answers.iter();
+        for group in &request.topics {
+            let of_group = answers.by_ref().take(group.partitions);
+            match self.places.get_mut(&group.key) {
+                Some(places) => of_group.for_each(|answer| self.order.told(places, answer)),
+                None => of_group.for_each(drop),
+            }
+        }
+    }
+}
+
+/// Whether two keys of one session name one topic. Its partitions share the bytes of a name.
+fn is_same(one: &TopicKey, other: &TopicKey) -> bool {
+    match (one, other) {
+        (TopicKey::Name(one), TopicKey::Name(other)) => {
+            one.len() == other.len() && std::ptr::eq(one.as_ptr(), other.as_ptr())
+        }
+        _ => one == other,
+    }
+}
+
+impl Order {
+    fn len(&self) -> usize {
+        self.by_place.len()
+    }
+
+    fn add(&mut self, (topic, places): (&TopicKey, &mut Places), wanted: FetchPartition) {
+        if let Some(place) = places.get(&wanted.index) {
+            if let Some(cached) = self.by_place.get_mut(place) {
+                cached.wanted = wanted;
+            }
+            return;
+        }
+        places.insert(wanted.index, self.next);
+        // Nothing was told yet.
+        let cached = Cached { topic: topic.clone(), wanted, high_watermark: -1, log_start: -1 };
+        self.by_place.insert(self.next, cached);
+        self.next += 1;
+    }
+
+    /// Remembers what the client is told of a partition.
+    fn told(&mut self, places: &mut Places, answer: &PartitionAnswer) {
+        let Some(place) = places.get(&answer.index).copied() else { return };
+        let cached = self.by_place.get_mut(&place).expect("every place has its partition");
+        // After an error everything is told again.
+        let is_error = !answer.error.is_none();
+        cached.high_watermark = if is_error { -1 } else { answer.high_watermark };
+        cached.log_start = answer.log_start;
+        if answer.records != Records::Empty {
+            let cached = self.by_place.remove(&place).expect("just looked at");
+            self.by_place.insert(self.next, cached);
+            places.insert(answer.index, self.next);
+            self.next += 1;
+        }
+    }
+}
+
+impl Cached {
+    /// Whether the client has to hear of this.
+    fn must_tell(&self, answer: &PartitionAnswer) -> bool {
+        answer.records != Records::Empty
+            || self.high_watermark != answer.high_watermark
+            || self.log_start != answer.log_start
+            || answer.preferred_replica != -1
+            || !answer.error.is_none()
+            || answer.diverging.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::units::{BrokerId, ByteCount, LeaderEpoch, TopicId};
+
+    fn request(id: i32, epoch: i32, partitions: &[(&str, i32)]) -> FetchRequest {
+        let mut request = FetchRequest {
+            replica: BrokerId(-1),
+            replica_epoch: -1,
+            wait_max_ms: 0,
+            bytes_min: 1,
+            bytes_max: 1_000,
+            isolation_level: 0,
+            session_id: id,
+            session_epoch: epoch,
+            topics: TopicGroups::new(),
+            partitions: SmallVec::new(),
+            forgotten: Vec::new(),
+            rack: StrBytes::new(),
+            cluster_id: None,
+        };
+        for (topic, index) in partitions {
+            request.topics.push(TopicGroup { key: key(topic), partitions: 1 });
+            request.partitions.push(FetchPartition {
+                index: *index,
+                leader_epoch: LeaderEpoch::NONE,
+                offset: 0,
+                last_fetched_epoch: LeaderEpoch::NONE,
+                log_start: -1,
+                bytes_max: 100,
+            });
+        }
+        request
+    }
+
+    fn key(topic: &str) -> TopicKey {
+        TopicKey::Name(StrBytes::from_string(topic.to_owned()))
+    }
+
+    fn told(index: i32, high_watermark: i64, bytes: u64) -> PartitionAnswer {
+        let records = if bytes == 0 { Records::Empty } else { Records::Slice(ByteCount(bytes)) };
+        PartitionAnswer {
+            error: ErrorCode::None,
+            high_watermark,
+            last_stable: high_watermark,
+            log_start: 0,
+            records,
+            ..PartitionAnswer::refused(index, ErrorCode::None)
+        }
+    }
+
+    /// One request with its answer, in which every partition has this high watermark and these
+    /// bytes; the outcome is the session and what was named.
+    fn exchange(
+        sessions: &mut Sessions,
+        (mut request, new_id): (FetchRequest, i32),
+        (high_watermark, bytes): (i64, u64),
+        now_ms: u64,
+    ) -> Result<(i32, Vec<i32>), ErrorCode> {
+        let context = sessions.begin(&mut request, false, now_ms)?;
+        let answers: Vec<PartitionAnswer> =
+            request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
+        let chosen = sessions.select(context, &request, &answers)?;
+        let id = sessions.commit(context, (&request, &answers), (new_id, false, now_ms));
+        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
+        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
+        Ok((id, named.map(|(_, answer)| answer.index).collect()))
+    }
+
+    #[test]
+    fn an_incremental_answer_names_what_is_new() {
+        let mut sessions = Sessions::new(10);
+        let full = request(0, 0, &[("t", 0), ("t", 1)]);
+        assert_eq!(exchange(&mut sessions, (full, 7), (5, 0), 0), Ok((7, vec![0, 1])));
+        let again = |epoch| (request(7, epoch, &[]), 0);
+        assert_eq!(exchange(&mut sessions, again(1), (5, 0), 0), Ok((7, vec![])));
+        assert_eq!(exchange(&mut sessions, again(2), (6, 0), 0), Ok((7, vec![0, 1])));
+        assert_eq!(exchange(&mut sessions, again(3), (6, 10), 0), Ok((7, vec![0, 1])));
+        assert_eq!(exchange(&mut sessions, again(4), (6, 0), 0), Ok((7, vec![])));
+    }
+
+    #[test]
+    fn partitions_come_and_go_with_a_request() {
+        let mut sessions = Sessions::new(10);
+        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
+        let mut change = request(7, 1, &[("u", 4)]);
+        change
+            .forgotten
+            .push(crate::wire::fetch::ForgottenTopic { key: key("t"), partitions: vec![0] });
+        assert_eq!(exchange(&mut sessions, (change, 0), (5, 0), 0), Ok((7, vec![4])));
+        let mut last = request(7, 2, &[]);
+        last.forgotten
+            .push(crate::wire::fetch::ForgottenTopic { key: key("u"), partitions: vec![4] });
+        let outcome = exchange(&mut sessions, (last, 0), (5, 0), 0);
+        assert_eq!(outcome, Ok((NONE, vec![])), "an empty session ends");
+        assert_eq!((sessions.count(), sessions.partitions), (0, 0));
+    }
+
+    #[test]
+    fn wrong_sessions_and_epochs_are_refused() {
+        let mut sessions = Sessions::new(10);
+        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
+        let mut outcome =
+            |id, epoch| exchange(&mut sessions, (request(id, epoch, &[]), 0), (5, 0), 0);
+        assert_eq!(outcome(8, 1), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(outcome(7, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(outcome(7, 1), Ok((7, vec![])));
+        assert_eq!(outcome(7, 1), Err(ErrorCode::InvalidFetchSessionEpoch), "it has been used");
+        let by_id = sessions.begin(&mut request(7, 2, &[]), true, 0);
+        assert_eq!(by_id, Err(ErrorCode::FetchSessionTopicIdError));
+        assert_eq!(outcome_of_end(&mut sessions), Ok((NONE, vec![0])));
+        assert_eq!(sessions.count(), 0);
+    }
+
+    fn outcome_of_end(sessions: &mut Sessions) -> Result<(i32, Vec<i32>), ErrorCode> {
+        exchange(sessions, (request(7, -1, &[("t", 0)]), 9), (5, 0), 0)
+    }
+
+    #[test]
+    fn a_request_that_is_overtaken_gets_no_answer_of_the_session() {
+        let mut sessions = Sessions::new(10);
+        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
+        let mut slow = request(7, 1, &[]);
+        let context = sessions.begin(&mut slow, false, 0).expect("the next epoch");
+        exchange(&mut sessions, (request(7, 2, &[]), 0), (5, 0), 0).expect("the one after");
+        let outcome = sessions.select(context, &slow, &[told(0, 6, 0)]);
+        assert_eq!(outcome, Err(ErrorCode::InvalidFetchSessionEpoch));
+    }
+
+    #[test]
+    fn a_partition_that_gave_records_goes_to_the_end() {
+        let mut sessions = Sessions::new(10);
+        let full = request(0, 0, &[("t", 0), ("t", 1), ("u", 0)]);
+        exchange(&mut sessions, (full, 7), (5, 0), 0).expect("a session");
+        let mut next = request(7, 1, &[]);
+        let context = sessions.begin(&mut next, false, 0).expect("the next epoch");
+        let answers = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
+        let chosen = sessions.select(context, &next, &answers).expect("nobody overtook it");
+        assert_eq!(chosen, Some(vec![true, false, false]));
+        sessions.commit(context, (&next, &answers), (0, false, 0));
+        let mut after = request(7, 2, &[]);
+        sessions.begin(&mut after, false, 0).expect("the next epoch");
+        let groups = after.topics.iter();
+        let keys = groups.flat_map(|group| std::iter::repeat_n(&group.key, group.partitions));
+        let order: Vec<_> =
+            keys.zip(&after.partitions).map(|(key, it)| (key.clone(), it.index)).collect();
+        assert_eq!(order, [(key("t"), 1), (key("u"), 0), (key("t"), 0)]);
+    }
+
+    #[test]
+    fn room_is_made_by_stale_sessions_and_by_old_smaller_ones() {
+        let mut sessions = Sessions::new(2);
+        let mut full = |new_id, count: i32, now_ms| {
+            let partitions: Vec<_> = (0..count).map(|index| ("t", index)).collect();
+            let outcome =
+                exchange(&mut sessions, (request(0, 0, &partitions), new_id), (5, 0), now_ms);
+            (outcome.expect("a full request").0, sessions.count())
+        };
+        assert_eq!(full(1, 3, 0), (1, 1));
+        assert_eq!(full(2, 5, 100_000), (2, 2));
+        assert_eq!(full(3, 9, 110_000), (NONE, 2), "both are in use");
+        assert_eq!(full(3, 1, 120_001), (3, 2), "the first one is stale");
+        assert_eq!(sessions.partitions, 6);
+        // The second one is old, but used; it goes for a larger one only.
+        exchange(&mut sessions, (request(2, 1, &[]), 0), (5, 0), 220_000).expect("the next epoch");
+        exchange(&mut sessions, (request(3, 1, &[]), 0), (5, 0), 220_000).expect("the next epoch");
+        let mut full = |new_id, count: i32| {
+            let partitions: Vec<_> = (0..count).map(|index| ("t", index)).collect();
+            let full = request(0, 0, &partitions);
+            exchange(&mut sessions, (full, new_id), (5, 0), 230_000).expect("a full request").0
+        };
+        assert_eq!(full(4, 4), NONE);
+        assert_eq!(full(5, 6), 5);
+    }
+
+    #[test]
+    fn without_room_there_are_no_sessions() {
+        let mut sessions = Sessions::new(0);
+        let full = request(0, 0, &[("t", 0)]);
+        assert_eq!(exchange(&mut sessions, (full, 7), (5, 0), 0), Ok((NONE, vec![0])));
+        let mut sessions = Sessions::new(1);
+        assert_eq!(exchange(&mut sessions, (request(0, 0, &[]), 7), (5, 0), 0), Ok((NONE, vec![])));
+    }
+
+    #[test]
+    fn topics_by_id_have_sessions_too() {
+        let mut sessions = Sessions::new(1);
+        let mut full = request(0, 0, &[("t", 0)]);
+        full.topics[0].key = TopicKey::Id(TopicId([7; 16]));
+        let context = sessions.begin(&mut full, true, 0).expect("a full request");
+        let id = sessions.commit(context, (&full, &[told(0, 5, 0)]), (9, true, 0));
+        assert_eq!(id, 9);
+        let mut next = request(9, 1, &[]);
+        sessions.begin(&mut next, true, 0).expect("the next epoch");
+        assert_eq!(next.topics[0].key, TopicKey::Id(TopicId([7; 16])));
+    }
+
+    #[test]
+    fn epochs_go_round_without_becoming_a_full_requests() {
+        assert_eq!(next(1), 2);
+        assert_eq!(next(i32::MAX), 1);
+    }
+}

@@ -1,0 +1,82 @@
+//! The settings of authorization.
+
+use std::collections::BTreeSet;
+
+use super::{ServerConfig, Values};
+use crate::format::acl::EVERYONE;
+
+const CLASS_NAME: &str = "authorizer.class.name";
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+/// What the authorizer decides by, beside the ACLs.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct AuthorizerConfig {
+    /// `super.users`.
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_without_acl: bool,
+}
+
+impl AuthorizerConfig {
+    /// The one authorizer that there is, by Kafka's name.
+    pub const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+    pub(super) fn from_values(values: &Values<'_>) -> Option<AuthorizerConfig> {
+        (!values.text(CLASS_NAME).is_empty()).then(|| AuthorizerConfig {
+            super_users: super_users(values).map(str::to_owned).collect(),
+            allows_without_acl: values.text(ALLOW_EVERYONE) == "true",
+        })
+    }
+}
+
+/// Settings that would leave the server open, or its administrator locked out, with the reason.
+pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)> {
+    let (class, mut faults) = (AuthorizerConfig::CLASS, Vec::new());
+    match values.text(CLASS_NAME) {
+        "" => {
+            let why = format!("without {CLASS_NAME}={class} every client may do anything");
+            let denies = values.0.get(ALLOW_EVERYONE).is_some_and(|it| it.text == "false");
+            faults.extend(denies.then(|| (ALLOW_EVERYONE, why.clone())));
+            faults.extend(super_users(values).next().map(|_| (SUPER_USERS, why)));
+        }
+        AuthorizerConfig::CLASS => {
+            let fault = |user| Some((SUPER_USERS, format!("{user:?} {}", slip(user)?)));
+            faults.extend(super_users(values).find_map(fault));
+        }
+        _ => faults.push((CLASS_NAME, format!("Java plugins can't be loaded; use {class}"))),
+    }
+    faults.into_iter().map(|(name, why)| (name, format!("{name} is refused: {why}"))).collect()
+}
+
+/// keytool and OpenSSL print a subject with blanks that its principal lacks. No refusal: a SASL
+/// user may have any name.
+pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
+    let is_spaced = |user: &&str| {
+        user.starts_with("User: ")
+            || user.contains(" = ")
+            || (user.contains('=') && user.replace(r"\,", "").contains(", "))
+    };
+    let user = super_users(&Values(&config.given)).find(is_spaced)?;
+    Some(format!(
+        "{}: {SUPER_USERS}: {user:?} will hardly match: blanks count, and a certificate's \
+         principal is written User:CN=a,OU=b",
+        config.given[SUPER_USERS].origin
+    ))
+}
+
+fn super_users<'a>(values: &Values<'a>) -> impl Iterator<Item = &'a str> {
+    let all = values.optional(SUPER_USERS).unwrap_or_default().split(';');
+    all.map(str::trim).filter(|user| !user.is_empty())
+}
+
+/// Why no client would ever be this super user.
+fn slip(user: &str) -> Option<&'static str> {
+    if !user.starts_with("User:") {
+        Some("is nobody's principal; write User:NAME")
+    } else if user.contains(",User:") || user.contains(" User:") {
+        Some("would be one name; separate principals by semicolons")
+    } else {
+        (user == EVERYONE).then_some("is no wildcard here; name each principal")
+    }
+}

@@ -1,0 +1,147 @@
+//! The configuration file: its encoding, and whether it is TOML or Kafka's `server.properties`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::properties::{self, Property};
+use super::source::{self, Given, Origin, SyntaxError};
+use super::{ConfigFault, FILE_BYTES_MAX, is_secret, table};
+use crate::units::u64_of;
+
+/// Most lines with settings; Kafka knows some 350 names.
+const SETTINGS_MAX: usize = 2000;
+const NAME_BYTES_MAX: usize = 255;
+
+/// The settings of a file, and the lines that are none.
+pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), ConfigFault> {
+    let unreadable = |why| ConfigFault::Unreadable { path: path.display().to_string(), why };
+    let text = text(path).map_err(|error| unreadable(error.to_string()))?;
+    let properties = properties::parse(&text);
+    if properties.len() > SETTINGS_MAX {
+        return Err(unreadable(format!("it has more than {SETTINGS_MAX} settings")));
+    }
+    if toml::de::DeTable::parse(&text).is_ok() || is_meant_as_toml(&properties) {
+        return Ok(source::parse_file(path, &text));
+    }
+    let (mut given, mut errors) = (Vec::new(), Vec::new());
+    let mut follows_secret = false;
+    for Property { line, pair, inner_names } in properties {
+        let origin = Origin::File { path: path.into(), line };
+        let text = match pair {
+            Some((name, _)) if swallows(&name, &inner_names) => {
+                "a backslash at a line's end makes the next setting part of this value; remove it"
+            }
+            Some((name, value)) if follows_secret && is_fragment(&name, &value) => {
+                "not NAME=VALUE; if it belongs to the secret above, end the line before it with a \
+                 backslash"
+            }
+            Some((name, value)) if is_name(&name) => {
+                follows_secret = is_secret(&name);
+                let value = value.trim().to_owned();
+                given.push(Given { name, value, origin, is_kafkas: true });
+                continue;
+            }
+            // Not shown: it may be a part of a key or password that has lost its backslash.
+            Some(_) => "not NAME=VALUE (the file is no valid TOML, so it is read as properties)",
+            None => r"\u needs four hex digits; a backslash itself is written \\",
+        };
+        errors.push(SyntaxError { origin, text: text.to_owned() });
+    }
+    // Strange names are put up with beside known ones. Alone, they are some other program's file.
+    if !given.iter().any(|setting| table::is_known(&setting.name)) {
+        given.iter_mut().for_each(|setting| setting.is_kafkas = false);
+    }
+    Ok((given, errors))
+}
+
+/// A client's properties, however they were saved.
+///
+/// # Errors
+/// Why it can't be read, or which line is no setting.
+pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
+    let properties = properties::parse(&text(path).map_err(|error| error.to_string())?);
+    let pair = |Property { line, pair, .. }| match pair {
+        Some((name, value)) if is_name(&name) => Ok((name.to_lowercase(), value.trim().to_owned())),
+        _ => Err(format!("line {line} is not NAME=VALUE")),
+    };
+    properties.into_iter().map(pair).collect()
+}
+
+/// The one line of a file, with its blanks.
+///
+/// # Errors
+/// The path, and why it holds no password.
+pub fn read_password(path: &Path) -> Result<String, String> {
+    match text(path).map_err(|error| format!("{path:?}: {error}"))?.trim_matches('\n') {
+        line if !line.is_empty() && !line.contains('\n') => Ok(line.to_owned()),
+        _ => Err(format!("{path:?} must hold the password as its one line")),
+    }
+}
+
+/// The setting that Java would take into the value may be the lock, or a password to be printed
+/// with it. Only a login module has options with such names.
+fn swallows(name: &str, inner_names: &[String]) -> bool {
+    !name.ends_with("jaas.config") && inner_names.iter().any(|it| table::is_known(it))
+}
+
+fn is_fragment(name: &str, value: &str) -> bool {
+    !table::is_known(name) && !is_secret(name) && (value.is_empty() || !name.contains('.'))
+}
+
+/// Nearly any text is valid as properties, TOML with a slip in it too. Quotes and brackets speak
+/// for TOML, words without quotes against it.
+fn is_meant_as_toml(properties: &[Property]) -> bool {
+    let is_marked = |text: &str| text.starts_with(['"', '\'', '[']);
+    let is_word = |text: &str| {
+        let text = text.split('#').next().unwrap_or_default().trim();
+        text.parse::<f64>().is_err() && text.parse::<bool>().is_err()
+    };
+    let pairs = properties.iter().filter_map(|property| property.pair.as_ref());
+    let (marked, others): (Vec<_>, Vec<_>) =
+        pairs.partition(|(name, value)| is_marked(name) || is_marked(value));
+    // The options of a login module have quotes, and look like TOML without their backslashes.
+    !others.iter().any(|(name, _)| name.ends_with("jaas.config"))
+        && marked.len() >= others.iter().filter(|(_, value)| is_word(value)).count().max(1)
+}
+
+fn is_name(text: &str) -> bool {
+    /// A longer word without a dot is rather a line of base64.
+    const WORD_BYTES_MAX: usize = 40;
+    let bytes_max = if text.contains('.') { NAME_BYTES_MAX } else { WORD_BYTES_MAX };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=bytes_max).contains(&text.len()) && text.bytes().all(is_plain)
+}
+
+/// The text without a byte order mark, its lines ending in `\n`.
+pub(super) fn text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    // A pipe or a device has no length to ask for.
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if u64_of(bytes.len()) > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it has more than {FILE_BYTES_MAX} bytes")));
+    }
+    let text = decoded(&bytes).filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| io::Error::other("it is not text; save it as UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// UTF-16 by its mark; else UTF-8, and Latin-1, which Kafka reads, for bytes that are no UTF-8.
+fn decoded(bytes: &[u8]) -> Option<String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
+    };
+    match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => {
+            let mut text = String::with_capacity(bytes.len());
+            for chunk in bytes.utf8_chunks() {
+                text.push_str(chunk.valid());
+                text.extend(chunk.invalid().iter().copied().map(char::from));
+            }
+            Some(text)
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Kafka's `listeners` and `advertised.listeners`. The first is put as `uringlog.listen` and
+//! `uringlog.advertise`.
+
+use std::net::IpAddr;
+
+use super::address::{self, HostPort};
+use super::source::{Given, Origin};
+use super::value::items;
+use super::{ADVERTISE, ConfigFault, HTTP_LISTENER, LISTEN, ServerConfig};
+use crate::security::protocol::SecurityProtocol;
+
+/// The settings that are read here.
+pub(super) const NAMES: &[&str] = &[LISTENERS, ADVERTISED, PROTOCOLS, CONTROLLERS];
+/// What files had before there were listeners; Kafka ignored them beside `listeners`.
+pub(super) const OLD_NAMES: &[&str] =
+    &["port", "host.name", "advertised.port", "advertised.host.name"];
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+const PROTOCOLS: &str = "listener.security.protocol.map";
+const CONTROLLERS: &str = "controller.listener.names";
+const DEFAULT_NAME: &str = "PLAINTEXT";
+const EVERY_INTERFACE: &str = "0.0.0.0";
+
+/// A listener for clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListenerConfig {
+    /// In upper case.
+    pub name: String,
+    /// What it speaks.
+    pub protocol: SecurityProtocol,
+    /// Where it listens.
+    pub address: HostPort,
+    /// What its clients are told, if that differs.
+    pub advertised: Option<HostPort>,
+}
+
+/// An entry of either list.
+#[derive(Clone, Debug)]
+struct Listener {
+    name: String,
+    protocol: SecurityProtocol,
+    /// The host may be empty.
+    address: HostPort,
+    origin: Origin,
+}
+
+/// An entry of `listeners`, with that of `advertised.listeners`; a list may not be given.
+type Pair = (Option<Listener>, Option<Listener>);
+
+/// Our settings for Kafka's first listener. Options may beat its addresses, never its protocol.
+pub(super) fn translate(given: &[Given]) -> Result<Vec<Given>, Vec<ConfigFault>> {
+    let (listened, advertised) = pairs(given)?.into_iter().next().unwrap_or_default();
+    let listen = match listened {
+        Some(it) => Some(Given::new(LISTEN, it.listened().to_string(), it.origin)),
+        None => old(given, LISTEN, ["host.name", "port"]),
+    };
+    let advertise = match advertised {
+        Some(it) => Some(Given::new(ADVERTISE, it.advertised().to_string(), it.origin)),
+        None if find(given, LISTENERS).is_some() => None,
+        None => old(given, ADVERTISE, ["advertised.host.name", "advertised.port"]),
+    };
+    Ok(listen.into_iter().chain(advertise).collect())
+}
+
+/// All listeners, the first with the addresses that have won.
+pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig> {
+    let mut pairs = pairs(given).unwrap_or_default().into_iter();
+    let first = pairs.next().and_then(|(own, told)| own.or(told));
+    let first = ListenerConfig {
+        protocol: first.as_ref().map(|it| it.protocol).unwrap_or_default(),
+        name: first.map_or(DEFAULT_NAME.to_owned(), |it| it.name),
+        address: config.listen.clone(),
+        advertised: config.advertise.clone(),
+    };
+    let further = pairs.filter_map(|(own, told)| {
+        let (own, advertised) = (own?, told.map(|it| it.advertised()));
+        Some(ListenerConfig {
+            address: own.listened(),
+            advertised,
+            protocol: own.protocol,
+            name: own.name,
+        })
+    });
+    [first].into_iter().chain(further).collect()
+}
+
+/// Whether a listener of this name is opened; `None` when nothing has the name, a slip most likely.
+pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
+    let is_in = |setting, default| {
+        let entries = items(find(given, setting).map_or(default, |it| &it.value));
+        entries.filter_map(|it| it.split(':').next()).any(|it| it.trim().eq_ignore_ascii_case(name))
+    };
+    if is_in(CONTROLLERS, "CONTROLLER") {
+        Some(false)
+    } else if is_in(LISTENERS, DEFAULT_NAME)
+        || is_in(ADVERTISED, "")
+        || name.eq_ignore_ascii_case(HTTP_LISTENER)
+    {
+        Some(true)
+    } else {
+        is_in(PROTOCOLS, "").then_some(false)
+    }
+}
+
+/// Where `listeners` stands, if its first leaves the host out: the host's name is advertised then.
+pub(super) fn without_host(given: &[Given]) -> Option<Origin> {
+    let listener = list(given, LISTENERS).ok()?.into_iter().next()?;
+    listener.address.host.is_empty().then_some(listener.origin)
+}
+
+/// Whether one of [`OLD_NAMES`] gives way to listeners.
+pub(super) fn is_superseded(given: &[Given], name: &str) -> bool {
+    let is_told = name.starts_with("advertised.") && find(given, ADVERTISED).is_some();
+    is_told || find(given, LISTENERS).is_some()
+}
+
+impl Listener {
+    fn listened(&self) -> HostPort {
+        self.address_or(EVERY_INTERFACE)
+    }
+
+    fn advertised(&self) -> HostPort {
+        self.address_or(&rustix::system::uname().nodename().to_string_lossy())
+    }
+
+    fn address_or(&self, empty_host: &str) -> HostPort {
+        let host = if self.address.host.is_empty() { empty_host } else { &self.address.host };
+        HostPort { host: host.to_owned(), port: self.address.port }
+    }
+
+    /// As in Kafka, only an IPv4 and an IPv6 address can share a port.
+    fn collides(&self, other: &Listener) -> bool {
+        let is_v4 = |it: &Listener| it.address.host.parse().ok().map(|it: IpAddr| it.is_ipv4());
+        let are_apart = is_v4(self).zip(is_v4(other)).is_some_and(|(one, other)| one != other);
+        self.address.port != 0 && self.address.port == other.address.port && !are_apart
+    }
+
+    fn fault(&self, text: String) -> Vec<ConfigFault> {
+        vec![ConfigFault::Contradiction { origin: self.origin.clone(), text }]
+    }
+}
+
+/// The controller's listener is skipped: nothing would come by it.
+fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
+    let (mut listened, advertised) = match (list(given, LISTENERS), list(given, ADVERTISED)) {
+        (Ok(listened), Ok(advertised)) => (listened, advertised),
+        (one, other) => return Err(one.err().into_iter().chain(other.err()).collect()),
+    };
+    match (&listened[..], &advertised[..]) {
+        // As container images do, where a port on the loopback address is of no use.
+        ([], [first, ..]) if first.origin.is_kafka_variable() => {
+            listened.clone_from(&advertised);
+            listened.iter_mut().for_each(|it| it.address.host.clear());
+        }
+        ([], [only]) => return Ok(vec![(None, Some(only.clone()))]),
+        ([], []) => return default_listener(given),
+        _ => {}
+    }
+    if let Some(told) = advertised.iter().find(|it| listened.iter().all(|own| own.name != it.name))
+    {
+        return Err(
+            told.fault(format!("{ADVERTISED} names {}, which {LISTENERS} lacks", told.name))
+        );
+    }
+    let pair = |(at, own): (usize, &Listener)| {
+        let (name, told) = (&own.name, advertised.iter().find(|it| it.name == own.name));
+        if let (None, Some(other)) = (told, advertised.first()) {
+            return Err(other.fault(format!("{ADVERTISED} lacks {name}; add what its clients use")));
+        }
+        if let Some(Listener { name: other, .. }) =
+            listened[..at].iter().find(|it| it.collides(own))
+        {
+            let port = own.address.port;
+            return Err(own.fault(format!("{LISTENERS}: {other} and {name} both have port {port}")));
+        }
+        // The first is judged when it is known what beats it.
+        let shown = told.unwrap_or(own);
+        if let Some(why) = address::unusable(&shown.advertised().host).filter(|_| at != 0) {
+            let text = format!(
+                "{name}://{} is {why}; give clients an address in {ADVERTISED}",
+                shown.address
+            );
+            return Err(shown.fault(text));
+        }
+        Ok((Some(own.clone()), told.cloned()))
+    };
+    listened.iter().enumerate().map(pair).collect()
+}
+
+/// Without either list there is one listener in plain text, whatever the map says of its name.
+fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
+    let is_locked = protocol(given, DEFAULT_NAME).is_ok_and(|it| it != SecurityProtocol::default());
+    let Some(map) = find(given, PROTOCOLS).filter(|_| is_locked) else { return Ok(Vec::new()) };
+    let text = format!("{PROTOCOLS} has no effect without {LISTENERS}; set that too");
+    Err(vec![ConfigFault::Contradiction { origin: map.origin.clone(), text }])
+}
+
+fn old(given: &[Given], name: &str, [host, port]: [&str; 2]) -> Option<Given> {
+    let (host, port) = (find(given, host), find(given, port));
+    let origin = host.into_iter().chain(port).map(|it| &it.origin).max_by_key(|it| it.rank())?;
+    let host = host.or(find(given, "host.name")).map_or("127.0.0.1", |it| &it.value);
+    let port = port.or(find(given, "port")).map_or("9092", |it| &it.value);
+    Some(Given::new(name, format!("{host}:{port}"), origin.clone()))
+}
+
+fn find<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
+    given.iter().rfind(|it| it.name == name).filter(|it| !it.value.is_empty())
+}
+
+/// The listeners for clients in a list; none if it is not given.
+fn list(given: &[Given], name: &str) -> Result<Vec<Listener>, ConfigFault> {
+    let Some(list) = find(given, name) else { return Ok(Vec::new()) };
+    let origin = list.origin.clone();
+    let wrong =
+        |why| ConfigFault::Syntax { origin: origin.clone(), text: format!("{name}: {why}") };
+    let controllers = find(given, CONTROLLERS).map_or("CONTROLLER", |it| &it.value);
+    let mut listeners = Vec::<Listener>::new();
+    for entry in items(&list.value) {
+        let parsed = parse(entry).ok_or_else(|| format!("{entry:?} is not NAME://HOST:PORT"));
+        let (name, address) = parsed.map_err(wrong)?;
+        if listeners.iter().any(|it| it.name == name) {
+            return Err(wrong(format!("{name} stands twice; each needs a name of its own")));
+        }
+        if !items(controllers).any(|it| it.eq_ignore_ascii_case(&name)) {
+            let protocol = protocol(given, &name).map_err(wrong)?;
+            listeners.push(Listener { name, protocol, address, origin: origin.clone() });
+        }
+    }
+    if listeners.is_empty() && name == LISTENERS {
+        return Err(wrong("none is for clients; add PLAINTEXT://HOST:PORT".to_owned()));
+    }
+    Ok(listeners)
+}
+
+fn parse(entry: &str) -> Option<(String, HostPort)> {
+    let (name, address) = entry.split_once("://").filter(|it| !it.0.contains(char::is_control))?;
+    let address = match address.strip_prefix(':') {
+        Some(port) => HostPort { host: String::new(), port: port.parse().ok()? },
+        None => address.parse().ok()?,
+    };
+    Some((name.to_uppercase(), address))
+}
+
+fn protocol(given: &[Given], listener: &str) -> Result<SecurityProtocol, String> {
+    let map = find(given, PROTOCOLS).map_or("", |it| &it.value);
+    let pairs = items(map).filter_map(|pair| pair.split_once(':'));
+    let mapped = pairs.filter(|(name, _)| name.trim().eq_ignore_ascii_case(listener)).last();
+    // A map that is set replaces the default one.
+    let protocol = mapped.map(|(_, it)| it.trim()).or(map.is_empty().then_some(listener));
+    let unknown = || format!("{listener} has no known protocol; give it one in {PROTOCOLS}");
+    protocol.and_then(SecurityProtocol::named).ok_or_else(unknown)
+}

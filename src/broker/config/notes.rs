@@ -1,0 +1,34 @@
+//! What there is to say about a configuration beside its faults.
+
+use super::source::Origin;
+
+/// Settings that were given and have no effect.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Notes {
+    /// Those of Kafka's that mean nothing here: where, which and why.
+    pub ignored: Vec<(Origin, String, &'static str)>,
+    /// What is probably not meant, a line each.
+    pub warnings: Vec<String>,
+}
+
+impl Notes {
+    /// The ignored settings in one line, if there are any.
+    pub fn summary(&self) -> Option<String> {
+        const NAMES_MAX: usize = 3;
+        let names: Vec<_> = self.ignored.iter().take(NAMES_MAX).map(|it| it.1.as_str()).collect();
+        let more = match self.ignored.len() - names.len() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        (!names.is_empty()).then(|| {
+            format!(
+                "without effect here: {}{more}; uringlog config check says why",
+                names.join(", ")
+            )
+        })
+    }
+
+    pub(super) fn warn(&mut self, origin: &Origin, text: String) {
+        self.warnings.push(format!("{origin}: {text}"));
+    }
+}

@@ -1,0 +1,102 @@
+//! Of what Kafka knows and this server doesn't, that which somebody relies on: serving without it
+//! would break a promise in silence. The rest (`unsupported.rs`) is ignored.
+
+use super::security;
+use super::value::items;
+
+/// Settings that are refused unless they are empty or ask for what is done anyway.
+pub(super) struct Rule {
+    /// `*` stands for anything.
+    pattern: &'static str,
+    harmless: &'static [&'static str],
+    remedy: &'static str,
+}
+
+pub(super) const fn always(pattern: &'static str, remedy: &'static str) -> Rule {
+    unless(pattern, &[], remedy)
+}
+
+pub(super) const fn unless(
+    pattern: &'static str,
+    harmless: &'static [&'static str],
+    remedy: &'static str,
+) -> Rule {
+    Rule { pattern, harmless, remedy }
+}
+
+pub(super) const PLUGIN: &str = "Java plugins can't be loaded; remove it if you can do without";
+const CLUSTER: &str = "this server is a whole cluster of one and joins no other; remove it to \
+                       serve alone";
+const TIERED: &str = "there is no tiered storage, and remote segments would be out of reach; \
+                      remove it to serve from the local disk alone";
+const REPORTERS: &str = "Java plugins can't be loaded; remove it and scrape /metrics (--http)";
+const LONG_MAX: &[&str] = &["9223372036854775807"];
+
+const RULES: &[Rule] = &[
+    always(
+        "zookeeper.connect",
+        "topics, configs and ACLs in ZooKeeper would not be seen; migrate to KRaft with Kafka 3.9, \
+         or remove it and begin with an empty directory",
+    ),
+    unless("zookeeper.metadata.migration.enable", &["false"], "finish the migration with Kafka"),
+    unless("delete.topic.enable", &["true"], "topics can always be deleted; remove it if they may"),
+    unless("remote.log.storage.system.enable", &["false"], TIERED),
+    unless("confluent.tier.enable", &["false"], TIERED),
+    unless("confluent.tier.feature", &["false"], TIERED),
+    unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
+    always("confluent.log.placement.constraints", CLUSTER),
+    unless("quota.*.default", LONG_MAX, "set a default quota of clients with kafka-configs"),
+    unless(
+        "log.message.timestamp.difference.max.ms",
+        LONG_MAX,
+        "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+    ),
+    unless(
+        "transaction.two.phase.commit.enable",
+        &["false"],
+        "every transaction is coordinated here; remove it if no producer prepares one",
+    ),
+    unless(
+        "group.share.enable",
+        &["false"],
+        "there are no share groups; remove it if none is used",
+    ),
+    always("cordoned.log.dirs", "the one data directory takes all partitions; remove it"),
+    always("*policy.class.name", PLUGIN),
+    always("client.quota.callback.class", PLUGIN),
+    always("security.providers", PLUGIN),
+    always("*interceptor.class*", PLUGIN),
+    unless("principal.builder.class", &["*.DefaultKafkaPrincipalBuilder"], PLUGIN),
+    unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
+    always("kafka.metrics.reporters", REPORTERS),
+    // A variable of some container images.
+    always("create.topics", "create them with uringlog topic create"),
+];
+
+/// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
+pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
+    match name {
+        "process.roles" => (items(value).count() == 1).then_some(CLUSTER),
+        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
+            (items(value).count() > 1).then_some(CLUSTER)
+        }
+        _ => {
+            let rule = rule(name)?;
+            let is_harmless = |item| rule.harmless.iter().any(|it| matches(it, item));
+            (!items(value).all(is_harmless)).then_some(rule.remedy)
+        }
+    }
+}
+
+/// The first rule about this name.
+pub(super) fn rule(name: &str) -> Option<&'static Rule> {
+    security::RULES.iter().chain(RULES).find(|rule| matches(rule.pattern, name))
+}
+
+fn matches(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return pattern.eq_ignore_ascii_case(text);
+    };
+    text.get(..first.len()).is_some_and(|start| start.eq_ignore_ascii_case(first))
+        && (first.len()..=text.len()).filter_map(|at| text.get(at..)).any(|it| matches(rest, it))
+}

@@ -1,0 +1,222 @@
+//! From what was written to what is to be obeyed: other names become ours, and of the settings that
+//! only Kafka has each is ignored or refused.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use super::source::{Given, Origin};
+use super::value::Kind;
+use super::{
+    ConfigFault, LISTEN, Notes, Providers, durability_setting, listeners, not_a_setting, prefixed,
+    refusals, table,
+};
+use crate::log::config::Durability;
+use crate::security::PEM_AS_PATH;
+
+const OPEN_PLACEHOLDER: &str =
+    "its placeholder names none of config.providers; write the value, or use the environment";
+
+/// What becomes of a setting.
+enum Verdict {
+    Obeyed(Given),
+    Ignored(&'static str),
+    /// Nobody knows it, and Kafka would start all the same.
+    Strange(ConfigFault),
+    /// See `listeners.rs` and `providers.rs`.
+    ReadElsewhere,
+}
+
+/// The settings to be obeyed, the weakest source first, and what is refused.
+pub(super) fn sift(
+    given: Vec<Given>,
+    providers: &Providers<'_>,
+    notes: &mut Notes,
+) -> (Vec<Given>, Vec<ConfigFault>) {
+    let given = last_ones(given, notes);
+    let (mut obeyed, mut faults) = (Vec::new(), Vec::new());
+    for setting in &given {
+        let Given { name, origin, .. } = setting;
+        match judge(setting, &given, providers) {
+            Ok(Verdict::Obeyed(own)) => obeyed.push(own),
+            Ok(Verdict::Ignored(why)) => notes.ignored.push((origin.clone(), name.clone(), why)),
+            Ok(Verdict::Strange(fault)) => notes.warnings.push(format!("{fault} (ignored)")),
+            Ok(Verdict::ReadElsewhere) => {}
+            Err(fault) => faults.push(fault),
+        }
+    }
+    match listeners::translate(&given) {
+        Ok(addresses) => obeyed.extend(addresses),
+        Err(mut more) => {
+            more.retain(|new| faults.iter().all(|told| told.origin() != new.origin()));
+            faults.extend(more);
+        }
+    }
+    let is_address = |it: &Given| ["listeners", "host.name"].contains(&it.name.as_str());
+    let is_port =
+        |origin: &Origin| given.iter().any(|it| it.name == "port" && it.origin == *origin);
+    let is_said = given.iter().any(is_address)
+        || obeyed.iter().any(|it| it.name == LISTEN && !is_port(&it.origin));
+    if !is_said && given.iter().any(|setting| setting.is_kafkas) {
+        let text = "listeners is not set, so only this host can connect; Kafka's default is \
+                    listeners=PLAINTEXT://:9092";
+        notes.warnings.push(text.to_owned());
+    }
+    obeyed.sort_by_key(|setting| setting.origin.rank());
+    (obeyed, faults)
+}
+
+/// As in Kafka, only the last value of a name is looked at: scripts append to the stock file.
+fn last_ones(given: Vec<Given>, notes: &mut Notes) -> Vec<Given> {
+    let last: HashMap<_, _> = given.iter().map(|setting| (&setting.name, setting)).collect();
+    let counts = |setting: &&Given| {
+        let last = last[&setting.name];
+        if setting.is_kafkas
+            && last.origin.rank() == setting.origin.rank()
+            && last.value != setting.value
+        {
+            notes.warn(&setting.origin, format!("{} is set again at {}", last.name, last.origin));
+        }
+        !setting.is_kafkas || last == *setting
+    };
+    given.iter().filter(counts).cloned().collect()
+}
+
+fn judge(
+    setting: &Given,
+    all: &[Given],
+    providers: &Providers<'_>,
+) -> Result<Verdict, ConfigFault> {
+    let (name, value, origin) = (setting.name.as_str(), setting.value.as_str(), &setting.origin);
+    let refused = |why: &str| ConfigFault::Refused {
+        origin: origin.clone(),
+        name: name.to_owned(),
+        why: why.to_owned(),
+    };
+    let own = match prefixed::split(name) {
+        None => table::own_name(name),
+        Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting()) {
+            (None, _) => return Err(refused("no listener has this name; see listeners")),
+            (Some(false), _) => return Ok(Verdict::Ignored("that listener is not opened")),
+            (Some(true), Some(_)) => prefixed::setting(name).map(|it| it.name),
+            (Some(true), None) => {
+                return judge_prefixed(setting, parts.base).map_err(|it| refused(&it));
+            }
+        },
+    };
+    if let Some(secret) = own.and_then(prefixed::setting).filter(|it| it.kind == Kind::Password) {
+        let value = match providers.resolve(value).map_err(|why| refused(&why))? {
+            Some(filled) => filled,
+            None => exposure(setting).map_or(Ok(value.to_owned()), |why| Err(refused(why)))?,
+        };
+        return Ok(Verdict::Obeyed(Given::new(secret.name, value, origin.clone())));
+    }
+    let is_old = listeners::OLD_NAMES.contains(&name);
+    if is_old && listeners::is_superseded(all, name) {
+        return Ok(Verdict::Ignored("the listeners beat it"));
+    }
+    let is_listener = is_old || listeners::NAMES.contains(&name);
+    if own.is_some() || is_listener {
+        providers.resolve(value).map_err(|why| refused(&why))?;
+        let slip = misreading(own.unwrap_or(name), value).filter(|_| setting.is_kafkas);
+        let slip = slip.or(value.contains("-----BEGIN").then_some(PEM_AS_PATH));
+        slip.map_or(Ok(()), |why| Err(refused(why)))?;
+    }
+    let durability = |tier| Ok(Verdict::Obeyed(durability_setting(tier, origin.clone())));
+    match (own, name, value) {
+        _ if is_listener || name.starts_with("config.providers") => Ok(Verdict::ReadElsewhere),
+        (_, "broker.id", "-1") => Ok(Verdict::Ignored("ids are not generated; see node.id")),
+        (Some(table::DURABILITY), _, "device") => durability(Durability::Device),
+        (Some(table::DURABILITY), _, "page-cache") => durability(Durability::PageCache),
+        (Some(table::DURABILITY), ..) => Err(refused("write device or page-cache")),
+        (Some(own), ..) => Ok(Verdict::Obeyed(Given::new(own, value.to_owned(), origin.clone()))),
+        (_, "metadata.log.dir", _) if !value.is_empty() && !is_data_directory(value, all) => {
+            Err(refused(
+                "the metadata log lies in the data directory; move __cluster_metadata-0 there and \
+                 remove it",
+            ))
+        }
+        _ => match refusals::remedy(name, value) {
+            Some(remedy) => Err(refused(remedy)),
+            None => judge_foreign(setting),
+        },
+    }
+}
+
+/// A listener's setting that is not obeyed fares as it would without the prefix.
+fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
+    if table::own_name(base).is_some() {
+        return Err(format!("{base} can't have this prefix; see docs/listeners.md"));
+    }
+    if let Some(remedy) = refusals::remedy(base, &setting.value) {
+        return Err(remedy.to_owned());
+    }
+    match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }) {
+        Ok(ignored @ Verdict::Ignored(_)) => Ok(ignored),
+        Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
+        _ => Err("no such setting or mechanism exists here; remove it".to_owned()),
+    }
+}
+
+/// Why a secret is not taken. Quotes and `#` may well be part of it.
+fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static str> {
+    let is_public = value.is_empty()
+        || name.contains("certificate")
+        || (name.ends_with("jaas.config") && !value.contains('='));
+    let has_placeholder = [("${", "}"), ("{{", "}}")]
+        .iter()
+        .any(|(start, end)| value.split_once(start).is_some_and(|it| it.1.contains(end)));
+    if *origin == Origin::Set && !is_public {
+        Some("all users of the host see arguments; put it into the file or the environment")
+    } else {
+        (*is_kafkas && has_placeholder).then_some(OPEN_PLACEHOLDER)
+    }
+}
+
+/// A name that is neither ours nor refused.
+fn judge_foreign(setting: &Given) -> Result<Verdict, ConfigFault> {
+    let Given { name, origin, is_kafkas, .. } = setting.clone();
+    // Whole families are ignored by their prefix; a slip must not vanish among them.
+    let lower = name.to_lowercase();
+    let is_slip = table::names_that_matter().any(|known| {
+        known != name
+            && known.len().abs_diff(name.len()) <= 2
+            && strsim::osa_distance(&lower, known) <= 2
+    });
+    if is_slip || name.starts_with("uringlog.") || table::topic_setting(&name).is_some() {
+        return Err(not_a_setting(name, origin));
+    }
+    match table::unsupported(&name).or(refusals::rule(&name).map(|_| "it is switched off")) {
+        Some(why) => Ok(Verdict::Ignored(why)),
+        None if name.contains(".class") => {
+            Err(ConfigFault::Refused { origin, name, why: refusals::PLUGIN.to_owned() })
+        }
+        None if origin.is_kafka_variable() || (is_kafkas && name.contains('.')) => {
+            Ok(Verdict::Strange(not_a_setting(name, origin)))
+        }
+        None => Err(not_a_setting(name, origin)),
+    }
+}
+
+/// Why a value in Kafka's syntax, which has no quotes and no comments behind a value, isn't what
+/// its writer meant.
+fn misreading(name: &str, value: &str) -> Option<&'static str> {
+    let is_directory = name.starts_with("log.dir");
+    if value.contains("${") || value.contains("{{") {
+        Some(OPEN_PLACEHOLDER)
+    } else if value.starts_with(['"', '\'', '[']) {
+        Some("quotes and brackets would be part of the value; remove them")
+    } else if value.contains(" #") || value.contains("\t#") {
+        Some("the comment would be part of the value; give it a line of its own")
+    } else if is_directory
+        && (value.is_empty() || value.get(1..2) == Some(":") || value.contains(char::is_control))
+    {
+        Some("this is no path on Linux; write one such as /var/lib/kafka")
+    } else {
+        None
+    }
+}
+
+fn is_data_directory(path: &str, all: &[Given]) -> bool {
+    let find = |name| all.iter().rfind(|it| table::own_name(&it.name) == Some(name));
+    find("log.dirs").or(find("log.dir")).is_some_and(|it| Path::new(&it.value) == Path::new(path))
+}

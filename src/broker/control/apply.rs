@@ -1,0 +1,276 @@
+//! How a shard follows the image: new partitions are made before clients see a topic, and
+//! retired after they no longer do.
+
+use std::cell::LazyCell;
+use std::collections::{HashSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use crate::broker::config::TopicConfigs;
+use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
+use crate::broker::files::points;
+use crate::broker::mail::{Applied, Closed, Phase, ShardOrder};
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::placement::shard_of;
+use crate::broker::node::Node;
+use crate::disk::Place;
+use crate::log::LogConfig;
+use crate::shard::{Inbox, Partition, edge};
+use crate::units::{Offset, PartitionId, TopicId};
+
+/// Carries out the orders of a shard until its senders are gone; `stop` ends its network side.
+pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>) {
+    let mut deferred = VecDeque::new();
+    loop {
+        let order = match deferred.pop_front() {
+            Some(order) => order,
+            None => match inbox.receive().await {
+                Some(order) => order,
+                None => return,
+            },
+        };
+        match order {
+            ShardOrder::Publish { image, phase, answer } => {
+                let applied =
+                    apply_and_tell(&node, (image, phase), (&mut inbox, &mut deferred)).await;
+                // Whoever asked may have given up waiting; what was done stays done.
+                drop(answer.send(applied));
+            }
+            ShardOrder::Journal { file, answer } => {
+                drop(answer.send(node.engine.core.use_journal(file)))
+            }
+            ShardOrder::Serve => node.serve(),
+            ShardOrder::Stop => stop.notify_one(),
+            ShardOrder::Report { .. } | ShardOrder::Stats { .. } | ShardOrder::Look(_) => {
+                node.tell(order)
+            }
+        }
+    }
+}
+
+/// Applies an image. That takes long for a topic of many partitions, and whoever asks meanwhile how
+/// the shard is must hear; the other orders wait.
+async fn apply_and_tell(
+    node: &Rc<Node>,
+    (image, phase): (Arc<Image>, Phase),
+    (inbox, deferred): (&mut Inbox<ShardOrder>, &mut VecDeque<ShardOrder>),
+) -> Applied {
+    let mut applying = std::pin::pin!(async {
+        match phase {
+            Phase::Prepare => node.prepare(image).await,
+            Phase::Show => node.follow(image).await,
+        }
+    });
+    loop {
+        tokio::select! {
+            biased;
+            applied = &mut applying => return applied,
+            Some(order) = inbox.receive() => match order {
+                ShardOrder::Report { .. } | ShardOrder::Stats { .. } | ShardOrder::Look(_) => {
+                    node.tell(order);
+                }
+                ShardOrder::Journal { .. }
+                | ShardOrder::Publish { .. }
+                | ShardOrder::Serve
+                | ShardOrder::Stop => deferred.push_back(order),
+            },
+        }
+    }
+}
+
+impl Node {
+    /// Says how the shard is, if that is what the order asks.
+    fn tell(self: &Rc<Self>, order: ShardOrder) {
+        // Whoever asked may have given up waiting.
+        match order {
+            ShardOrder::Report { answer } => drop(answer.send(self.reports())),
+            ShardOrder::Look(look) => look(self),
+            ShardOrder::Stats { answer } => {
+                drop(answer.send(self.engine.stats().with_post(&self.peers.post)))
+            }
+            ShardOrder::Journal { .. }
+            | ShardOrder::Publish { .. }
+            | ShardOrder::Serve
+            | ShardOrder::Stop => {}
+        }
+    }
+
+    /// Makes the partitions that are new in the image. Those of the first image are only noted.
+    async fn prepare(&self, image: Arc<Image>) -> Applied {
+        let (before, mut new) = (self.image(), HashSet::new());
+        self.openings.follow(&image);
+        self.follow_settings(&before, &image);
+        self.tell_listeners(&before, &image).await;
+        for topic in image.topics() {
+            // A topic that didn't change has nothing to open.
+            if before.topic_by_id(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+                continue;
+            }
+            let config = LazyCell::new(|| self.config_of(topic));
+            for partition in topic.partitions().filter(|number| self.owns(topic.id, *number)) {
+                match self.open_partition(topic.id, partition) {
+                    Some(open) => {
+                        if open.config() != *config {
+                            open.reconfigure(config.clone());
+                        }
+                        // The scrubber has found a loss.
+                        if let Some(epoch) = topic.leader_epoch(partition)
+                            && open.leader_epoch() < epoch
+                        {
+                            open.become_leader(epoch);
+                        }
+                    }
+                    None if !self.is_pending(topic.id, partition) => {
+                        self.expect(topic, partition);
+                        new.insert((topic.id, partition));
+                    }
+                    None => {}
+                }
+            }
+        }
+        if self.is_serving() {
+            // Only opening tells whether a directory is the deleted topic's, and all coordinators
+            // have to hear of a deletion.
+            let deletes = before.topics().any(|topic| image.topic_by_id(topic.id).is_none());
+            let is_concerned = |id| image.topic_by_id(id).is_none_or(|it| it.name.is_internal());
+            self.openings.finish(|id| new.contains(&id) || (deletes && is_concerned(id.0))).await;
+        }
+        self.openings.applied.take()
+    }
+
+    /// Shows the image, and retires the partitions that it lacks.
+    async fn follow(&self, image: Arc<Image>) -> Applied {
+        let (before, mut applied) = (self.image(), Applied::default());
+        let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
+        let gone: Vec<Arc<Topic>> = gone.cloned().collect();
+        self.show(image);
+        self.coordinators.follow(self);
+        self.coordinators.topics_deleted(&gone);
+        for topic in gone {
+            self.retire(&topic, &mut applied).await;
+        }
+        applied
+    }
+
+    /// Settings of the broker that changed: every open partition follows.
+    fn follow_settings(&self, before: &Image, image: &Image) {
+        let node = self.shared.node;
+        let now = image.settings().of_brokers(node);
+        if Arc::ptr_eq(before.settings(), image.settings())
+            || before.settings().of_brokers(node) == now
+        {
+            return;
+        }
+        self.set_config(self.shared.config.changed(&now.0, &now.1));
+        for topic in before.topics() {
+            for partition in topic.partitions() {
+                if let Some(open) = self.open_partition(topic.id, partition) {
+                    self.reconfigure(&open, topic);
+                }
+            }
+        }
+    }
+
+    /// The listeners belong to all shards; the first has them follow.
+    async fn tell_listeners(&self, before: &Image, image: &Image) {
+        let (shared, old, new) = (self.shared.clone(), before.settings(), image.settings().clone());
+        let is_alike = || {
+            old.quotas() == new.quotas()
+                && old.of_brokers(shared.node) == new.of_brokers(shared.node)
+        };
+        if self.shard == 0 && !Arc::ptr_eq(old, &new) && !is_alike() {
+            let config = self.config();
+            let follow = move || shared.listeners.follow(&config, &new);
+            tokio::task::spawn_blocking(follow).await.expect("it doesn't panic");
+        }
+    }
+
+    /// The partition goes by the topic's configs from now on.
+    pub(super) fn reconfigure(&self, partition: &Partition, topic: &Topic) {
+        let config = self.config_of(topic);
+        if partition.config() != config {
+            partition.reconfigure(config);
+        }
+    }
+
+    pub(super) fn config_of(&self, topic: &Topic) -> LogConfig {
+        TopicConfigs::new(&self.config()).resolve(&topic.overrides)
+    }
+
+    fn owns(&self, topic: TopicId, partition: PartitionId) -> bool {
+        shard_of(topic, partition, self.shared.shards) == self.shard
+    }
+
+    /// Takes the topic's partitions out and gives their directories the `-delete` name. A directory
+    /// that can't be renamed now is named at the next start.
+    async fn retire(&self, topic: &Topic, applied: &mut Applied) {
+        for (partition, open) in self.take(topic.id) {
+            let name = deleted_name(&(topic.name.clone(), partition));
+            let directory = self.shared.directory.as_path().into();
+            let place = Place { directory, name: name.into() };
+            if let Err(error) = open.retire(place).await {
+                applied.failed.push((topic.id, partition, error.to_string()));
+            }
+            edge::give_way().await;
+        }
+    }
+
+    /// What the checkpoint files need of this shard's partitions.
+    fn reports(&self) -> Vec<PartitionReport> {
+        let image = self.image();
+        let report = |topic: &Arc<Topic>, number, partition: Partition| {
+            let cursors = partition.cursors();
+            PartitionReport {
+                key: (topic.name.clone(), number),
+                recovery_point: cursors.recovery_point,
+                first_dirty: partition.first_dirty(),
+                log_start: partition.needs_log_start_checkpoint().then_some(cursors.log_start),
+                high_watermark: cursors.high_watermark,
+            }
+        };
+        let mut reports = Vec::new();
+        for topic in image.topics() {
+            for number in topic.partitions() {
+                let key = (topic.name.clone(), number);
+                if let Some(partition) = self.open_partition(topic.id, number) {
+                    reports.push(report(topic, number, partition));
+                } else if self.owns(topic.id, number) && self.openings.is_old((topic.id, number)) {
+                    reports.push(self.report_of_start(key));
+                }
+            }
+        }
+        reports
+    }
+
+    /// A partition that was never opened stands where it stood.
+    fn report_of_start(&self, key: PartitionKey) -> PartitionReport {
+        let checkpoints = &self.shared.past().checkpoints;
+        let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
+        let log_start = checkpoints.log_start(&key);
+        let first_dirty = checkpoints.first_dirty(&key);
+        let high_watermark = recovery_point;
+        PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark }
+    }
+
+    /// Clean stop, once no client is connected: closes every partition and says where they stand.
+    /// Those that could not be opened count as not closed: they wait for their recovery still.
+    pub async fn close(&self) -> Closed {
+        let pending = self.openings.drain().await;
+        let open = self.engine.partitions();
+        let failed = self.engine.close().await;
+        let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_point());
+        points::write(self, closing.collect()).await;
+        let unrecovered = if 0 < pending && self.shared.past().was_clean { 0 } else { pending };
+        let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
+        let mut closed = Closed { reports: self.reports(), failed: failed.collect(), unrecovered };
+        for topic in self.image().topics() {
+            for number in topic.partitions().filter(|number| self.owns(topic.id, *number)) {
+                let reason = self.unopened(&(topic.name.clone(), number));
+                closed.failed.extend(reason.map(|it| format!("{}-{number}: {it}", topic.name)));
+            }
+        }
+        closed
+    }
+}

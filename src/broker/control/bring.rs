@@ -1,0 +1,175 @@
+//! Opening or making one partition, on a thread beside its shard.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::broker::control::leftovers::{self, Arrival};
+use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::stale;
+use crate::broker::metadata::image::Image;
+use crate::broker::node::Shared;
+use crate::disk::Disk;
+use crate::disk::plain::PlainDisk;
+use crate::format::journal::PartitionName;
+use crate::log::recovery::Evidence;
+use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
+use crate::shard::losses::{LossReport, Tally};
+use crate::shard::{EngineError, Interruptible, now};
+use crate::units::{LeaderEpoch, Offset};
+
+/// A partition that is wanted.
+pub struct Bringing {
+    pub shared: Arc<Shared>,
+    pub image: Arc<Image>,
+    pub key: PartitionKey,
+    /// Whether the metadata had it at the start.
+    pub is_old: bool,
+    /// Set when records without a topic id lie in its place, whatever becomes of them.
+    pub adopts: Arc<AtomicBool>,
+}
+
+/// What recovery found, unless the log is new, and what is lost.
+pub type Recovered = (Option<RecoveryReport>, Tally);
+
+/// Why it is not there.
+pub enum Missed {
+    /// The broker is being stopped; the next start finds it as this one did.
+    Stopped,
+    /// It stays offline.
+    Failed(String),
+}
+
+impl From<EngineError> for Missed {
+    fn from(error: EngineError) -> Missed {
+        Missed::Failed(error.to_string())
+    }
+}
+
+impl Bringing {
+    /// The log; with what was found, unless it is new.
+    pub fn run(
+        self,
+        disk: &mut PlainDisk,
+        spec: LogSpec,
+    ) -> Result<(PartitionLog, Recovered), Missed> {
+        let Bringing { shared, image, key, is_old, .. } = &self;
+        let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old);
+        let arrival = arrival.map_err(Missed::Failed)?;
+        self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
+        let cut = |end| stale::cut(shared, key, end).map_err(|it| Missed::Failed(it.to_string()));
+        if !is_old || arrival != Arrival::Open {
+            // Before the folder has the topic's id, and looks as if it always had.
+            cut(Offset(0))?;
+        }
+        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
+        // A clean directory must not be left with a partition that is half open.
+        let may_stop = *is_old && !shared.past().was_clean;
+        let opened = match arrival {
+            Arrival::Create => {
+                let mut log = create(disk, spec)?;
+                let tally =
+                    if *is_old { self.report_gone(name, &mut log) } else { Tally::default() };
+                Ok((log, (None, tally)))
+            }
+            _ if may_stop => {
+                self.open(&mut Interruptible(disk, &shared.is_stopping), spec, arrival)
+            }
+            _ => self.open(disk, spec, arrival),
+        };
+        match opened.and_then(|it| self.compare_with_point(name, &it.0).map(|()| it)) {
+            Err(_) if may_stop && shared.is_stopping.load(Ordering::Relaxed) => {
+                Err(Missed::Stopped)
+            }
+            Err(error) => Err(Missed::Failed(error.to_string())),
+            Ok(opened) => cut(opened.0.cursors().log_end).map(|()| opened),
+        }
+    }
+
+    fn open(
+        &self,
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        arrival: Arrival,
+    ) -> Result<(PartitionLog, Recovered), OpenError> {
+        let (past, key) = (self.shared.past(), &self.key);
+        let is_own = self.is_old && arrival == Arrival::Open;
+        let checkpoints = &past.checkpoints;
+        let opening = Opening {
+            clean: is_own && past.was_clean,
+            recovery_point: checkpoints.recovery_point(key),
+            log_start: checkpoints.log_start(key),
+            leader_epoch_bump: false,
+        };
+        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
+        let points = if is_own { past.points.found(name) } else { Vec::new() };
+        let (mut log, report) = PartitionLog::open_at(disk, spec, (opening, &points), now())?;
+        tell(key, &report);
+        log.set_first_dirty(checkpoints.first_dirty(key).filter(|it| *it <= report.log_end));
+        // Records from another cluster, or from a backup, may carry later epochs than the metadata.
+        let epoch =
+            log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
+        let tier = log.config().durability();
+        let is_doubted = is_own && past.doubt.concerns(tier);
+        let evidence = Evidence {
+            tears_unacknowledged: is_own
+                && !past.was_clean
+                && !is_doubted
+                && tier == Durability::Device,
+            point: points.iter().map(|it| it.next).max(),
+            checkpoint: opening.recovery_point,
+        };
+        let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
+        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(is_doubted)));
+        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
+        Ok((log, (Some(report), losses.tally())))
+    }
+
+    /// A partition that had records has lost them with its folder.
+    fn report_gone(&self, name: PartitionName, log: &mut PartitionLog) -> Tally {
+        let point = self.shared.past().points.found(name).iter().map(|it| it.next).max();
+        let (evidence, epoch) = (Evidence { point, ..Evidence::default() }, log.leader_epoch());
+        let losses =
+            LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
+        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
+        losses.tally()
+    }
+
+    fn compare_with_point(&self, name: PartitionName, log: &PartitionLog) -> Result<(), OpenError> {
+        let (points, end) = (&self.shared.past().points, log.cursors().log_end);
+        let beyond = points.found(name).iter().map(|it| it.next).find(|next| end < *next);
+        if let (Some(next), (topic, partition)) = (beyond, &self.key) {
+            tracing::warn!(
+                "{topic}-{partition} ends at offset {end}, and had reached {next} on the device: \
+                 it was restored, repaired or cut short"
+            );
+        }
+        points.opened(name, beyond.is_some())
+    }
+}
+
+fn create(disk: &mut PlainDisk, spec: LogSpec) -> Result<PartitionLog, EngineError> {
+    let directory = spec.directory.to_path_buf();
+    let (mut log, plan) = PartitionLog::create(spec, now());
+    let finished = disk.run(plan);
+    finished.result.map_err(|failure| EngineError::Disk { directory, error: failure.error })?;
+    log.complete(finished, now());
+    Ok(log)
+}
+
+/// Says what recovery found, when it found anything.
+pub(crate) fn tell(key: &PartitionKey, report: &RecoveryReport) {
+    let (topic, partition) = key;
+    if let Some(first) = report.strangers.first() {
+        let count = report.strangers.len();
+        tracing::warn!(
+            "{topic}-{partition}: no files of a log, left alone: {count}, {first:?} first"
+        );
+    }
+    if report.is_lossy() {
+        tracing::error!("{topic}-{partition}: {report}");
+    } else if report.is_uneventful() {
+        tracing::debug!("{topic}-{partition}: {report}");
+    } else {
+        tracing::info!("{topic}-{partition}: {report}");
+    }
+}

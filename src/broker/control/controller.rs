@@ -1,0 +1,542 @@
+//! The controller: the one place where topics come and go. It lives on shard 0, takes one order
+//! after the other, and answers when every shard has followed.
+//!
+//! A change is written to the metadata log first and waited for; then the new image goes to all
+//! shards, each of which opens, makes or retires its own partitions. A topic that some shard can't
+//! make is taken back by a further record.
+
+use std::collections::{HashSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::broker::authorization::audit;
+use crate::broker::control::leftovers;
+use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
+use crate::broker::control::topics;
+use crate::broker::files::stale;
+use crate::broker::listeners::first_user;
+use crate::broker::mail::{
+    Applied, ControllerOrder, Decide, NewTopic, Phase, ProducerIdBlock, ShardOrder,
+};
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::node::{Node, Shared};
+use crate::broker::start::chores;
+use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
+use crate::shard::{Inbox, Mailbox, edge};
+use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
+use crate::wire::error::ErrorCode;
+
+/// The feature whose level says which records a metadata log may hold.
+pub const METADATA_VERSION: &str = "metadata.version";
+
+/// The level of Kafka 4.3.
+pub const METADATA_VERSION_LEVEL: i16 = 30;
+
+/// The feature whose level says how transactions are spoken of; from 2 on every end of one raises
+/// the producer's epoch (KIP-890).
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
+/// The level of Kafka 4.3.
+pub const TRANSACTION_VERSION_LEVEL: i16 = 2;
+
+/// The feature whose level says which protocols groups speak; 1 is the consumer protocol (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
+/// The level of Kafka 4.3.
+pub const GROUP_VERSION_LEVEL: i16 = 1;
+
+/// What a new cluster of Kafka 4.3 has; what is missing is added at the start.
+const FEATURES: [(&str, i16); 3] = [
+    (METADATA_VERSION, METADATA_VERSION_LEVEL),
+    (TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL),
+    (GROUP_VERSION, GROUP_VERSION_LEVEL),
+];
+
+/// Producer ids that are reserved at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
+pub const PRODUCER_ID_BLOCK: i64 = 1000;
+
+/// Topics of one request that are admitted before clients get a turn.
+const TOPICS_PER_TURN: usize = 32;
+
+/// Orders that are put aside to reach those for producer ids behind them.
+const DEFERRED_MAX: usize = 256;
+
+/// Epoch records that go into one batch.
+const EPOCHS_PER_BATCH: usize = 1000;
+
+/// With so many deleted names remembered, the checkpoint files are written whatever is made.
+const STALE_NAMES_MAX: usize = 10_000;
+
+/// Why the controller can't start.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerError {
+    /// The metadata log can't be had.
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+    /// A shard stopped before it had opened its partitions.
+    #[error("a shard stopped while it opened its partitions")]
+    ShardStopped,
+}
+
+/// The controller of the broker.
+pub struct Controller {
+    node: Rc<Node>,
+    log: MetadataLog,
+    shards: Vec<Mailbox<ShardOrder>>,
+    inbox: Inbox<ControllerOrder>,
+    /// Orders that came while an image was published.
+    deferred: VecDeque<ControllerOrder>,
+    /// Deleted topics that the checkpoint files may still name.
+    stale: HashSet<String>,
+}
+
+impl Controller {
+    /// Replays the metadata log, tells all shards their partitions, and opens the broker to
+    /// clients.
+    ///
+    /// # Errors
+    /// [`ControllerError`].
+    pub async fn start(
+        node: Rc<Node>,
+        shards: Vec<Mailbox<ShardOrder>>,
+        inbox: Inbox<ControllerOrder>,
+    ) -> Result<Controller, ControllerError> {
+        let shared = node.shared.clone();
+        let (log, opened) = MetadataLog::open(&node.engine, &shared).await?;
+        audit::announce(shared.config.authorizer.as_ref(), log.image().acls());
+        shared.progress.expect();
+        shared.progress.done(opened);
+        let named = shared.past().checkpoints.topics().into_iter().map(|it| it.to_string());
+        let stale = named.filter(|it| log.image().topic(it).is_none()).collect();
+        let mut controller =
+            Controller { node, log, shards, inbox, deferred: VecDeque::new(), stale };
+        controller.raise_features().await?;
+        controller
+            .beside(|shared, image| {
+                stale::doubt_namesakes(shared);
+                leftovers::settle(shared, image);
+                shared.past().points.follow(image);
+            })
+            .await;
+        controller.publish().await.ok_or(ControllerError::ShardStopped)?;
+        for shard in &controller.shards {
+            shard.send(ShardOrder::Serve).await.map_err(|_| ControllerError::ShardStopped)?;
+        }
+        Ok(controller)
+    }
+
+    /// Carries out orders until the senders are gone.
+    pub async fn run(mut self) {
+        while let Some(order) = self.next_order().await {
+            match order {
+                // Whoever asked may have given up waiting; what was done stays done.
+                ControllerOrder::CreateTopics { topics, answer } => {
+                    drop(answer.send(self.create_topics(topics).await));
+                }
+                ControllerOrder::DeleteTopics { topics, answer } => {
+                    drop(answer.send(self.delete_topics(&topics).await));
+                }
+                ControllerOrder::Change { changes, is_trial, answer } => {
+                    drop(answer.send(self.change(changes, is_trial).await));
+                }
+                ControllerOrder::Checkpoint { answer } => {
+                    drop(answer.send(self.checkpoint().await));
+                }
+                ControllerOrder::ProducerIds { answer } => {
+                    drop(answer.send(self.producer_ids().await));
+                }
+            }
+        }
+    }
+
+    async fn next_order(&mut self) -> Option<ControllerOrder> {
+        match self.deferred.pop_front() {
+            Some(order) => Some(order),
+            None => self.inbox.receive().await,
+        }
+    }
+
+    /// The first records of a new log say which level its records have, what clients may use, and
+    /// who may log in.
+    async fn raise_features(&mut self) -> Result<(), MetadataError> {
+        let is_missing = |name: &str| self.log.image().feature(name).is_none();
+        let missing = FEATURES.into_iter().filter(|(name, _)| is_missing(name));
+        let record =
+            |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
+        let (shared, mut records) = (&self.node.shared, Vec::from_iter(missing.map(record)));
+        if is_missing(METADATA_VERSION) {
+            records.extend(formatted_users(&shared.directory)?);
+        }
+        first_user::add(&mut records, &shared.listeners, self.log.image().settings());
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.log.write(&[records]).await
+    }
+
+    /// Recovery bumped epochs; clients must hear of them, or they would be fenced for ever.
+    async fn raise_epochs(&mut self, applied: &Applied) -> Result<(), MetadataError> {
+        if applied.epochs.is_empty() {
+            return Ok(());
+        }
+        let records: Vec<MetadataRecord> = applied
+            .epochs
+            .iter()
+            .map(|(topic, partition, epoch)| {
+                partition_record(&self.node.shared, (*topic, *partition), *epoch)
+            })
+            .collect();
+        let groups: Vec<Vec<MetadataRecord>> =
+            records.chunks(EPOCHS_PER_BATCH).map(<[MetadataRecord]>::to_vec).collect();
+        self.log.write(&groups).await?;
+        // A shard that has stopped shows in the next order to it.
+        self.publish().await;
+        Ok(())
+    }
+
+    async fn create_topics(&mut self, wanted: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
+        if let Err(refusal) = self.forget_namesakes(&wanted).await {
+            return vec![Err(refusal); wanted.len()];
+        }
+        let mut made = HashSet::new();
+        let mut outcomes = Vec::with_capacity(wanted.len());
+        let mut groups = Vec::new();
+        // Each topic is checked against those before it, too.
+        let mut image = self.log.image().clone();
+        for new in &wanted {
+            let shared = &self.node.shared;
+            let outcome = topics::admit(new, &image, &shared.config).and_then(|()| {
+                let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
+                made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
+            });
+            let outcome = outcome.map(|()| TopicId::random());
+            if let Ok(id) = &outcome {
+                let records = self.records_of(new, *id);
+                for record in &records {
+                    image.apply(record).expect("an admitted topic follows the image");
+                }
+                groups.push(records);
+                made.insert(*id);
+            }
+            outcomes.push(outcome);
+            if outcomes.len().is_multiple_of(TOPICS_PER_TURN) {
+                edge::give_way().await;
+            }
+        }
+        let failure = self.carry_out(&groups, &made).await;
+        let image = self.node.image();
+        let settle = |outcome: Result<TopicId, Refusal>| {
+            let id = outcome?;
+            match (&failure, image.topic_by_id(id)) {
+                (None, Some(topic)) => {
+                    tracing::info!(
+                        partitions = topic.partition_count(),
+                        "created topic {}",
+                        topic.name
+                    );
+                    Ok(topic.clone())
+                }
+                (Some(refusal), _) => Err(refusal.clone()),
+                (None, None) => Err(Refusal::new(
+                    ErrorCode::KafkaStorageError,
+                    "a partition of the topic could not be made; the broker's log says why",
+                )),
+            }
+        };
+        outcomes.into_iter().map(settle).collect()
+    }
+
+    /// Writes and publishes new topics, and takes back those that some shard could not make.
+    /// Returns why nothing at all was made.
+    async fn carry_out(
+        &mut self,
+        groups: &[Vec<MetadataRecord>],
+        made: &HashSet<TopicId>,
+    ) -> Option<Refusal> {
+        if groups.is_empty() {
+            return None;
+        }
+        if let Err(error) = self.log.write(groups).await {
+            return Some(storage_refusal(&error));
+        }
+        let Some(applied) = self.publish().await else { return Some(stopping()) };
+        if let Err(error) = self.raise_epochs(&applied).await {
+            return Some(storage_refusal(&error));
+        }
+        let mut lost = HashSet::new();
+        for (topic, partition, reason) in &applied.failed {
+            let name = self.name_of(*topic);
+            // Taking the topic back would delete the records that it has taken over.
+            if applied.adopting.contains(topic) {
+                tracing::error!("partition {name}-{partition} is offline: {reason}");
+            } else if made.contains(topic) && lost.insert(*topic) {
+                tracing::error!("topic {name} is not made: partition {partition}: {reason}");
+            }
+        }
+        if lost.is_empty() {
+            return None;
+        }
+        let remove = |id: &TopicId| vec![MetadataRecord::RemoveTopic { topic_id: *id }];
+        let groups: Vec<_> = lost.iter().map(remove).collect();
+        if let Err(error) = self.log.write(&groups).await {
+            return Some(storage_refusal(&error));
+        }
+        self.publish().await.is_none().then(stopping)
+    }
+
+    async fn delete_topics(&mut self, wanted: &[TopicId]) -> Vec<Result<(), Refusal>> {
+        let mut gone = HashSet::new();
+        let unknown =
+            || Refusal::new(ErrorCode::UnknownTopicId, "the topic has been deleted already");
+        let is_there =
+            |id: &&TopicId| self.log.image().topic_by_id(**id).is_some() && gone.insert(**id);
+        let groups: Vec<Vec<MetadataRecord>> = wanted
+            .iter()
+            .filter(is_there)
+            .map(|id| vec![MetadataRecord::RemoveTopic { topic_id: *id }])
+            .collect();
+        let names: Vec<_> = gone.iter().map(|id| self.name_of(*id).to_string()).collect();
+        if let Err(error) = self.log.write(&groups).await {
+            return vec![Err(storage_refusal(&error)); wanted.len()];
+        }
+        names.iter().for_each(|name| tracing::info!("deleted topic {name}"));
+        self.stale.extend(names);
+        if !groups.is_empty() {
+            match self.publish().await {
+                None => return vec![Err(stopping()); wanted.len()],
+                Some(applied) => {
+                    for (topic, partition, reason) in applied.failed {
+                        tracing::warn!("deleted partition {topic:?}-{partition}: {reason}");
+                    }
+                }
+            }
+        }
+        self.beside(|shared, image| shared.past().points.follow(image)).await;
+        wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
+    }
+
+    async fn change(&mut self, changes: Vec<Decide>, is_trial: bool) -> Vec<Result<(), Refusal>> {
+        // Each change is decided on what those before it have made of the image.
+        let mut image = self.log.image().clone();
+        let decide = |decide: Decide| {
+            let records = decide(&image)?;
+            for record in &records {
+                image.apply(record).expect("it was decided on this image");
+            }
+            Ok(records)
+        };
+        let decided: Vec<Result<Vec<MetadataRecord>, Refusal>> =
+            changes.into_iter().map(decide).collect();
+        let groups: Vec<_> =
+            decided.iter().flatten().filter(|it| !it.is_empty()).cloned().collect();
+        let made = if is_trial || groups.is_empty() {
+            Ok(HashSet::new())
+        } else {
+            self.make(&groups).await
+        };
+        let outcome = |decided: Result<Vec<MetadataRecord>, Refusal>| {
+            let (records, lost) = (decided?, made.as_ref().map_err(Clone::clone)?);
+            let is_lost = |record: &MetadataRecord| match record {
+                MetadataRecord::Partition(it) => lost.contains(&(it.topic_id, it.partition)),
+                _ => false,
+            };
+            match records.iter().any(is_lost) {
+                true => Err(Refusal::new(
+                    ErrorCode::KafkaStorageError,
+                    "a partition could not be made and is offline; the broker's log says why",
+                )),
+                false => Ok(()),
+            }
+        };
+        decided.into_iter().map(outcome).collect()
+    }
+
+    /// Writes and publishes; returns the partitions that some shard could not make.
+    async fn make(
+        &mut self,
+        groups: &[Vec<MetadataRecord>],
+    ) -> Result<HashSet<(TopicId, PartitionId)>, Refusal> {
+        self.log.write(groups).await.map_err(|error| storage_refusal(&error))?;
+        let applied = self.publish().await.ok_or_else(stopping)?;
+        self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
+        let lost = applied.failed.into_iter().map(|(topic, partition, reason)| {
+            let name = self.name_of(topic);
+            tracing::error!("partition {name}-{partition} is offline: {reason}");
+            (topic, partition)
+        });
+        Ok(lost.collect())
+    }
+
+    async fn producer_ids(&mut self) -> Result<ProducerIdBlock, Refusal> {
+        let block = block_at(self.log.image().next_producer_id())?;
+        let record = MetadataRecord::ProducerIds {
+            broker: self.node.shared.node,
+            broker_epoch: 0,
+            next: ProducerId(block.end),
+        };
+        let written = self.log.write(&[vec![record]]).await;
+        written.map_err(|error| storage_refusal(&error))?;
+        Ok(block)
+    }
+
+    /// Has all shards follow the image.
+    async fn publish(&mut self) -> Option<Applied> {
+        let spreading = spread(Arc::new(self.log.next_version()), self.shards.clone());
+        self.await_shards(spreading).await
+    }
+
+    /// One of them may hang, and producers of the others still need their ids.
+    async fn await_shards<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let listens = self.deferred.len() < DEFERRED_MAX;
+            let order = tokio::select! {
+                biased;
+                done = &mut work => return done,
+                Some(order) = self.inbox.receive(), if listens => order,
+            };
+            match order {
+                ControllerOrder::ProducerIds { answer } => {
+                    drop(answer.send(self.producer_ids().await))
+                }
+                change => self.deferred.push_back(change),
+            }
+        }
+    }
+
+    fn records_of(&self, new: &NewTopic, id: TopicId) -> Vec<MetadataRecord> {
+        let name = new.name.clone();
+        let mut records = vec![MetadataRecord::Topic { name: name.clone(), topic_id: id }];
+        let partitions = (0..new.partitions).map(PartitionId);
+        records.extend(
+            partitions.map(|it| partition_record(&self.node.shared, (id, it), LeaderEpoch(0))),
+        );
+        records.extend(new.overrides.iter().map(|(key, value)| MetadataRecord::Config {
+            resource: ConfigResource::Topic(name.clone()),
+            name: key.clone(),
+            value: Some(value.clone()),
+        }));
+        records
+    }
+
+    /// Work on files, which shard 0 must not wait for.
+    async fn beside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shared, &Image) -> T + Send + 'static,
+    ) -> T {
+        let (shared, image) = (self.node.shared.clone(), self.log.image().clone());
+        self.node.engine.beside(move || work(&shared, &image)).await
+    }
+
+    /// Checkpoints go by name: after a crash a new topic would begin where its namesake did.
+    async fn forget_namesakes(&mut self, wanted: &[NewTopic]) -> Result<(), Refusal> {
+        if self.stale.len() < STALE_NAMES_MAX
+            && !wanted.iter().any(|new| self.stale.contains(new.name.as_str()))
+        {
+            return Ok(());
+        }
+        self.checkpoint().await
+    }
+
+    async fn checkpoint(&mut self) -> Result<(), Refusal> {
+        let (node, shards) = (self.node.clone(), self.shards.clone());
+        let shared = node.shared.clone();
+        let writing = node.engine.beside(move || chores::checkpoint(&shared, &shards));
+        let written = self.await_shards(writing).await;
+        written
+            .ok_or_else(stopping)?
+            .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))?;
+        self.stale.clear();
+        Ok(())
+    }
+
+    fn name_of(&self, topic: TopicId) -> String {
+        match self.log.image().topic_by_id(topic) {
+            Some(topic) => topic.name.to_string(),
+            None => format!("{topic:?}"),
+        }
+    }
+}
+
+/// Sends the image to all shards and gathers how they followed; `None` when one has stopped.
+async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardOrder>>) -> Option<Applied> {
+    let mut all = Applied::default();
+    for phase in [Phase::Prepare, Phase::Show] {
+        let mut answers = Vec::with_capacity(shards.len());
+        for shard in &shards {
+            let (answer, answered) = oneshot::channel();
+            shard.send(ShardOrder::Publish { image: image.clone(), phase, answer }).await.ok()?;
+            answers.push(answered);
+        }
+        for answered in answers {
+            let applied = answered.await.ok()?;
+            all.epochs.extend(applied.epochs);
+            all.failed.extend(applied.failed);
+            all.adopting.extend(applied.adopting);
+        }
+    }
+    Some(all)
+}
+
+/// The change that gives a partition a higher leader epoch, unless it is gone or has that already.
+pub(crate) fn epoch_change(
+    shared: &Shared,
+    id: (TopicId, PartitionId),
+    epoch: LeaderEpoch,
+) -> Decide {
+    let record = partition_record(shared, id, epoch);
+    Box::new(move |image| {
+        let known = image.topic_by_id(id.0).and_then(|topic| topic.leader_epoch(id.1));
+        Ok(Vec::from_iter(known.is_some_and(|it| it < epoch).then_some(record)))
+    })
+}
+
+fn partition_record(
+    shared: &Shared,
+    (topic, partition): (TopicId, PartitionId),
+    epoch: LeaderEpoch,
+) -> MetadataRecord {
+    let record = PartitionRecord::single(topic, partition, shared.node, shared.directory_id);
+    MetadataRecord::Partition(PartitionRecord {
+        leader_epoch: epoch,
+        partition_epoch: epoch.0,
+        ..record
+    })
+}
+
+/// The block of producer ids that begins here.
+fn block_at(next: i64) -> Result<ProducerIdBlock, Refusal> {
+    match next.checked_add(PRODUCER_ID_BLOCK) {
+        Some(end) => Ok(ProducerIdBlock { next, end }),
+        None => {
+            let message = "all producer ids have been given out";
+            Err(Refusal::new(ErrorCode::UnknownServerError, message))
+        }
+    }
+}
+
+fn storage_refusal(error: &MetadataError) -> Refusal {
+    tracing::error!("{error}");
+    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+}
+
+fn stopping() -> Refusal {
+    Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn producer_ids_end_with_a_refusal() {
+        let last = i64::MAX - PRODUCER_ID_BLOCK;
+        assert_eq!(block_at(0).map(|it| (it.next, it.end)), Ok((0, PRODUCER_ID_BLOCK)));
+        assert_eq!(block_at(last).map(|it| (it.next, it.end)), Ok((last, i64::MAX)));
+        let refusal = block_at(last + 1).map(|it| it.end).expect_err("there are no more");
+        assert_eq!(refusal.code, ErrorCode::UnknownServerError);
+    }
+}

@@ -1,0 +1,203 @@
+//! What lies in the places of partitions, and what the metadata knows no more, or never did.
+//!
+//! No records are deleted here. A deletion that a crash cut short looks just like a deleted topic
+//! that somebody has restored from a backup: both are named and left alone, whatever it costs in
+//! space. When a topic needs the place, the directory gets Kafka's `-stray` name.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::broker::files::directory::{
+    Found, PartitionKey, look_into, name_aside, topic_id_in, warn_left_alone,
+};
+use crate::broker::metadata::image::Image;
+use crate::broker::node::Shared;
+use crate::format::names::{DirectoryState, TopicName};
+use crate::format::partition_metadata;
+use crate::units::{PartitionId, TopicId};
+
+/// What to do with a partition that should be on this shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Arrival {
+    /// Nothing of it is there, or only what a kill in the middle of its creation left.
+    Create,
+    /// Open what is there.
+    Open,
+    /// Records without a topic id are there, and become the topic's. What checkpoints and the clean
+    /// marker say is not about them.
+    Adopt,
+}
+
+/// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
+pub fn settle(shared: &Shared, image: &Image) {
+    let (mut foreign, mut unread) = (Vec::new(), Vec::new());
+    for key @ (name, partition) in &shared.past().names {
+        let count = image.topic(name.as_str()).map_or(0, |topic| topic.partition_count());
+        if *name == TopicName::cluster_metadata() || partition.0 < count {
+            continue;
+        }
+        match look_into(&place(shared, key)) {
+            Ok(it) if is_over(it, image) && put_aside(shared, image, key, it).is_ok() => {}
+            Ok(_) => {
+                foreign.push(format!("{}: no topic of this broker", place(shared, key).display()))
+            }
+            Err(error) => unread.push(error.to_string()),
+        }
+    }
+    warn_left_alone(&unread);
+    warn_left_alone(&foreign);
+    if !foreign.is_empty() {
+        tracing::warn!(
+            "to take such records over: remove partition.metadata from each of the topic's \
+             directories, then create the topic with as many partitions and retention.ms=-1"
+        );
+    }
+}
+
+/// Frees the places of a topic that is about to be made, so that it is refused before anything is
+/// written where that can't be done: a client may ask many times a second.
+pub(crate) fn make_room(
+    shared: &Shared,
+    image: &Image,
+    (name, partitions): (&TopicName, u32),
+) -> Result<(), String> {
+    let mut strays = Vec::new();
+    let made = (0..partitions).try_for_each(|number| {
+        let key = (name.clone(), PartitionId(number));
+        if let Some(other @ Found { topic_id: Some(_), .. }) = look(shared, &key)? {
+            strays.extend(put_aside(shared, image, &key, other)?);
+        }
+        Ok(())
+    });
+    tell_strays(&strays);
+    made
+}
+
+/// Decides by what lies in the partition's place; `Err` says why the partition stays offline.
+pub(crate) fn arrival(
+    shared: &Shared,
+    image: &Image,
+    (key, topic): (&PartitionKey, TopicId),
+    is_start: bool,
+) -> Result<Arrival, String> {
+    // Spares the listing, which recovery makes anyway.
+    let own = Found { topic_id: Some(topic), has_records: true };
+    let is_own = topic_id_in(&place(shared, key)) == own.topic_id;
+    let found = if is_own { Some(own) } else { look(shared, key)? };
+    match found {
+        Some(Found { topic_id: Some(id), .. }) if id == topic => {
+            refuse_second_name(shared, key, topic).map(|()| Arrival::Open)
+        }
+        Some(other @ Found { topic_id: Some(_), .. }) => {
+            tell_strays(put_aside(shared, image, key, other)?.as_slice());
+            Ok(Arrival::Create)
+        }
+        // Opening names what is wrong with the file; the checkpoints hold once it is mended.
+        Some(Found { topic_id: None, has_records: true })
+            if is_start && place(shared, key).join(partition_metadata::FILE_NAME).exists() =>
+        {
+            Ok(Arrival::Open)
+        }
+        Some(Found { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
+        _ if is_start => refuse_mislaid(shared, key, topic).map(|()| Arrival::Create),
+        _ => Ok(Arrival::Create),
+    }
+}
+
+fn look(shared: &Shared, key: &PartitionKey) -> Result<Option<Found>, String> {
+    match look_into(&place(shared, key)) {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if error.is_not_found() => Ok(None),
+        // A directory that can't be looked into now may be full of somebody's records.
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// A partition whose directory was renamed, or whose disk is not mounted, must not begin anew.
+fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
+    let own = place(shared, key);
+    let is_it = |(other, found): &(&PartitionKey, &Found)| {
+        other.1 == key.1 && found.topic_id == Some(topic)
+    };
+    if let Some((other, _)) = shared.past().found(&shared.directory).iter().find(is_it) {
+        let other = place(shared, other);
+        return Err(format!("its records are in {other:?}: rename that to {own:?}"));
+    }
+    let is_empty = fs::read_dir(&own).is_ok_and(|mut entries| entries.next().is_none());
+    if !is_empty || shared.past().checkpoints.recovery_point(key).is_none() {
+        return Ok(());
+    }
+    // The checkpoint may be that of a deleted topic of the same name.
+    let prefix = format!("{}-{}.", key.0, key.1);
+    let deleted = shared.root.deleted_partitions().map_err(|error| error.to_string())?;
+    match deleted.iter().any(|name| name.starts_with(&prefix)) {
+        true => Ok(()),
+        false => Err(format!("{own:?} is empty: mount its disk, or remove it to begin anew")),
+    }
+}
+
+/// Two logs on one directory would write over each other.
+fn refuse_second_name(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
+    let own = place(shared, key);
+    if !own.is_symlink() {
+        return Ok(());
+    }
+    let siblings = shared
+        .past()
+        .found(&shared.directory)
+        .iter()
+        .filter(|(it, found)| it.0 == key.0 && it.1 != key.1 && found.topic_id == Some(topic));
+    siblings.into_iter().try_for_each(|(other, _)| refuse_same(&own, &place(shared, other)))
+}
+
+fn refuse_same(one: &Path, other: &Path) -> Result<(), String> {
+    let inode = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    match inode(one).is_some_and(|one| Some(one) == inode(other)) {
+        true => Err(format!("{one:?} is the same directory as {other:?}")),
+        false => Ok(()),
+    }
+}
+
+/// Gives another topic's directory its `-stray` name, or deletes one that is of no use to anybody.
+/// The making of the partition syncs the name.
+fn put_aside(
+    shared: &Shared,
+    image: &Image,
+    key: &PartitionKey,
+    found: Found,
+) -> Result<Option<PathBuf>, String> {
+    let from = place(shared, key);
+    if let Some(living) = found.topic_id.and_then(|id| image.topic_by_id(id)) {
+        // That topic may not be open yet, and has to learn where its records were.
+        shared.past().found(&shared.directory);
+        // A file system that ignores case shows a topic's directory under other names, too.
+        refuse_same(&from, &place(shared, &(living.name.clone(), key.1)))?;
+    }
+    let is_stray = !is_over(found, image);
+    let state = if is_stray { DirectoryState::Stray } else { DirectoryState::Deleted };
+    let to = shared.directory.join(name_aside(key, state));
+    match fs::rename(&from, &to) {
+        Ok(()) => Ok(is_stray.then_some(to)),
+        Err(error) => Err(format!("{from:?} belongs to another topic; move it away ({error})")),
+    }
+}
+
+fn is_over(found: Found, image: &Image) -> bool {
+    !found.has_records && found.topic_id.is_some_and(|id| image.was_deleted(id))
+}
+
+fn tell_strays(strays: &[PathBuf]) {
+    let Some((first, more)) = strays.split_first() else { return };
+    let more = if more.is_empty() { String::new() } else { format!(", and {} more", more.len()) };
+    tracing::warn!(
+        "another topic's directory was in the way and is now {}{more}. To take its records over: \
+         remove its partition.metadata, rename it to NAME-PARTITION, then create the topic NAME \
+         with retention.ms=-1",
+        first.display()
+    );
+}
+
+fn place(shared: &Shared, (topic, partition): &PartitionKey) -> PathBuf {
+    shared.directory.join(format!("{topic}-{partition}"))
+}

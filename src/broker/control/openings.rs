@@ -1,0 +1,352 @@
+//! The partitions of a shard that are not open yet, and which is next.
+//!
+//! One that a client asks for comes first. After a crash all others follow at once. After a clean
+//! stop they lie dormant until retention or the cleaner would first look at them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::broker::control::bring::{Bringing, Missed};
+use crate::broker::control::controller::epoch_change;
+use crate::broker::files::capacity;
+use crate::broker::homes::Home;
+use crate::broker::mail::{Applied, Opened};
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::node::Node;
+use crate::log::RecoveryReport;
+use crate::shard::{Partition, PartitionSpec, edge};
+use crate::units::{LeaderEpoch, PartitionId, TopicId, u64_of};
+
+/// So long after a partition was first asked for, readers are told to try again.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Between two tries to write leader epochs to the metadata log; the disk may be full.
+const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+type Id = (TopicId, PartitionId);
+
+/// Runs when a partition is open, or has failed to.
+type Waiter = Box<dyn FnOnce(&Node)>;
+
+/// Why a partition is opened; the most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urge {
+    Asked,
+    /// For the start, or for the controller.
+    Due,
+    Upkeep,
+}
+
+/// One shard's.
+#[derive(Default)]
+pub struct Openings {
+    pending: RefCell<BTreeMap<Id, Pending>>,
+    /// An entry whose partition has begun meanwhile is passed over.
+    queues: RefCell<BTreeMap<Urge, VecDeque<Id>>>,
+    running: Cell<usize>,
+    changed: Notify,
+    /// The image of the start, and the newest one, shown or not.
+    images: RefCell<Option<(Arc<Image>, Arc<Image>)>>,
+    /// What became of new partitions, for the controller.
+    pub(super) applied: RefCell<Applied>,
+    /// Old partitions whose leader epoch the metadata has yet to learn.
+    raised: RefCell<Vec<Raised>>,
+    has_raised: Notify,
+}
+
+#[derive(Default)]
+struct Pending {
+    is_begun: bool,
+    /// Whether the broker is not ready without it.
+    is_awaited: bool,
+    asked: Option<Instant>,
+    waiters: Vec<Waiter>,
+}
+
+struct Raised {
+    id: Id,
+    epoch: LeaderEpoch,
+    /// While the start waits for it: what was found, unless it was made anew.
+    opened: Option<Option<Opened>>,
+}
+
+/// The shard's task: begins openings while there is room for them.
+pub async fn run(node: Rc<Node>) {
+    node.served().await;
+    if node.shard == 0 {
+        node.shared.past().doubt.tally.count(&node.engine.core.stats);
+    }
+    edge::spawn(raise_epochs(node.clone()));
+    edge::spawn(wake_dormant(node.clone()));
+    let most = capacity::openings_max(node.shared.shards);
+    loop {
+        while let Some(id) = node.openings.next(most) {
+            edge::spawn(open(node.clone(), id));
+        }
+        node.engine.core.house.is_opening.set(node.openings.running.get() != 0);
+        node.openings.changed.notified().await;
+        edge::give_way().await;
+    }
+}
+
+impl Openings {
+    /// Partitions are opened as this image has them.
+    pub(super) fn follow(&self, image: &Arc<Image>) {
+        let mut images = self.images.borrow_mut();
+        images.get_or_insert_with(|| (image.clone(), image.clone())).1 = image.clone();
+    }
+
+    /// Whether the metadata had the partition at the start.
+    pub(super) fn is_old(&self, (topic, number): Id) -> bool {
+        self.images().0.topic_by_id(topic).is_some_and(|it| it.leader_epoch(number).is_some())
+    }
+
+    fn images(&self) -> (Arc<Image>, Arc<Image>) {
+        self.images.borrow().clone().expect("partitions come with an image")
+    }
+
+    fn enqueue(&self, urge: Urge, id: Id) {
+        self.queues.borrow_mut().entry(urge).or_default().push_back(id);
+        self.changed.notify_one();
+    }
+
+    fn next(&self, most: usize) -> Option<Id> {
+        let (running, mut pending) = (self.running.get(), self.pending.borrow_mut());
+        for (urge, queue) in self.queues.borrow_mut().iter_mut() {
+            let room = match urge {
+                Urge::Asked => most,
+                // Long recoveries leave room for whoever is asked for.
+                Urge::Due => most * 3 / 4,
+                Urge::Upkeep => 1,
+            };
+            while running < room
+                && let Some(id) = queue.pop_front()
+            {
+                if let Some(it) = pending.get_mut(&id).filter(|it| !it.is_begun) {
+                    it.is_begun = true;
+                    self.running.set(running + 1);
+                    return Some(id);
+                }
+            }
+        }
+        None
+    }
+
+    /// Waits until those that `is_wanted` picks are over.
+    pub(super) async fn finish(&self, is_wanted: impl Fn(Id) -> bool) {
+        self.finish_if(|id, _| is_wanted(id)).await;
+    }
+
+    /// At a stop: waits for those that have begun, and counts the others.
+    pub(super) async fn drain(&self) -> usize {
+        self.queues.take();
+        self.finish_if(|_, pending| pending.is_begun).await;
+        self.pending.borrow().len()
+    }
+
+    async fn finish_if(&self, is_wanted: impl Fn(Id, &Pending) -> bool) {
+        let (over, all_over) = oneshot::channel::<()>();
+        let over = Rc::new(over);
+        for (id, it) in self.pending.borrow_mut().iter_mut().filter(|it| is_wanted(*it.0, it.1)) {
+            let over = over.clone();
+            it.waiters.push(Box::new(move |_| drop(over)));
+            // Ahead of a recovery's backlog: the controller waits.
+            self.queues.borrow_mut().entry(Urge::Due).or_default().push_front(*id);
+            self.changed.notify_one();
+        }
+        drop(over);
+        let _ = all_over.await;
+    }
+}
+
+impl Node {
+    /// Whether a partition of this shard has yet to be opened.
+    pub(crate) fn is_pending(&self, topic: TopicId, partition: PartitionId) -> bool {
+        self.openings.pending.borrow().contains_key(&(topic, partition))
+    }
+
+    /// Calls `then` as soon as a pending partition is open or has failed, behind those who asked
+    /// before and ahead of all who come later.
+    pub(crate) fn when_open<T: 'static>(
+        &self,
+        home: Home,
+        then: impl FnOnce(&Node) -> T + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (done, outcome) = oneshot::channel();
+        self.hurry(home);
+        let mut pending = self.openings.pending.borrow_mut();
+        let pending = pending.get_mut(&(home.topic, home.partition)).expect("it is pending");
+        pending.waiters.push(Box::new(move |node| drop(done.send(then(node)))));
+        outcome
+    }
+
+    /// Has these partitions of this shard opened, and waits a while for that.
+    pub(crate) async fn open_all(&self, homes: impl IntoIterator<Item = Home>) {
+        let asked = homes.into_iter().filter_map(|home| Some((home, self.hurry(home)? + WAIT_MAX)));
+        for (home, until) in Vec::from_iter(asked) {
+            if Instant::now() < until && self.is_pending(home.topic, home.partition) {
+                let _ = tokio::time::timeout_at(until, self.when_open(home, |_| ())).await;
+            }
+        }
+    }
+
+    /// Puts a pending partition first; says since when it is.
+    pub(crate) fn hurry(&self, Home { topic, partition, .. }: Home) -> Option<Instant> {
+        let mut pending = self.openings.pending.borrow_mut();
+        Some(*pending.get_mut(&(topic, partition))?.asked.get_or_insert_with(|| {
+            self.openings.enqueue(Urge::Asked, (topic, partition));
+            Instant::now()
+        }))
+    }
+
+    /// The partition is this shard's from now on. The start waits for it if it has to be recovered
+    /// or made, or has a coordinator, whose timers run unasked.
+    pub(super) fn expect(&self, topic: &Topic, partition: PartitionId) {
+        let (past, id) = (self.shared.past(), (topic.id, partition));
+        let is_dormant = past.was_clean
+            && !topic.name.is_internal()
+            && past.names.contains(&(topic.name.clone(), partition));
+        let is_awaited = !self.is_serving() && !is_dormant;
+        self.openings.pending.borrow_mut().insert(id, Pending { is_awaited, ..Pending::default() });
+        if is_awaited {
+            self.shared.progress.expect();
+            self.openings.enqueue(Urge::Due, id);
+        }
+        self.count_pending();
+    }
+
+    fn count_pending(&self) {
+        let count = u64_of(self.openings.pending.borrow().len());
+        self.engine.core.stats.partitions_unopened.set(count);
+    }
+
+    /// Clients find the partition; returns its leader epoch if that is news.
+    fn move_in(&self, (id, number): Id, partition: Partition) -> Option<LeaderEpoch> {
+        let (_, image) = self.openings.images();
+        let epoch = partition.leader_epoch();
+        self.keep(id, number, partition.clone());
+        let topic = image.topic_by_id(id)?;
+        // Its settings may have changed while it was being opened.
+        self.reconfigure(&partition, topic);
+        partition.set_first_dirty(partition.first_dirty());
+        partition.catch_up();
+        if topic.name.is_internal() {
+            self.coordinators.follow(self);
+        }
+        (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
+    }
+
+    async fn bring(
+        &self,
+        (topic, partition): (&Topic, PartitionId),
+        is_old: bool,
+    ) -> Result<(Partition, Option<RecoveryReport>), Missed> {
+        if is_old && self.shared.is_stopping.load(Ordering::Relaxed) {
+            return Err(Missed::Stopped);
+        }
+        let spec = PartitionSpec {
+            topic: topic.name.clone(),
+            partition,
+            topic_id: topic.id,
+            config: self.config_of(topic),
+            leader_epoch: topic.leader_epoch(partition).expect("a partition of the topic"),
+        };
+        let adopts = Arc::new(AtomicBool::new(false));
+        let bringing = Bringing {
+            shared: self.shared.clone(),
+            image: self.openings.images().1,
+            key: (topic.name.clone(), partition),
+            is_old,
+            adopts: adopts.clone(),
+        };
+        let brought = self.engine.bring(spec, |disk, spec| bringing.run(disk, spec)).await;
+        if !is_old && adopts.load(Ordering::Relaxed) {
+            self.openings.applied.borrow_mut().adopting.push(topic.id);
+        }
+        let (partition, (report, tally)) = brought?;
+        tally.count(&self.engine.core.stats);
+        Ok((partition, report))
+    }
+}
+
+async fn open(node: Rc<Node>, id @ (topic_id, number): Id) {
+    let (openings, (first, newest)) = (&node.openings, node.openings.images());
+    let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
+    let topic = newest.topic_by_id(topic_id).or(old).expect("a new one is waited for");
+    let brought = node.bring((topic, number), old.is_some()).await;
+    let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
+    let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
+    match brought {
+        Ok((partition, report)) => {
+            node.note_opening(&key, None);
+            raised = node.move_in(id, partition);
+            opened = report.filter(|_| pending.is_awaited).map(|report| (key, report));
+        }
+        Err(Missed::Stopped) => drop(openings.pending.borrow_mut().insert(id, Pending::default())),
+        Err(Missed::Failed(reason)) => {
+            node.note_opening(&key, Some(&reason));
+            match old {
+                Some(_) => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
+                None => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
+            }
+        }
+    }
+    match (raised, old) {
+        (Some(epoch), None) => openings.applied.borrow_mut().epochs.push((topic_id, number, epoch)),
+        (Some(epoch), Some(_)) => {
+            let opened = pending.is_awaited.then_some(opened);
+            openings.raised.borrow_mut().push(Raised { id, epoch, opened });
+            openings.has_raised.notify_one();
+        }
+        (None, _) if pending.is_awaited => node.shared.progress.done(opened),
+        (None, _) => {}
+    }
+    node.count_pending();
+    openings.running.set(openings.running.get() - 1);
+    openings.changed.notify_one();
+    pending.waiters.into_iter().for_each(|waiter| waiter(&node));
+}
+
+/// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.
+async fn raise_epochs(node: Rc<Node>) {
+    loop {
+        node.openings.has_raised.notified().await;
+        let mut raised = node.openings.raised.take();
+        let changes = raised.iter().map(|it| epoch_change(&node.shared, it.id, it.epoch));
+        let outcomes = node.change(changes.collect(), false).await;
+        let awaited = raised.iter_mut().filter_map(|it| it.opened.take());
+        awaited.for_each(|opened| node.shared.progress.done(opened));
+        if let Some(refusal) = outcomes.into_iter().find_map(Result::err) {
+            node.mention(|| format!("leader epochs can't be raised yet: {refusal}"));
+            tokio::time::sleep(RAISE_AGAIN_AFTER).await;
+            node.openings.raised.borrow_mut().append(&mut raised);
+            node.openings.has_raised.notify_one();
+        }
+    }
+}
+
+/// Retention and the cleaner ask for partitions, too.
+async fn wake_dormant(node: Rc<Node>) {
+    let config = &node.shared.config;
+    let all_ms = config.first_task_delay_ms;
+    for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
+        let left = Duration::from_millis(after_ms).saturating_sub(node.shared.started.elapsed());
+        tokio::time::sleep(left).await;
+        for topic in node.image().topics() {
+            let mut pending =
+                topic.partitions().filter(|it| node.is_pending(topic.id, *it)).peekable();
+            if pending.peek().is_some() && (is_all || node.config_of(topic).cleanup_policy.compact)
+            {
+                pending.for_each(|number| node.openings.enqueue(Urge::Upkeep, (topic.id, number)));
+                edge::give_way().await;
+            }
+        }
+    }
+}

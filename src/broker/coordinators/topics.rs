@@ -1,0 +1,49 @@
+//! The image as group coordinators see it.
+
+use std::sync::Arc;
+
+use crate::broker::authorization::decide::{Resource, Rights};
+use crate::broker::config::{self, AuthorizerConfig};
+use crate::broker::metadata::image::Image;
+use crate::coordinator::group::Topics;
+use crate::coordinator::group::request::Client;
+use crate::format::acl::Operation;
+use crate::format::kraft::ConfigResource;
+use crate::units::TopicId;
+
+#[derive(Default, Debug)]
+pub(super) struct ImageTopics {
+    pub image: Arc<Image>,
+    pub authorizer: Option<AuthorizerConfig>,
+}
+
+impl Topics for ImageTopics {
+    fn version(&self) -> u64 {
+        self.image.version
+    }
+
+    fn by_name(&self, name: &str) -> Option<(TopicId, u32)> {
+        self.image.topic(name).map(|topic| (topic.id, topic.partition_count()))
+    }
+
+    fn by_id(&self, id: TopicId) -> Option<(&str, u32)> {
+        self.image.topic_by_id(id).map(|topic| (topic.name.as_str(), topic.partition_count()))
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        Box::new(self.image.topics().map(|topic| topic.name.as_str()))
+    }
+
+    fn is_visible(&self, name: &str, Client { principal, host, .. }: &Client) -> bool {
+        let Some(config) = &self.authorizer else { return true };
+        host.trim_start_matches('/').parse().is_ok_and(|address| {
+            let rights = Rights { config, acls: self.image.acls(), principal, address };
+            rights.rule(Operation::Describe, Resource::Topic(name)).allows()
+        })
+    }
+
+    fn group_config(&self, group: &str, name: &str) -> Option<i32> {
+        let configs = self.image.settings().configs(&ConfigResource::Group(group.to_owned()))?;
+        config::group_number(name, configs.get(name)?)
+    }
+}

@@ -1,0 +1,73 @@
+//! Losses that leave no trace in a partition: whole batches at its end, gone with the page cache or
+//! with a journal. A consumer may have read them, and only a new leader epoch tells it so.
+//!
+//! A kill loses neither, and its start stays free of a write for each partition. `boot-id` tells
+//! the two apart: it names the boot of the machine in which the last server became ready.
+
+use std::path::Path;
+
+use crate::broker::files::directory::replace;
+use crate::format::loss_report::{Loss, LossKind};
+use crate::log::{Durability, JournalReplay};
+use crate::shard::losses::{LossReport, Tally};
+
+const FILE_NAME: &str = "boot-id";
+const KERNELS: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Stands in the file from the replay of a damaged journal until all epochs are raised.
+const JOURNAL_LOST: &str = "journal-lost";
+
+/// Which partitions may end earlier than they did.
+pub(crate) struct Doubt {
+    has_lost_journal: bool,
+    has_lost_cache: bool,
+    /// Of the data directory's own report.
+    pub tally: Tally,
+}
+
+impl Doubt {
+    /// Also reports the journals that could not be used.
+    pub fn of(root: &Path, was_clean: bool, replay: &JournalReplay) -> Doubt {
+        let last = read(&root.join(FILE_NAME));
+        let has_lost_journal = replay.is_lossy() || last.as_deref() == Some(JOURNAL_LOST);
+        let has_lost_cache = !was_clean && last.is_some() && last != read(Path::new(KERNELS));
+        if has_lost_journal {
+            write(root, JOURNAL_LOST);
+        } else if has_lost_cache {
+            tracing::warn!(
+                "the machine went down under the last server: partitions of the page-cache tier \
+                 may lack their newest records, and get a new leader epoch"
+            );
+        }
+        let (mut report, kind) = (LossReport::load(root), LossKind::Journal);
+        let kept = replay.journals.iter().filter_map(|it| it.kept.clone());
+        report.add(
+            kept.map(|it| Loss { kind, kept_in: Some(it), ..Loss::default() }).collect(),
+            None,
+        );
+        Doubt { has_lost_journal, has_lost_cache, tally: report.tally() }
+    }
+
+    /// Whether partitions of this tier are among them.
+    pub fn concerns(&self, tier: Durability) -> bool {
+        self.has_lost_journal || (self.has_lost_cache && tier == Durability::PageCache)
+    }
+}
+
+/// All partitions in doubt have their new epochs.
+pub(crate) fn settle(root: &Path) {
+    write(root, &read(Path::new(KERNELS)).unwrap_or_default());
+}
+
+fn read(path: &Path) -> Option<String> {
+    Some(std::fs::read_to_string(path).ok()?.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+fn write(root: &Path, word: &str) {
+    let path = root.join(FILE_NAME);
+    if read(&path).as_deref() != Some(word)
+        && let Err(error) = replace(&path, format!("{word}\n").as_bytes())
+    {
+        tracing::warn!("{error}");
+    }
+}

@@ -1,0 +1,111 @@
+//! `durable-points` while the broker runs: every shard syncs in the background and adds what it has
+//! reached.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::broker::metadata::image::Image;
+use crate::broker::node::Node;
+use crate::disk::plain::PlainDisk;
+use crate::format::durable_points::{FILE_NAME, Frame};
+use crate::format::journal::PartitionName;
+use crate::log::OpenError;
+use crate::log::points::{KeptPoints, PointFile};
+use crate::shard::now;
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The file. Writing blocks, so no shard's own thread does it.
+pub struct Points {
+    file: Mutex<PointFile>,
+    /// What it said at the start, of partitions that have not been opened.
+    found: Mutex<BTreeMap<PartitionName, KeptPoints>>,
+    is_failing: AtomicBool,
+}
+
+impl Points {
+    /// Reads it. One that can't be read counts as empty.
+    pub fn load(root: &Path) -> Points {
+        let mut file = PointFile::new(0, root.into());
+        match file.load(&mut disk()) {
+            Ok(None) => {}
+            Ok(Some(kept)) => tracing::warn!(
+                "{FILE_NAME} is damaged or of another version, and is kept as {kept}; partitions \
+                 take longer to open this time"
+            ),
+            Err(error) => tracing::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
+        }
+        let found = Mutex::new(file.points().clone());
+        Points { file: Mutex::new(file), found, is_failing: AtomicBool::new(false) }
+    }
+
+    /// The points of a partition that has not been opened.
+    pub fn found(&self, name: PartitionName) -> KeptPoints {
+        lock(&self.found).get(&name).cloned().unwrap_or_default()
+    }
+
+    /// The partition is open. With `is_short` it ends before one of its points, which other records
+    /// must never pass for.
+    ///
+    /// # Errors
+    /// The points could not be voided.
+    pub fn opened(&self, name: PartitionName, is_short: bool) -> Result<(), OpenError> {
+        if is_short {
+            lock(&self.file).write(&mut disk(), vec![(name, None)])?;
+        }
+        lock(&self.found).remove(&name);
+        Ok(())
+    }
+
+    /// Forgets the points of topics that the image lacks.
+    pub fn follow(&self, image: &Image) {
+        lock(&self.file).retain(|name| image.topic_by_id(name.topic).is_some());
+    }
+
+    fn add(&self, frames: Vec<Frame>) {
+        let written = lock(&self.file).write(&mut disk(), frames);
+        if let (false, Err(error)) =
+            (self.is_failing.swap(written.is_err(), Ordering::Relaxed), written)
+        {
+            tracing::warn!("{FILE_NAME}: {error}; until it can be written a start reads more");
+        }
+    }
+}
+
+/// The shard's task; ends with its engine.
+pub async fn keep(node: Rc<Node>) {
+    let (Some(policy), core) = (node.shared.config.sync, &node.engine.core) else { return };
+    node.served().await;
+    while !core.is_stopped() {
+        let uptime_ms =
+            u64::try_from(node.shared.started.elapsed().as_millis()).expect("an uptime");
+        core.in_turn(|logs| logs.pace(policy, uptime_ms, now()));
+        let (reached, tail) = core.in_turn(|logs| (logs.take_points(), logs.tail_bytes()));
+        write(&node, reached).await;
+        core.stats.recovery_tail_bytes.set(tail.0);
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Adds points to the file, behind those that this shard has handed in before.
+pub async fn write(node: &Node, mut frames: Vec<Frame>) {
+    let _turn = node.point_writes.lock().await;
+    let (shared, image) = (node.shared.clone(), node.image());
+    // The metadata log is read whole at every start.
+    frames.retain(|(name, _)| image.topic_by_id(name.topic).is_some());
+    if !frames.is_empty() {
+        node.engine.beside(move || shared.past().points.add(frames)).await;
+    }
+}
+
+fn disk() -> PlainDisk {
+    PlainDisk::new(usize::MAX, None)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

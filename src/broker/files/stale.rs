@@ -1,0 +1,103 @@
+//! Kafka's checkpoints go by name, and outlive the log that they speak of: its folder is removed,
+//! replaced or restored, or its topic made anew. After the next crash such a log start would remove
+//! new records, and such a recovery point vouch for them unread. So they go, durably, before the
+//! log in that place takes a record.
+
+use std::collections::HashMap;
+use std::fs;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
+use crate::broker::files::directory::DirectoryError;
+use crate::broker::node::Shared;
+use crate::format::names::{PartitionDirectory, TopicName};
+use crate::format::partition_metadata;
+use crate::units::Offset;
+
+/// The checkpoints of the start, less what has proven stale.
+pub struct Standing(Mutex<State>);
+
+struct State {
+    checkpoints: Checkpoints,
+    /// Ends of logs that the files have yet to learn.
+    unwritten: HashMap<PartitionKey, Offset>,
+}
+
+impl Standing {
+    /// As the files have them.
+    pub fn new(checkpoints: Checkpoints) -> Standing {
+        Standing(Mutex::new(State { checkpoints, unwritten: HashMap::new() }))
+    }
+
+    /// See [`Checkpoints::topics`].
+    pub fn topics(&self) -> Vec<TopicName> {
+        self.state().checkpoints.topics().cloned().collect()
+    }
+
+    /// See [`Checkpoints::recovery_point`].
+    pub fn recovery_point(&self, key: &PartitionKey) -> Option<Offset> {
+        self.state().checkpoints.recovery_point(key)
+    }
+
+    /// See [`Checkpoints::log_start`].
+    pub fn log_start(&self, key: &PartitionKey) -> Option<Offset> {
+        self.state().checkpoints.log_start(key)
+    }
+
+    /// See [`Checkpoints::first_dirty`].
+    pub fn first_dirty(&self, key: &PartitionKey) -> Option<Offset> {
+        self.state().checkpoints.first_dirty(key)
+    }
+
+    /// Whether the files have to follow.
+    fn cut(&self, key: &PartitionKey, end: Offset) -> bool {
+        let mut state = self.state();
+        if state.checkpoints.cut(key, end) {
+            state.unwritten.insert(key.clone(), end);
+        }
+        state.unwritten.contains_key(key)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait
+/// meanwhile share the next write.
+///
+/// # Errors
+/// The file that could not be replaced: the partition must not serve.
+pub fn cut(shared: &Shared, key: &PartitionKey, end: Offset) -> Result<(), DirectoryError> {
+    let standing = &shared.past().checkpoints;
+    if !standing.cut(key, end) {
+        return Ok(());
+    }
+    let _alone = shared.checkpointing.lock();
+    let ends = standing.state().unwritten.clone();
+    if ends.contains_key(key) {
+        shared.root.cut_checkpoints(&ends)?;
+        standing.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
+    }
+    Ok(())
+}
+
+/// Kafka and release 0.1.0 make a topic anew without writing checkpoints first. Their crash then
+/// leaves the namesake's `-delete` folder, and a partition younger than the checkpoint of its log
+/// start. Where a copy has mixed up the times, records before that start are readable again.
+pub fn doubt_namesakes(shared: &Shared) {
+    let (past, Some(written)) = (shared.past(), shared.root.log_starts_written()) else { return };
+    if past.was_clean {
+        return;
+    }
+    let deleted = shared.root.deleted_partitions().unwrap_or_default();
+    for it in deleted.iter().filter_map(|name| PartitionDirectory::parse(name).ok()) {
+        let name = format!("{}-{}", it.topic, it.partition);
+        let id = shared.directory.join(&name).join(partition_metadata::FILE_NAME);
+        if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
+            && past.checkpoints.cut(&(it.topic, it.partition), Offset(0))
+        {
+            tracing::info!("{name} is younger than its checkpoints, which are not used");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Certificates that are replaced in their files take effect by themselves.
+
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Duration;
+
+use crate::broker::config::{ConfigFault, HTTP_LISTENER, ServerConfig};
+use crate::security::tls::{ServerTls, SettingError};
+use crate::security::unix_seconds;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const DAY_SECONDS: i64 = 86_400;
+const WARNING_DAYS: i64 = 30;
+
+/// The TLS of the HTTP port, if it has any.
+///
+/// # Errors
+/// The first setting that can't be obeyed.
+pub fn of_http(config: &ServerConfig) -> Result<Option<Arc<ServerTls>>, ConfigFault> {
+    let settings = config.of_listener(HTTP_LISTENER);
+    let tls = config.has_https().then(|| ServerTls::load(settings.tls(true)).map(Arc::new));
+    tls.transpose().map_err(|it| settings.fault(it))
+}
+
+/// Looks after the files as long as anybody holds `tls`.
+///
+/// # Errors
+/// There is no thread.
+pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
+    let (listener, tls) = (listener.to_owned(), Arc::downgrade(tls));
+    let thread = thread::Builder::new().name("certificates".to_owned());
+    let started = thread.spawn(move || look_after(&listener, &tls)).map(drop);
+    started.map_err(|it| SettingError::new("ssl.keystore.location", format!("no thread: {it}")))
+}
+
+fn look_after(listener: &str, tls: &Weak<ServerTls>) {
+    let mut warned = None;
+    while let Some(tls) = tls.upgrade() {
+        tell(listener, tls.reload(None));
+        let days = (tls.expires() - unix_seconds()).div_euclid(DAY_SECONDS);
+        match days {
+            _ if warned.replace(days) == Some(days) => {}
+            ..0 => tracing::error!("listener {listener}: its certificate has expired"),
+            0..WARNING_DAYS => {
+                tracing::warn!(days, "listener {listener}: its certificate expires soon");
+            }
+            _ => {}
+        }
+        drop(tls);
+        thread::sleep(LOOK_EVERY);
+    }
+}
+
+pub(super) fn tell(listener: &str, outcome: Option<Result<(), SettingError>>) {
+    match outcome {
+        Some(Ok(())) => tracing::info!("listener {listener} has loaded new certificates"),
+        Some(Err(error)) => tracing::warn!("listener {listener} keeps its certificates: {error}"),
+        None => {}
+    }
+}

@@ -1,0 +1,146 @@
+//! The listeners at work: what their settings name is loaded here and kept current. All of it
+//! blocks, on files, names or an OAuth provider, so no shard calls it.
+
+pub mod certificates;
+
+pub mod jwks;
+
+pub mod mechanisms;
+
+mod limits;
+
+pub mod first_user;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::broker::config::{ConfigFault, ListenerConfig, ServerConfig};
+use crate::broker::metadata::settings::Settings;
+use crate::format::kraft_users::ScramRecord;
+use crate::net::{ConnectionLimits, Entrance};
+use crate::security::tls::ServerTls;
+use crate::units::ByteCount;
+use mechanisms::{Enabled, Verifier};
+
+/// All listeners of a broker; the default is none.
+#[derive(Default)]
+pub struct Listeners {
+    /// In the order of the settings.
+    pub all: Vec<Listener>,
+    /// Of their connections.
+    pub limits: ConnectionLimits,
+    /// The credentials of `uringlog.first.user`.
+    pub first_user: Vec<ScramRecord>,
+}
+
+/// One listener.
+pub struct Listener {
+    /// In upper case.
+    pub name: String,
+    /// What the network does for it.
+    pub entrance: Arc<Entrance>,
+    /// Empty without SASL.
+    pub mechanisms: Vec<Enabled>,
+}
+
+impl Listeners {
+    /// Reads all files that the settings name; no provider is asked yet.
+    ///
+    /// # Errors
+    /// The first setting that can't be obeyed.
+    pub fn load(config: &ServerConfig) -> Result<Listeners, ConfigFault> {
+        let all = config.listeners.iter().enumerate().map(|it| Listener::load(config, it));
+        let (all, limits) = (all.collect::<Result<_, _>>()?, ConnectionLimits::default());
+        limits.enforce(limits::rules(config, &Settings::default())?);
+        Ok(Listeners { all, limits, first_user: first_user::credentials(config)? })
+    }
+
+    /// Fetches the keys of tokens, and keeps them and the certificates current from here on.
+    ///
+    /// # Errors
+    /// A provider doesn't answer, or there is no thread.
+    pub fn watch(&self, config: &ServerConfig) -> Result<(), ConfigFault> {
+        for Listener { name, entrance, mechanisms } in &self.all {
+            let settings = config.of_listener(name);
+            if let Some(tls) = &entrance.tls {
+                certificates::watch(name, tls).map_err(|it| settings.fault(it))?;
+            }
+            for Enabled { mechanism, verifier, .. } in mechanisms {
+                if let Verifier::Tokens(jwks) = verifier {
+                    jwks.watch().map_err(|it| settings.of_mechanism(*mechanism).fault(it))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a change at run time could be followed.
+    ///
+    /// # Errors
+    /// The first setting that couldn't.
+    pub fn check(&self, before: &ServerConfig, after: &ServerConfig) -> Result<(), ConfigFault> {
+        for listener in self.all.iter().filter(|it| it.entrance.tls.is_some()) {
+            let [before, after] = [before, after].map(|it| it.of_listener(&listener.name));
+            let [old, new] = [before, after].map(|it| it.tls(!listener.mechanisms.is_empty()));
+            if old != new {
+                ServerTls::load(new).map_err(|it| after.fault(it))?;
+            }
+        }
+        limits::rules(after, &Settings::default()).map(drop)
+    }
+
+    /// Takes what was set at run time. What can't be obeyed is told, and stays as it was.
+    pub fn follow(&self, config: &ServerConfig, settings: &Settings) {
+        let (all, own) = settings.of_brokers(config.node_id);
+        for name in config.unheeded(all.keys().chain(own.keys())) {
+            tracing::warn!(
+                "{name:?} was set at run time and has no effect here; move it to the configuration \
+                 file"
+            );
+        }
+        for Listener { name, entrance, mechanisms } in &self.all {
+            if let Some(tls) = &entrance.tls {
+                let wanted = config.of_listener(name).tls(!mechanisms.is_empty());
+                certificates::tell(name, tls.reload(Some(wanted)));
+            }
+        }
+        match limits::rules(config, settings) {
+            Ok(rules) => self.limits.enforce(rules),
+            Err(fault) => tracing::warn!("the limits of connections stay as they were: {fault}"),
+        }
+    }
+
+    /// Whether any has TLS or SASL.
+    pub fn have_locks(&self) -> bool {
+        self.all.iter().any(|it| it.entrance.tls.is_some() || !it.mechanisms.is_empty())
+    }
+
+    /// Looks at the files of certificates now.
+    pub fn reload(&self) {
+        for Listener { name, entrance, .. } in &self.all {
+            certificates::tell(name, entrance.tls.as_ref().and_then(|tls| tls.reload(None)));
+        }
+    }
+}
+
+impl Listener {
+    fn load(
+        config: &ServerConfig,
+        (number, ListenerConfig { name, protocol, .. }): (usize, &ListenerConfig),
+    ) -> Result<Listener, ConfigFault> {
+        let settings = config.of_listener(name);
+        let tls = protocol.has_tls.then(|| ServerTls::load(settings.tls(protocol.has_sasl)));
+        let login_bytes_max = ByteCount(settings.number("sasl.server.max.receive.size"));
+        let span = |name| Duration::from_millis(settings.number(name));
+        let entrance = Entrance {
+            number,
+            tls: tls.transpose().map_err(|it| settings.fault(it))?.map(Arc::new),
+            login_bytes_max: protocol.has_sasl.then_some(login_bytes_max),
+            timeout: span("uringlog.login.timeout.ms"),
+            refusal_delay: span("connection.failed.authentication.delay.ms"),
+            ..Entrance::default()
+        };
+        let mechanisms = if protocol.has_sasl { mechanisms::load(settings)? } else { Vec::new() };
+        Ok(Listener { name: name.clone(), entrance: Arc::new(entrance), mechanisms })
+    }
+}

@@ -1,0 +1,15 @@
+//! What the broker knows: the image of topics and settings, and what a change of it means.
+
+pub mod errors;
+
+pub mod placement;
+
+pub mod image;
+
+pub mod settings;
+
+pub mod acls;
+
+pub mod alterations;
+
+pub mod log_levels;

@@ -1,0 +1,52 @@
+//! Which shard a partition lives on: a pure function, so that every shard answers alike.
+
+use crate::units::{PartitionId, TopicId};
+
+/// Most shards of one broker.
+pub const SHARDS_MAX: usize = 256;
+
+/// The shard that owns a partition. The partitions of one topic go round the shards, from a
+/// start that the topic's random id chooses, so that many small topics spread as well as one
+/// large one.
+///
+/// # Panics
+/// When there is no shard.
+pub fn shard_of(topic: TopicId, partition: PartitionId, shards: usize) -> usize {
+    assert!(shards > 0, "a broker has at least one shard");
+    let count = u128::try_from(shards).expect("a count fits 128 bits");
+    let start = u128::from_be_bytes(topic.0) % count;
+    let shard = (start + u128::from(partition.0)) % count;
+    usize::try_from(shard).expect("the remainder is below the number of shards")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(last: u8) -> TopicId {
+        let mut id = [0x5a; 16];
+        id[15] = last;
+        TopicId(id)
+    }
+
+    /// Pitfall H11: the partitions of a busy topic end up on one shard.
+    #[test]
+    fn partitions_of_a_topic_spread_evenly() {
+        for shards in 1..=8 {
+            let mut load = vec![0; shards];
+            for partition in 0..24 {
+                load[shard_of(topic(7), PartitionId(partition), shards)] += 1;
+            }
+            let most = load.iter().max().expect("there is a shard");
+            let least = load.iter().min().expect("there is a shard");
+            assert!(most - least <= 1, "{shards} shards: {load:?}");
+        }
+    }
+
+    #[test]
+    fn topics_of_one_partition_start_at_different_shards() {
+        let shards: std::collections::BTreeSet<usize> =
+            (0..=255).map(|id| shard_of(topic(id), PartitionId(0), 4)).collect();
+        assert_eq!(shards.len(), 4);
+    }
+}

@@ -1,0 +1,176 @@
+//! One shard's copy of what it holds in memory. No file is touched and no partition opened.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::monitor::segments::Segments;
+use crate::broker::node::Node;
+use crate::coordinator::group::progress::Progress;
+use crate::log::LogState;
+use crate::log::retention::RetentionView;
+use crate::shard::{Partition, ShardStats, Traffic, edge, now};
+use crate::units::{Offset, PartitionId, Timestamp, TopicId};
+
+/// A census lets clients have their turn after so long.
+const SLICE: Duration = Duration::from_micros(500);
+
+/// What one shard has.
+pub struct Census {
+    pub stats: ShardStats,
+    pub image: Arc<Image>,
+    pub partitions: Vec<(TopicId, PartitionId, Figures)>,
+    pub groups: Vec<Progress>,
+    /// Coordinators whose groups are missing above.
+    pub coordinators_loading: usize,
+    /// How often a client lacked a right.
+    pub denials: u64,
+}
+
+/// What a partition does; the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum State {
+    Offline,
+    ReadOnly,
+    /// Its shard doesn't answer.
+    Unknown,
+    /// Nobody has needed it since the start, or it waits for its recovery.
+    Unopened,
+    Serving,
+}
+
+/// What is known of a partition.
+pub struct Figures {
+    pub state: State,
+    /// Why it doesn't serve.
+    pub cause: Option<String>,
+    pub log_start: Option<Offset>,
+    pub high_watermark: Option<Offset>,
+    pub bytes: Option<u64>,
+    pub segments: Option<Segments>,
+    pub traffic: Traffic,
+}
+
+impl State {
+    pub const ALL: [State; 5] =
+        [State::Serving, State::Unopened, State::ReadOnly, State::Offline, State::Unknown];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Offline => "offline",
+            State::ReadOnly => "read_only",
+            State::Unknown => "unknown",
+            State::Unopened => "unopened",
+            State::Serving => "serving",
+        }
+    }
+
+    pub fn has_failed(self) -> bool {
+        matches!(self, State::Offline | State::ReadOnly)
+    }
+}
+
+impl Figures {
+    pub const NONE: Figures = Figures {
+        state: State::Unknown,
+        cause: None,
+        log_start: None,
+        high_watermark: None,
+        bytes: None,
+        segments: None,
+        traffic: Traffic { records_in: 0, bytes_in: 0, bytes_out: 0 },
+    };
+}
+
+/// Runs on the shard.
+pub async fn take(node: &Node) -> Census {
+    let (image, now, mut pace) = (node.image(), now(), Pace(Instant::now() + SLICE));
+    let stats = node.engine.stats().with_post(&node.peers.post);
+    let (groups, coordinators_loading) = groups(node, &mut pace).await;
+    let mut partitions = Vec::new();
+    for topic in image.topics() {
+        let is_own = |number: &PartitionId| node.home_of(topic.id, *number).shard == node.shard;
+        for number in topic.partitions().filter(is_own) {
+            let figures = match node.open_partition(topic.id, number) {
+                Some(partition) => of_open(&partition, now),
+                None => of_closed(node, topic, number),
+            };
+            partitions.push((topic.id, number, figures));
+            pace.keep().await;
+        }
+    }
+    Census {
+        stats,
+        image,
+        partitions,
+        groups,
+        coordinators_loading,
+        denials: node.denials.borrow().total,
+    }
+}
+
+async fn groups(node: &Node, pace: &mut Pace) -> (Vec<Progress>, usize) {
+    let (store, mut groups, mut loading) = (&node.coordinators.groups, Vec::new(), 0);
+    for id in store.partitions() {
+        loading += usize::from(store.look(id, |_| ()).is_none());
+        let mut last = None::<Arc<str>>;
+        while let Some(next) = store.look(id, |it| it.progress_after(last.as_deref())).flatten() {
+            last = Some(next.group.clone());
+            groups.push(next);
+            pace.keep().await;
+        }
+    }
+    (groups, loading)
+}
+
+fn of_open(partition: &Partition, now: Timestamp) -> Figures {
+    let log = partition.cell.log();
+    let (state, cause) = match log.state() {
+        LogState::Serving => (State::Serving, None),
+        LogState::ReadOnly(cause) => (State::ReadOnly, Some(cause.to_string())),
+        LogState::Offline(cause) => (State::Offline, Some(cause.to_string())),
+    };
+    let (log_start, high_watermark) = (log.cursors().log_start, log.cursors().high_watermark);
+    let segments = &Vec::from_iter(log.segments());
+    let segments =
+        Segments::of(RetentionView { segments, high_watermark, log_start }, log.config(), now);
+    Figures {
+        state,
+        cause,
+        log_start: Some(log_start),
+        high_watermark: Some(high_watermark),
+        bytes: Some(segments.all.bytes),
+        segments: Some(segments),
+        traffic: partition.cell.meter.read(),
+    }
+}
+
+fn of_closed(node: &Node, topic: &Topic, number: PartitionId) -> Figures {
+    if node.image().topic_by_id(topic.id).is_none() {
+        // Deleted during this census.
+        return Figures::NONE;
+    }
+    let (key, past) = ((topic.name.clone(), number), node.shared.past());
+    if node.is_pending(topic.id, number) {
+        // A clean stop leaves the recovery point at the end.
+        let high_watermark = past.checkpoints.recovery_point(&key).filter(|_| past.was_clean);
+        let log_start = past.checkpoints.log_start(&key).or(high_watermark.filter(|it| it.0 == 0));
+        return Figures { state: State::Unopened, log_start, high_watermark, ..Figures::NONE };
+    }
+    let cause = node.unopened(&key);
+    Figures { state: State::Offline, cause, ..Figures::NONE }
+}
+
+/// When the slice ends.
+struct Pace(Instant);
+
+impl Pace {
+    async fn keep(&mut self) {
+        let paused = Instant::now();
+        if self.0 <= paused {
+            edge::give_way().await;
+            // Slices grow with the turns between them: a busy shard must not pass for a hung one.
+            self.0 = Instant::now() + SLICE.max(paused.elapsed() / 4);
+        }
+    }
+}

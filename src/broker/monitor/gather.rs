@@ -1,0 +1,128 @@
+//! Asking all shards at once, without depending on any of them.
+//!
+//! A shard that hangs costs one survey its patience. It is not asked again until it has answered,
+//! so later surveys are quick and its mailbox doesn't fill.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Mutex, oneshot};
+
+use crate::broker::mail::ShardOrder;
+use crate::broker::monitor::census::{self, Census};
+use crate::broker::monitor::host::Host;
+use crate::broker::monitor::survey::{Shard, Survey};
+use crate::broker::node::{Node, Shared};
+use crate::shard::{Mailbox, ShardStats, edge, now};
+use crate::units::Timestamp;
+
+/// Well within the 10 s that Prometheus waits.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Asks the shards how they are; cheap to clone, usable from any thread.
+#[derive(Clone)]
+pub struct Monitor {
+    pub(super) shared: Arc<Shared>,
+    shards: Vec<Mailbox<ShardOrder>>,
+    started: Timestamp,
+    asking: Arc<Mutex<Asking>>,
+}
+
+struct Asking {
+    shards: Vec<Source<Arc<Census>>>,
+    host: Source<Host>,
+    newest: Option<Arc<Survey>>,
+}
+
+/// Somebody who is asked one question at a time.
+struct Source<T> {
+    /// The answer to come, and until when it is waited for.
+    owed: Option<(oneshot::Receiver<T>, Instant)>,
+    last: Option<T>,
+}
+
+impl Monitor {
+    pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Monitor {
+        let sources = shards.iter().map(|_| Source::new()).collect();
+        let asking = Asking { shards: sources, host: Source::new(), newest: None };
+        let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
+        let started = Timestamp(now().0 - uptime_ms);
+        Monitor { shared, shards, started, asking: Arc::new(Mutex::new(asking)) }
+    }
+
+    /// Counters and histograms of every shard; `None` when one has stopped.
+    pub async fn stats(&self) -> Option<Vec<ShardStats>> {
+        let mut all = Vec::with_capacity(self.shards.len());
+        for shard in &self.shards {
+            let (answer, answered) = oneshot::channel();
+            shard.send(ShardOrder::Stats { answer }).await.ok()?;
+            all.push(answered.await.ok()?);
+        }
+        Some(all)
+    }
+
+    /// A survey that is no older than this call. Callers that queue up share one.
+    pub(super) async fn survey(&self) -> Arc<Survey> {
+        let wanted = Instant::now();
+        let asking = &mut *self.asking.lock().await;
+        if let Some(newest) = asking.newest.as_ref().filter(|it| wanted < it.asked) {
+            return newest.clone();
+        }
+        // Late answers, and those to a caller who has left.
+        asking.answers().await;
+        let asked = Instant::now();
+        for (source, shard) in asking.shards.iter_mut().zip(&self.shards) {
+            source.ask(|answer| shard.offer(order(answer)));
+        }
+        asking.host.ask(|answer| {
+            let directory = self.shared.directory.clone();
+            // A file system may hang too. Without a thread the answer is dropped, which says so.
+            let thread = std::thread::Builder::new().name("host".to_owned());
+            drop(thread.spawn(move || answer.send(Host::read(&directory))));
+        });
+        let (shards, host) = asking.answers().await;
+        let (started, shared) = (self.started, self.shared.clone());
+        asking.newest.insert(Arc::new(Survey { asked, started, shared, shards, host })).clone()
+    }
+}
+
+fn order(answer: oneshot::Sender<Arc<Census>>) -> ShardOrder {
+    ShardOrder::Look(Box::new(|node: &Rc<Node>| {
+        let node = node.clone();
+        edge::spawn(async move { drop(answer.send(Arc::new(census::take(&node).await))) });
+    }))
+}
+
+impl Asking {
+    async fn answers(&mut self) -> (Vec<Shard>, Host) {
+        let mut shards = Vec::new();
+        for source in &mut self.shards {
+            shards.push(Shard { is_up: source.answers().await, census: source.last.clone() });
+        }
+        let is_fresh = self.host.answers().await;
+        (shards, self.host.last.filter(|_| is_fresh).unwrap_or_default())
+    }
+}
+
+impl<T> Source<T> {
+    fn new() -> Source<T> {
+        Source { owed: None, last: None }
+    }
+
+    fn ask(&mut self, question: impl FnOnce(oneshot::Sender<T>)) {
+        if self.owed.is_none() {
+            let (answer, answered) = oneshot::channel();
+            question(answer);
+            self.owed = Some((answered, Instant::now() + PATIENCE));
+        }
+    }
+
+    /// Waits for what is owed; whether it came.
+    async fn answers(&mut self) -> bool {
+        let Some((owed, until)) = &mut self.owed else { return false };
+        let Ok(answer) = tokio::time::timeout_at((*until).into(), owed).await else { return false };
+        self.owed = None;
+        answer.map(|answer| self.last = Some(answer)).is_ok()
+    }
+}

@@ -1,0 +1,49 @@
+//! What the system says of the data directory and of the process. Asking may block.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::units::u64_of;
+
+/// `None` for what the system doesn't tell: a sandbox may lack `/proc`.
+#[derive(Clone, Copy, Default)]
+pub struct Host {
+    pub disk_bytes: Option<u64>,
+    /// What an ordinary user may still fill.
+    pub disk_free_bytes: Option<u64>,
+    pub cpu: Option<Duration>,
+    pub resident_bytes: Option<u64>,
+    pub descriptors: Option<u64>,
+    pub descriptors_max: Option<u64>,
+}
+
+impl Host {
+    pub fn read(directory: &Path) -> Host {
+        let disk = rustix::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
+        Host {
+            disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
+            disk_free_bytes: disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
+            cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
+            resident_bytes: resident_pages().map(|it| it * u64_of(rustix::param::page_size())),
+            descriptors: descriptors(),
+            descriptors_max: getrlimit(Resource::Nofile).current,
+        }
+    }
+}
+
+fn resident_pages() -> Option<u64> {
+    fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()
+}
+
+fn descriptors() -> Option<u64> {
+    const OPEN: &str = "/proc/self/fd";
+    // From Linux 6.2 on the size is the count, which spares listing three files a partition.
+    match fs::metadata(OPEN).ok()?.len() {
+        0 => Some(u64_of(fs::read_dir(OPEN).ok()?.count())),
+        count => Some(count),
+    }
+}

@@ -1,0 +1,90 @@
+//! The whole broker at one moment: the censuses of all shards, joined by topic.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::broker::metadata::image::Topic;
+use crate::broker::monitor::census::{Census, Figures, State};
+use crate::broker::monitor::host::Host;
+use crate::broker::node::Shared;
+use crate::units::{PartitionId, Timestamp, usize_of};
+
+/// What the shards and the host have said.
+pub struct Survey {
+    /// When they were asked.
+    pub asked: Instant,
+    pub started: Timestamp,
+    pub shared: Arc<Shared>,
+    pub shards: Vec<Shard>,
+    pub host: Host,
+}
+
+/// What a shard has said.
+pub struct Shard {
+    pub is_up: bool,
+    /// Its last one, if it is not up: a topic's counter that lost a shard's part would look to
+    /// Prometheus as if it had been reset.
+    pub census: Option<Arc<Census>>,
+}
+
+/// A partition in a survey.
+#[derive(Clone, Copy)]
+pub struct Row<'a> {
+    pub topic: &'a Topic,
+    pub number: PartitionId,
+    /// Unknown, whatever the figures say, when they are old.
+    pub state: State,
+    pub figures: &'a Figures,
+}
+
+/// Each topic by name, with all its partitions by number.
+pub type Topics<'a> = BTreeMap<&'a str, Vec<Row<'a>>>;
+
+impl Survey {
+    /// Each with the number of its shard, and whether it is of now.
+    pub fn censuses(&self) -> impl Iterator<Item = (usize, bool, &Census)> {
+        let shards = self.shards.iter().enumerate();
+        shards.filter_map(|(at, it)| Some((at, it.is_up, it.census.as_deref()?)))
+    }
+
+    pub fn topics(&self) -> Topics<'_> {
+        let image = self.censuses().map(|(.., it)| &it.image).max_by_key(|it| it.version);
+        let mut by_id = HashMap::new();
+        for topic in image.into_iter().flat_map(|image| image.topics()) {
+            let row =
+                |number| Row { topic, number, state: State::Unknown, figures: &Figures::NONE };
+            let rows = Vec::from_iter(topic.partitions().map(row));
+            by_id.insert(topic.id, (topic.name.as_str(), rows));
+        }
+        for (_, is_up, census) in self.censuses() {
+            for (id, number, figures) in &census.partitions {
+                let at = usize_of(number.0.into());
+                let Some(row) = by_id.get_mut(id).and_then(|it| it.1.get_mut(at)) else { continue };
+                row.figures = figures;
+                row.state = if is_up { figures.state } else { State::Unknown };
+            }
+        }
+        by_id.into_values().collect()
+    }
+
+    /// A counter of all shards together.
+    pub fn count(&self, name: &str) -> u64 {
+        self.censuses().filter_map(|(.., it)| it.stats.count(name)).sum()
+    }
+
+    /// One that moves is opened on one shard and closed on another, so only the sum has a meaning.
+    pub fn connections(&self) -> u64 {
+        self.count("connections_opened").saturating_sub(self.count("connections_closed"))
+    }
+
+    pub fn coordinators_loading(&self) -> usize {
+        self.censuses().map(|(.., it)| it.coordinators_loading).sum()
+    }
+}
+
+/// Their size together; `None` while a part is yet to be learnt, or a restart would look like a
+/// loss. One that can't be opened never will, and counts as nothing.
+pub fn bytes_of<'a>(rows: impl IntoIterator<Item = &'a Row<'a>>) -> Option<u64> {
+    rows.into_iter().map(|row| row.figures.bytes.or(row.state.has_failed().then_some(0))).sum()
+}

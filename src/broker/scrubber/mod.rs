@@ -1,0 +1,184 @@
+//! The scrubber: a thread that slowly reads all sealed segments from the device, pass after pass.
+//!
+//! It opens their files by itself, for reading only. A shard is asked once for each segment, and
+//! hears of what is found.
+
+mod bookmark;
+mod segment;
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::broker::control::controller::epoch_change;
+use crate::broker::mail::ShardOrder;
+use crate::broker::metadata::placement::shard_of;
+use crate::broker::node::{Node, Shared};
+use crate::format::loss_report::{Loss, LossKind};
+use crate::log::SegmentInfo;
+use crate::shard::losses::LossReport;
+use crate::shard::{Mailbox, edge};
+use crate::units::{ByteCount, Offset, PartitionId, TopicId};
+use bookmark::Bookmark;
+use segment::Finding;
+
+/// A read counts as at least this much, so that the rate bounds seeks as well.
+const READ_BYTES_MIN: u64 = 64 << 10;
+
+/// How often it asks for a partition that is not open yet.
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+type Id = (TopicId, PartitionId);
+
+/// A segment to check.
+struct Target {
+    directory: Arc<Path>,
+    segment: SegmentInfo,
+    is_compacted: bool,
+}
+
+/// Its methods return `None` when the broker stops.
+struct Scrubber {
+    shared: Arc<Shared>,
+    shards: Vec<Mailbox<ShardOrder>>,
+    stopped: Receiver<()>,
+    /// Bytes that the metrics have yet to count.
+    read: Cell<u64>,
+}
+
+/// The thread; ends when the sender of `stopped` goes.
+pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>, stopped: Receiver<()>) {
+    let scrubber = Scrubber { shared, shards, stopped, read: Cell::new(0) };
+    let config = &scrubber.shared.config;
+    if scrubber.pause(Duration::from_millis(config.first_task_delay_ms)).is_some() {
+        let mut bookmark = Bookmark::load(scrubber.shared.root.path());
+        while scrubber.pass(&mut bookmark).is_some() {}
+        bookmark.save();
+    }
+}
+
+impl Scrubber {
+    /// From the bookmark to the last partition, and the pause behind that.
+    fn pass(&self, bookmark: &mut Bookmark) -> Option<()> {
+        let (began, first) = (Instant::now(), bookmark.place().cloned());
+        for topic in self.ask(0, |node| node.image())?.topics() {
+            for partition in topic.partitions() {
+                let (key, id) = ((topic.name.clone(), partition), (topic.id, partition));
+                let mut from = match &first {
+                    Some((marked, _)) if key < *marked => continue,
+                    Some((marked, offset)) if key == *marked => *offset,
+                    _ => Offset(0),
+                };
+                // A partition may grow faster than it is read.
+                let end = self.end_of(id)?;
+                while let Some(target) = self.next(id, from)?.filter(|it| it.segment.base < end) {
+                    bookmark.set(Some((key.clone(), from)));
+                    let admit = |bytes| self.admit(bytes);
+                    segment::check(&target, &admit, &mut |it| _ = self.tell(id, &target, it));
+                    self.pause(Duration::ZERO)?;
+                    from = target.segment.next_base;
+                }
+            }
+        }
+        bookmark.set(None);
+        bookmark.save();
+        self.ask(0, |node| node.engine.core.stats.scrub_passes.add(1))?;
+        // Nothing says how long ago the part before a bookmark was read.
+        let interval_ms = if first.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
+        self.pause(Duration::from_millis(interval_ms).saturating_sub(began.elapsed()))
+    }
+
+    /// Where a partition ends, once somebody else has opened it.
+    fn end_of(&self, id @ (topic, number): Id) -> Option<Offset> {
+        loop {
+            let end = self.ask(self.shard_of(id), move |node| {
+                let end = node.open_partition(topic, number).map(|it| it.cursors().log_end);
+                (!node.is_pending(topic, number)).then(|| end.unwrap_or_default())
+            })?;
+            match end {
+                Some(end) => return Some(end),
+                None => self.pause(ASK_EVERY)?,
+            }
+        }
+    }
+
+    fn next(&self, id: Id, from: Offset) -> Option<Option<Target>> {
+        let read = self.read.take();
+        self.ask(self.shard_of(id), move |node| {
+            node.engine.core.stats.scrub_bytes.add(read);
+            let partition = node.open_partition(id.0, id.1)?;
+            let log = partition.cell.log();
+            Some(Target {
+                directory: log.directory().clone(),
+                segment: log.resting_segment(from)?,
+                is_compacted: log.config().cleanup_policy.compact || log.first_dirty().is_some(),
+            })
+        })
+    }
+
+    /// Hides and reports a finding, unless retention or the cleaner has been at the segment.
+    fn tell(&self, id: Id, target: &Target, Finding { flaw, loss }: Finding) -> Option<()> {
+        // A read that the stop has cancelled shows nothing.
+        self.pause(Duration::ZERO)?;
+        let (shard, segment, kind) = (self.shard_of(id), target.segment, loss.kind);
+        let epoch = self.ask(shard, move |node| {
+            let partition = node.open_partition(id.0, id.1)?;
+            let mut log = partition.cell.log_mut();
+            log.resting_segment(segment.base).filter(|it| *it == segment)?;
+            // A read error may pass. Consumers wait at it, and skip nothing that may come back.
+            if kind == LossKind::Damaged {
+                log.hide(flaw);
+            }
+            Some(log.leader_epoch())
+        })??;
+        let mut report = LossReport::load(&target.directory);
+        let explains = |it: &Loss| kind == LossKind::Missing && it.from == loss.from;
+        if !report.losses().any(|it| *it == loss || explains(it)) {
+            report.add(vec![loss], Some(epoch));
+        }
+        let (tally, raised) = (report.tally(), report.epoch().filter(|it| epoch < *it));
+        self.ask(shard, move |node| {
+            tally.count(&node.engine.core.stats);
+            let changes = Vec::from_iter(raised.map(|it| epoch_change(&node.shared, id, it)));
+            let node = node.clone();
+            edge::spawn(async move {
+                if let Some(Err(refusal)) = node.change(changes, false).await.pop() {
+                    tracing::warn!("a leader epoch is raised by the next pass only: {refusal}");
+                }
+            });
+        })
+    }
+
+    /// Waits as long as a read may take of the rate.
+    fn admit(&self, bytes: ByteCount) -> bool {
+        self.read.set(self.read.get() + bytes.0);
+        let rate = self.shared.config.scrub_bytes_per_second;
+        self.pause(Duration::from_micros(bytes.0.max(READ_BYTES_MIN) * 1_000_000 / rate)).is_some()
+    }
+
+    fn pause(&self, time: Duration) -> Option<()> {
+        let is_over = self.stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+        (is_over && !self.shared.is_stopping.load(Ordering::Relaxed)).then_some(())
+    }
+
+    fn shard_of(&self, (topic, partition): Id) -> usize {
+        shard_of(topic, partition, self.shards.len())
+    }
+
+    fn ask<T: Send + 'static>(
+        &self,
+        shard: usize,
+        look: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        let order = ShardOrder::Look(Box::new(move |node| drop(answer.send(look(node)))));
+        self.shards[shard].send_blocking(order).ok()?;
+        answered.blocking_recv().ok()
+    }
+}

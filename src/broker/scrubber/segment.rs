@@ -1,0 +1,156 @@
+//! What is wrong with one segment's `.log`.
+
+use super::Target;
+use crate::disk::DiskError;
+use crate::disk::uncached::Uncached;
+use crate::format::loss_report::{Extent, Loss, LossKind};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::log::flaws::{Boundary, Flaw};
+use crate::log::recovery::Scrub;
+use crate::log::{OpenError, SegmentInfo};
+use crate::shard::losses::is_whole;
+use crate::units::{ByteCount, Position};
+
+/// The last finding of so many covers the rest of its segment.
+const FLAWS_MAX: usize = 256;
+
+/// How far it skips after a read error; twice as far after each further one.
+const SKIP_BYTES: u64 = 256 << 10;
+
+pub struct Finding {
+    pub flaw: Flaw,
+    pub loss: Loss,
+}
+
+/// Reads the segment and tells of each finding at once. A passing error ends the check.
+pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn FnMut(Finding)) {
+    let SegmentInfo { base: segment, size, next_base, .. } = target.segment;
+    let start = Boundary { at: Position(0), offset: segment };
+    let end = Boundary { at: Position(size.0), offset: next_base };
+    let path = target.directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
+    let opened = Uncached::open(&path, admit);
+    let segment_bytes = opened.as_ref().ok().map(|(_, length)| *length);
+    let mut found = |kind, from: Boundary, to: Boundary| {
+        let flaw = Flaw { segment, from, to };
+        // One bad reading may be the fault of a cable or of memory.
+        if kind == LossKind::Missing || !is_whole(&target.directory, flaw, admit) {
+            let extent = Some(Extent { segment, at: from.at, bytes: to.at - from.at });
+            let (from, to) = (Some(from.offset), Some(to.offset));
+            tell(Finding {
+                flaw,
+                loss: Loss { kind, from, to, extent, segment_bytes, kept_in: None },
+            });
+        }
+    };
+    let (mut file, length) = match opened {
+        Ok(opened) => opened,
+        Err(error) if is_passing(error) => return,
+        Err(_) => return found(LossKind::Unreadable, start, end),
+    };
+    let file_end = Position(length.min(size).0);
+    let mut scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
+    for count in 1..=FLAWS_MAX {
+        let passed = scrub.pass_good();
+        let from = scrub.reached;
+        if passed == Ok(true) && file_end == end.at {
+            break;
+        }
+        let outcome = passed.and_then(|_| scrub.pass_bad());
+        let Some(kind) = pass_errors(outcome, &mut scrub) else { return };
+        if count == FLAWS_MAX || scrub.reached.at == file_end {
+            return found(kind, from, end);
+        }
+        found(kind, from, scrub.reached);
+    }
+    // Gaps elsewhere, or nothing left at all, show a topic that was compacted once.
+    let is_dense = !target.is_compacted && !scrub.has_gaps && 0 < size.0;
+    if is_dense && scrub.reached.offset < next_base {
+        found(LossKind::Missing, scrub.reached, end);
+    }
+}
+
+/// Goes on behind what can't be read, and says what the scrub has passed.
+fn pass_errors(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Option<LossKind> {
+    let (mut kind, mut skip) = (LossKind::Damaged, SKIP_BYTES);
+    while let Err(error) = outcome {
+        if matches!(error, OpenError::Disk { error, .. } if is_passing(error)) {
+            return None;
+        }
+        outcome = scrub.search_from(scrub.reached.at + ByteCount(skip));
+        (kind, skip) = (LossKind::Unreadable, 2 * skip);
+    }
+    Some(kind)
+}
+
+fn is_passing(error: DiskError) -> bool {
+    matches!(error, DiskError::Transient(_) | DiskError::TooManyFiles(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::batch::Codec;
+    use crate::format::record::{BatchBuilder, NewRecord};
+    use crate::units::{Offset, Timestamp, byte_count, u64_of};
+
+    /// Two records.
+    fn batch(base: u64, value: &[u8]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(&NewRecord::value(Timestamp(1), value));
+        builder.push(&NewRecord::value(Timestamp(1), b""));
+        [&base.to_be_bytes(), &builder.build().as_bytes()[8..]].concat()
+    }
+
+    fn segment(bases: &[u64]) -> Vec<u8> {
+        bases.iter().flat_map(|base| batch(*base, b"value")).collect()
+    }
+
+    /// Of a segment with the offsets 0 to 7 that should have `size` bytes.
+    fn findings(bytes: &[u8], size: usize) -> Vec<(LossKind, u64, u64)> {
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let directory = directory.expect("a temporary directory");
+        std::fs::write(directory.path().join("00000000000000000000.log"), bytes).expect("room");
+        let segment = SegmentInfo {
+            base: Offset(0),
+            size: byte_count(size),
+            largest_timestamp: Timestamp(1),
+            modified_ms: 0,
+            next_base: Offset(8),
+        };
+        let target = Target { directory: directory.path().into(), segment, is_compacted: false };
+        let mut found = Vec::new();
+        check(&target, &|_| true, &mut |Finding { flaw, loss }| {
+            found.push((loss.kind, flaw.from.offset.0, flaw.to.offset.0));
+        });
+        found
+    }
+
+    #[test]
+    fn any_flipped_bit_costs_its_batch_and_any_cut_what_follows() {
+        let whole = segment(&[0, 2, 4, 6]);
+        let (size, batch_bytes) = (whole.len(), whole.len() / 4);
+        for at in 0..size {
+            let first = u64_of(at / batch_bytes * 2);
+            assert_eq!(findings(&whole[..at], size), [(LossKind::Damaged, first, 8)], "{at}");
+            // Nothing tells a wrong leader epoch.
+            for bit in (0..8).filter(|_| !(12..16).contains(&(at % batch_bytes))) {
+                let mut bytes = whole.clone();
+                bytes[at] ^= 1 << bit;
+                let found = findings(&bytes, size);
+                assert_eq!(found, [(LossKind::Damaged, first, first + 2)], "{at}, bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn gaps_of_compaction_are_no_finding_and_a_batch_in_a_record_is_no_batch() {
+        let of = |bytes: Vec<u8>| findings(&bytes, bytes.len());
+        assert_eq!(of(segment(&[0, 2, 4, 6])), []);
+        assert_eq!(of(segment(&[1, 5])), []);
+        assert_eq!(of(segment(&[0, 2])), [(LossKind::Missing, 4, 8)]);
+        assert_eq!(of(segment(&[0, 2, 2, 4, 6])), [(LossKind::Damaged, 4, 4)]);
+        let mut nested = [batch(0, &batch(1, b"inner")), segment(&[2, 4, 6])].concat();
+        nested[30] ^= 1;
+        assert_eq!(of(nested), [(LossKind::Damaged, 0, 2)]);
+    }
+}

@@ -1,0 +1,145 @@
+//! The control thread: checkpoint files and the directories of deleted partitions.
+//!
+//! Its own thread and plain blocking calls: none of this may make a shard wait, and nothing waits
+//! for it.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::broker::config::TopicConfigs;
+use crate::broker::files::directory::{DirectoryError, PartitionReport};
+use crate::broker::files::sweep::Sweep;
+use crate::broker::mail::ShardOrder;
+use crate::broker::metadata::image::Overrides;
+use crate::broker::node::Shared;
+use crate::broker::scrubber;
+use crate::shard::Mailbox;
+
+/// How often the thread looks whether something is due, at most.
+const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
+
+/// And at least.
+const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
+
+/// The running thread, and the scrubber's.
+pub struct Chores {
+    stops: Vec<mpsc::Sender<()>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Chores {
+    /// Has the thread end when it is done with what it is at.
+    pub fn order_stop(&mut self) {
+        self.stops.clear();
+    }
+
+    /// Ends the thread and waits for it.
+    pub fn stop(mut self) {
+        self.order_stop();
+        // It ends by itself; a panic in it has been reported by then.
+        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+}
+
+/// Starts the thread.
+pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
+    let config = &shared.config;
+    // All are written together: they are small, and agree with each other then.
+    let checkpoint_ms = config
+        .recovery_point_checkpoint_ms
+        .min(config.log_start_checkpoint_ms)
+        .min(config.high_watermark_checkpoint_ms);
+    let (stop, stopped) = mpsc::channel();
+    let mut worker = Worker {
+        shared: shared.clone(),
+        shards: shards.clone(),
+        checkpoint_ms,
+        delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
+        checkpointed_ms: 0,
+        sweep: Sweep::default(),
+        stopped,
+    };
+    let every = Duration::from_millis(checkpoint_ms).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
+    let thread = std::thread::Builder::new()
+        .name("control".to_owned())
+        .spawn(move || {
+            // Not by the wall clock, which may be set back.
+            let started = Instant::now();
+            while matches!(worker.stopped.recv_timeout(every), Err(RecvTimeoutError::Timeout)) {
+                worker.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
+            }
+        })
+        .expect("a broker that has its shards gets one thread more");
+    let mut chores = Chores { stops: vec![stop], threads: vec![thread] };
+    if 0 < config.scrub_bytes_per_second {
+        let (shared, (stop, stopped)) = (shared.clone(), mpsc::channel());
+        let thread = std::thread::Builder::new().name("scrubber".to_owned());
+        match thread.spawn(move || scrubber::run(shared, shards, stopped)) {
+            Ok(thread) => chores.threads.push(thread),
+            Err(error) => tracing::warn!("there is no thread for the scrubber: {error}"),
+        }
+        chores.stops.push(stop);
+    }
+    chores
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    shards: Vec<Mailbox<ShardOrder>>,
+    checkpoint_ms: u64,
+    delete_delay_ms: u64,
+    checkpointed_ms: u64,
+    sweep: Sweep,
+    /// Its sender goes when the thread is to end.
+    stopped: mpsc::Receiver<()>,
+}
+
+impl Worker {
+    /// Does what is due, so long after the start. A failure is said and tried again the next time.
+    fn look(&mut self, uptime_ms: u64) {
+        if let Err(error) = self.sweep_deleted(uptime_ms) {
+            tracing::warn!("removing deleted partitions: {error}");
+        }
+        if uptime_ms - self.checkpointed_ms < self.checkpoint_ms {
+            return;
+        }
+        self.checkpointed_ms = uptime_ms;
+        if let Some(Err(error)) = checkpoint(&self.shared, &self.shards) {
+            tracing::warn!("writing checkpoints: {error}");
+        }
+    }
+
+    fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {
+        let names = self.shared.root.deleted_partitions()?;
+        for name in self.sweep.due(&names, uptime_ms, self.delete_delay_ms) {
+            // A deleted topic may be large; what is left of it goes after the next start.
+            if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
+                return Ok(());
+            }
+            self.shared.root.remove_deleted(&name)?;
+            tracing::info!("{name} is removed");
+        }
+        Ok(())
+    }
+}
+
+/// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
+/// partitions would make them recover from the start.
+pub fn checkpoint(
+    shared: &Shared,
+    shards: &[Mailbox<ShardOrder>],
+) -> Option<Result<(), DirectoryError>> {
+    let _alone = shared.checkpointing.lock();
+    let mut all = Vec::new();
+    for shard in shards {
+        let (answer, answered) = oneshot::channel();
+        shard.send_blocking(ShardOrder::Report { answer }).ok()?;
+        all.extend(answered.blocking_recv().ok()?);
+    }
+    all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
+    Some(shared.root.write_checkpoints(&all))
+}

@@ -1,0 +1,226 @@
+//! The threads of the shards, from their start to their end.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+
+use tokio::sync::{Barrier, Notify, oneshot};
+
+use crate::broker::config::ServerConfig;
+use crate::broker::control::controller::{Controller, ControllerError};
+use crate::broker::control::{apply, openings};
+use crate::broker::files::{capacity, points};
+use crate::broker::mail::{Closed, ControllerOrder, ShardOrder};
+use crate::broker::node::{Node, Shared};
+use crate::broker::peers::{self, Letter};
+use crate::broker::start::cores::{self, Claim};
+use crate::broker::start::server::{Chosen, StartError};
+use crate::disk::faults::FaultHook;
+use crate::net::{self, Arrivals, NetworkOptions};
+use crate::ring::RingOptions;
+use crate::shard::{
+    Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, Post, ThreadOptions, edge,
+    start_thread,
+};
+use crate::units::usize_of;
+
+/// The shards of a broker.
+pub(super) struct Shards {
+    pub mailboxes: Vec<Mailbox<ShardOrder>>,
+    pub claims: Vec<Claim>,
+    threads: Vec<JoinHandle<io::Result<Result<Closed, EngineError>>>>,
+}
+
+/// What the shards start with.
+pub(super) struct Starting {
+    pub chosen: Chosen,
+    pub arrivals: Vec<Arrivals>,
+    pub faults: Option<FaultHook>,
+}
+
+/// What one shard's thread starts with.
+struct ShardStart {
+    shard: usize,
+    shared: Arc<Shared>,
+    engine: EngineOptions,
+    arrivals: Arrivals,
+    inbox: Inbox<ShardOrder>,
+    controller: Mailbox<ControllerOrder>,
+    /// Shard 0 only.
+    control: Option<Control>,
+    /// Passed when no shard has a connection any more.
+    deserted: Arc<Barrier>,
+}
+
+/// What the controller starts with.
+struct Control {
+    orders: Inbox<ControllerOrder>,
+    shards: Vec<Mailbox<ShardOrder>>,
+    /// Tells when the directory may be used.
+    replayed: oneshot::Receiver<()>,
+    /// Told when all shards serve.
+    opened: mpsc::Sender<Result<(), ControllerError>>,
+}
+
+impl Shards {
+    /// Starts them and waits until all serve. They answer what needs no topic while `replay` makes
+    /// the directory ready, and a journal for each shard or for none.
+    ///
+    /// # Errors
+    /// The reason; none is left running.
+    pub fn start(
+        shared: &Arc<Shared>,
+        starting: Starting,
+        replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
+    ) -> Result<Shards, StartError> {
+        let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
+            (0..shared.shards).map(|_| Mailbox::new()).unzip();
+        let ((controller, orders), (opened, outcome)) = (Mailbox::new(), mpsc::channel());
+        let (has_replayed, replayed) = oneshot::channel();
+        let mut control = Some(Control { orders, replayed, shards: mailboxes.clone(), opened });
+        let mut shards =
+            Shards { mailboxes, claims: cores::claim(shared.shards), threads: Vec::new() };
+        let Starting { chosen, arrivals, faults } = starting;
+        let engine = engine_options(shared, chosen, faults);
+        let deserted = Arc::new(Barrier::new(shared.shards));
+        let ends = inboxes.into_iter().zip(arrivals).zip(Post::between(shared.shards));
+        let spawned = ends.enumerate().try_for_each(|(shard, ((inbox, arrivals), post))| {
+            let start = ShardStart {
+                shard,
+                shared: shared.clone(),
+                engine: engine.clone(),
+                arrivals,
+                inbox,
+                controller: controller.clone(),
+                control: control.take(),
+                deserted: deserted.clone(),
+            };
+            let core = shards.claims.get(shard).map(|claim| claim.core);
+            let options = ThreadOptions { name: format!("shard-{shard}"), core, edge: chosen.edge };
+            let thread = start_thread(options, move || {
+                let post = Rc::new(post);
+                post.clone().attend(run(start, post))
+            });
+            shards
+                .threads
+                .push(thread.map_err(|it| StartError::Shard { shard, reason: it.to_string() })?);
+            Ok(())
+        });
+        let outcome = spawned.and_then(|()| {
+            shards.hand_out(replay()?)?;
+            has_replayed.send(()).map_err(|()| ControllerError::ShardStopped)?;
+            Ok(outcome.recv().unwrap_or(Err(ControllerError::ShardStopped))?)
+        });
+        match outcome {
+            Ok(()) => Ok(shards),
+            // Where a shard has ended, its own reason says most.
+            Err(error) => Err(shards.stop().into_iter().find_map(Result::err).unwrap_or(error)),
+        }
+    }
+
+    fn hand_out(&self, journals: Vec<JournalFile>) -> Result<(), StartError> {
+        let (answer, answers) = mpsc::channel();
+        for (mailbox, file) in self.mailboxes.iter().zip(journals) {
+            let order = ShardOrder::Journal { file, answer: answer.clone() };
+            mailbox.send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
+        }
+        drop(answer);
+        Ok(answers.into_iter().collect::<Result<(), _>>()?)
+    }
+
+    /// Orders all to stop, then waits for each.
+    pub fn stop(self) -> Vec<Result<Closed, StartError>> {
+        for mailbox in &self.mailboxes {
+            // One that has stopped already says so by its result.
+            let _ = mailbox.send_blocking(ShardOrder::Stop);
+        }
+        let ends = self.threads.into_iter().enumerate().map(|(shard, thread)| {
+            let reason = match thread.join() {
+                Ok(Ok(Ok(closed))) => return Ok(closed),
+                Ok(Ok(Err(EngineError::Ring(error)))) => {
+                    format!("{error}; --engine plain-file does without a ring")
+                }
+                Ok(Ok(Err(error))) => error.to_string(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "the thread panicked".to_owned(),
+            };
+            Err(StartError::Shard { shard, reason })
+        });
+        ends.collect()
+    }
+}
+
+/// A shard from its start to its end, on its thread.
+async fn run(start: ShardStart, post: Rc<Post<Letter>>) -> Result<Closed, EngineError> {
+    let engine = Engine::start(start.engine)?;
+    let options = network_options(&start.shared.config);
+    let node = Node::new(start.shard, start.shared, engine.clone(), (start.controller, post));
+    let stop = Rc::new(Notify::new());
+    edge::spawn(apply::obey(node.clone(), start.inbox, stop.clone()));
+    edge::spawn(openings::run(node.clone()));
+    edge::spawn(points::keep(node.clone()));
+    edge::spawn(peers::obey(node.clone()));
+    edge::spawn(peers::watch(node.clone()));
+    if let Some(control) = start.control {
+        edge::spawn(control.run(node.clone()));
+    }
+    net::serve(&engine, start.arrivals, node.clone(), (options, stop)).await;
+    if node.is_serving() {
+        // What any connection has handed over is appended before a log closes.
+        node.peers.caught_up(0..node.shared.shards).await;
+        let _ = tokio::time::timeout(peers::SILENCE_MAX, start.deserted.wait()).await;
+    }
+    Ok(node.close().await)
+}
+
+impl Control {
+    async fn run(self, node: Rc<Node>) {
+        // A failure of either channel is a start given up; the order to stop follows.
+        let Ok(()) = self.replayed.await else { return };
+        match Controller::start(node, self.shards, self.orders).await {
+            Ok(controller) => {
+                let _ = self.opened.send(Ok(()));
+                controller.run().await;
+            }
+            Err(error) => drop(self.opened.send(Err(error))),
+        }
+    }
+}
+
+fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) -> EngineOptions {
+    let config = &shared.config;
+    EngineOptions {
+        retention_check_ms: config.retention_check_ms,
+        first_retention_ms: config.first_task_delay_ms,
+        sealed_files_max: capacity::sealed_files_max(config),
+        files_max: capacity::descriptors_max(config, shared.shards),
+        splice_bytes_min: config.splice_bytes_min,
+        ring: RingOptions {
+            entries: config.ring_entries,
+            cq_entries: CQ_ENTRIES_PER_ENTRY * config.ring_entries,
+            files_max: config.ring_files_max,
+            pipes_max: usize_of(u64::from(config.pipes_max)),
+            workers_bounded: config.workers_bounded_max,
+            workers_unbounded: config.workers_unbounded_max,
+            writes: config.ring_writes,
+            ..RingOptions::default()
+        },
+        cleaner: config.cleaner.share(shared.shards),
+        faults,
+        ..EngineOptions::new(shared.directory.clone(), chosen.kind)
+    }
+}
+
+/// Completions that the storage ring holds for each entry that it takes.
+const CQ_ENTRIES_PER_ENTRY: u32 = 4;
+
+fn network_options(config: &ServerConfig) -> NetworkOptions {
+    NetworkOptions {
+        frame_bytes_max: config.request_bytes_max,
+        frames_bytes_max: config.frames_bytes_max,
+        follows: config.connections_follow,
+        pipeline_max: usize_of(u64::from(config.pipeline_max)),
+        idle_ms: config.connection_idle_ms_max.unwrap_or(u64::MAX),
+    }
+}

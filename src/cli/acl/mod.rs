@@ -1,0 +1,97 @@
+//! `uringlog acl`: who may do what.
+
+mod selection;
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use serde_json::{Map, Value};
+
+use super::args::{self, Server};
+use super::command::CommandError;
+use super::output::{self, Cell, Table, left};
+use crate::format::acl::{Acl, AclFilter};
+
+const COLUMNS: [&str; 7] =
+    ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];
+
+/// Runs the command.
+///
+/// # Errors
+/// [`CommandError`].
+pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), CommandError> {
+    let (change, acls, verb) = match action {
+        args::Acl::List { principal, resources, server } => {
+            let acls = find(server, &selection::all_of(resources, principal)).await?;
+            return show(server, &BTreeSet::from_iter(acls), out);
+        }
+        args::Acl::Add(change) => {
+            let acls = selection::additions(change).map_err(CommandError::Usage)?;
+            if !change.dry_run {
+                change.server.server.connect().await?.create_acls(&acls).await?;
+            }
+            (change, acls, "added")
+        }
+        args::Acl::Remove { principal, force, if_exists, change } => {
+            let filters = doomed(change, principal, *force).map_err(CommandError::Usage)?;
+            let acls = match change.dry_run {
+                true => find(&change.server, &filters).await?,
+                false => change.server.server.connect().await?.delete_acls(&filters).await?,
+            };
+            // Whoever takes a right away must not believe it gone when it isn't.
+            if acls.is_empty() && !if_exists {
+                let why = "no ACL has exactly this resource, pattern, principal, host and \
+                           operation; see uringlog acl list, or use --if-exists";
+                return Err(CommandError::Usage(why.to_owned()));
+            }
+            (change, acls, "removed")
+        }
+    };
+    let acls = BTreeSet::from_iter(acls);
+    show(&change.server, &acls, out)?;
+    let mood = if change.dry_run { "would be " } else { "" };
+    output::say(&format!("{} {mood}{verb}", output::plural(acls.len(), "ACL")));
+    Ok(())
+}
+
+fn doomed(
+    change: &args::acl::Change,
+    principals: &[String],
+    force: bool,
+) -> Result<Vec<AclFilter>, String> {
+    if !change.allow_principal.is_empty() || !change.deny_principal.is_empty() {
+        return selection::removals(change);
+    }
+    let has_resource = selection::named(&change.resources).next().is_some();
+    if principals.is_empty() && !(has_resource && (force || change.dry_run)) {
+        return Err("name a principal, or resources with --force for everybody's ACLs".to_owned());
+    }
+    Ok(selection::all_of(&change.resources, principals))
+}
+
+async fn find(server: &Server, filters: &[AclFilter]) -> Result<Vec<Acl>, CommandError> {
+    let (client, mut found) = (server.server.connect().await?, Vec::new());
+    for filter in filters {
+        found.extend(client.acls(filter).await?);
+    }
+    Ok(found)
+}
+
+fn show(server: &Server, acls: &BTreeSet<Acl>, out: &mut impl Write) -> Result<(), CommandError> {
+    let (mut table, mut json) = (Table::new(&COLUMNS.map(left)), Vec::new());
+    for Acl { resource_type, name, pattern, principal, host, operation, permission } in acls {
+        let cells = [
+            resource_type.name(),
+            name,
+            pattern.name(),
+            principal,
+            host,
+            operation.name(),
+            permission.name(),
+        ];
+        table.row(cells.map(Cell::from));
+        let keys = COLUMNS.map(str::to_ascii_lowercase);
+        json.push(Map::from_iter(keys.into_iter().zip(cells.map(Value::from))));
+    }
+    server.output().show(out, &table, &json.into())
+}

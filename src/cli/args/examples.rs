@@ -1,0 +1,111 @@
+//! The examples at the end of each command's help and man page.
+
+/// Each stands under the command that it runs; the first of a command also under the one above.
+const EXAMPLES: &[&str] = &[
+    "uringlog serve --dir /var/lib/uringlog/data",
+    "uringlog serve --listen 0.0.0.0:9092 --advertise kafka.example.org:9092",
+    "uringlog serve --config uringlog.toml --http 127.0.0.1:9644",
+    "uringlog recover /var/lib/uringlog/data",
+    "uringlog topic create flights --partitions 3",
+    "uringlog topic create users --config cleanup.policy=compact",
+    "uringlog topic list",
+    "uringlog topic describe flights",
+    "uringlog topic delete flights --dry-run",
+    "uringlog topic add-partitions flights --total 6",
+    "uringlog topic alter flights --config retention.ms=-1",
+    "uringlog topic trim flights --before 2d --dry-run",
+    "uringlog group list",
+    "uringlog group describe departures",
+    "uringlog group members departures",
+    "uringlog group reset departures --to-earliest",
+    "uringlog group reset departures --topic flights --to-time 2h --execute",
+    "uringlog group delete departures",
+    "uringlog group delete-offsets departures --topic flights",
+    "echo hello | uringlog produce flights",
+    r"uringlog produce flights -K '\t' flights.tsv  # key, tab, value",
+    "echo ada: | uringlog produce users -K : -Z  # a tombstone for ada",
+    "uringlog produce pictures --whole a.png b.png  # two records",
+    "uringlog consume flights",
+    "uringlog consume flights --from 15m --follow --with key,offset",
+    "uringlog consume flights --group departures --json",
+    "uringlog offsets flights --at 1h",
+    "uringlog config describe topic/flights --all",
+    "uringlog config set topic/flights retention.ms=-1  # keep for ever",
+    "uringlog config unset topic/flights retention.ms",
+    "uringlog config check /etc/kafka/server.properties",
+    "uringlog acl list",
+    "uringlog acl list --topic flights --pattern match  # all that bear on it",
+    "uringlog acl add --allow-principal User:ada --producer --topic flights",
+    "uringlog acl add --allow-principal User:bob --consumer -t flights -g board",
+    "uringlog acl add --deny-principal User:bob --topic hr. --pattern prefixed",
+    "uringlog acl remove --allow-principal User:ada --producer --topic flights",
+    "uringlog acl remove --principal User:bob --dry-run",
+    "uringlog cluster describe",
+    "uringlog cluster features",
+    "uringlog cluster api-versions",
+    "uringlog cluster log-dirs --partitions",
+    "uringlog user add ada --password-file ada.txt",
+    "uringlog user list --command-config admin.properties",
+    "uringlog user delete ada",
+    "uringlog health --bootstrap localhost:9092 --timeout 2s",
+    "uringlog top",
+    "uringlog top --http localhost:9644 --sort size --once",
+    "uringlog bench produce flights --duration 10s --size 100",
+    "uringlog bench consume flights",
+    "uringlog completions bash > /etc/bash_completion.d/uringlog",
+    "uringlog man /usr/local/share/man/man1",
+    "uringlog doctor --dir /var/lib/uringlog/data",
+    "uringlog dump data/flights-0/00000000000000000000.log",
+    "uringlog verify /var/lib/kafka/data",
+    "uringlog explain data/flights-0",
+    "uringlog repair /var/lib/kafka/data --to /srv/repaired",
+    "uringlog decode-flat records.bin",
+];
+
+/// The commands whose first examples stand under the program itself.
+const FIRST_STEPS: &[&str] = &["serve", "topic", "produce", "consume"];
+
+/// The command and all below it, with their examples. `above` is the words that lead to it.
+pub(super) fn added(command: clap::Command, above: &str) -> clap::Command {
+    let path = format!("{above}{} ", command.get_name());
+    let below: Vec<_> = command.get_subcommands().map(clap::Command::get_name).collect();
+    let shown = if above.is_empty() { FIRST_STEPS } else { &below };
+    let lines: Vec<_> = match command.has_subcommands() {
+        true => shown.iter().filter_map(|name| of(&format!("{path}{name} ")).next()).collect(),
+        false => of(&path).collect(),
+    };
+    let command = command.after_help(format!("Examples:\n  {}", lines.join("\n  ")));
+    command.mut_subcommands(|below| added(below, &path))
+}
+
+fn of(path: &str) -> impl Iterator<Item = &'static str> {
+    EXAMPLES.iter().copied().filter(move |line| format!("{line} ").contains(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::CommandLine;
+    use super::super::tests::parsed;
+    use super::*;
+    use crate::cli::Version;
+
+    #[test]
+    fn every_example_is_taken_and_fits_a_terminal() {
+        for example in EXAMPLES {
+            let (_, line) = example.split_once("uringlog ").expect(example);
+            let line = line.split(['#', '>']).next().expect("a first piece").replace('\'', "");
+            parsed(&line).unwrap_or_else(|error| panic!("{example}: {error}"));
+            assert!(example.len() <= 78, "{example}");
+        }
+    }
+
+    #[test]
+    fn every_command_has_one() {
+        let mut commands = vec![CommandLine::definition(Version::default())];
+        while let Some(command) = commands.pop() {
+            let text = command.get_after_help().expect("it was added").to_string();
+            assert!(text.contains(command.get_name()), "{} has no example", command.get_name());
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+}

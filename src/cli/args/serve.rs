@@ -1,0 +1,233 @@
+//! `uringlog serve` and `recover`, and where their settings come from.
+
+use std::path::PathBuf;
+
+use clap::builder::{BoolishValueParser, RangedU64ValueParser};
+use clap::{ArgAction, Args, ValueEnum};
+
+use crate::broker::config::{HostPort, ServerConfig, Sources};
+use crate::broker::metadata::placement::SHARDS_MAX;
+use crate::broker::start::server;
+use crate::cli::logging::LogFormat;
+use crate::log::config::Durability;
+use crate::units::u64_of;
+
+/// `uringlog serve`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Serve {
+    /// Data directory; made when it is absent [default: log.dirs of the configuration, or data].
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Where clients connect; a name means all of its addresses. Port 0 takes a free one
+    /// [default: 127.0.0.1:9092].
+    #[arg(long, value_name = "HOST:PORT")]
+    pub listen: Option<HostPort>,
+    /// Short for --listen 127.0.0.1:PORT.
+    #[arg(long, conflicts_with = "listen")]
+    pub port: Option<u16>,
+    /// Address that clients are told [default: that of --listen].
+    #[arg(long, value_name = "HOST:PORT")]
+    pub advertise: Option<HostPort>,
+    /// Number of shards: threads behind the one port [default: one per CPU, at most 8].
+    #[arg(long, value_name = "N", value_parser = shards())]
+    pub shards: Option<usize>,
+    /// What runs the file operations [default: auto].
+    #[arg(long, value_enum)]
+    pub engine: Option<EngineChoice>,
+    /// What an acknowledgement promises [default: device, unless the configuration says otherwise].
+    #[arg(long, value_enum)]
+    pub durability: Option<DurabilityChoice>,
+    /// Configuration file: TOML, or Kafka's server.properties.
+    #[arg(long, value_name = "FILE", env = "URINGLOG_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// What beats the file.
+    #[command(flatten)]
+    pub overrides: Overrides,
+    /// Address for the status page, /metrics, /livez and /readyz.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub http: Option<HostPort>,
+    /// File with the token that the HTTP port asks for, health checks excepted [default: the token
+    /// in URINGLOG_HTTP_TOKEN, or none].
+    #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
+    pub http_token_file: Option<String>,
+    /// What is logged to standard error [default: the filter in RUST_LOG, or warn].
+    #[arg(long, value_name = "LEVEL", env = "URINGLOG_LOG_LEVEL", ignore_case = true,
+          value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
+    pub log_level: Option<String>,
+    /// Form of the log's lines; under systemd they get their priority in any of them.
+    #[arg(long, value_enum, value_name = "FORMAT", env = "URINGLOG_LOG_FORMAT", ignore_case = true,
+          default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
+    /// Log more: -v is info (topics, recovery, the commit journal), -vv debug, -vvv trace.
+    #[arg(long, short, action = ArgAction::Count)]
+    pub verbose: u8,
+}
+
+/// `uringlog recover`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Recover {
+    /// Data directory.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Number of threads that recover [default: one per CPU, at most 8].
+    #[arg(long, value_name = "N", value_parser = shards())]
+    pub shards: Option<usize>,
+    /// What runs the file operations [default: auto].
+    #[arg(long, value_enum)]
+    pub engine: Option<EngineChoice>,
+    /// Configuration file, as for serve.
+    #[arg(long, value_name = "FILE", env = "URINGLOG_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// What beats the file.
+    #[command(flatten)]
+    pub overrides: Overrides,
+}
+
+/// Settings beside the configuration file.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Overrides {
+    /// One setting; beats the file and the environment. May be repeated.
+    #[arg(long, alias = "override", value_name = "NAME=VALUE")]
+    pub set: Vec<String>,
+    /// Read settings from variables as Kafka's container images do: KAFKA_LOG_RETENTION_HOURS,
+    /// KAFKA_CFG_NUM_PARTITIONS.
+    #[arg(long, env = "URINGLOG_KAFKA_ENV", value_parser = BoolishValueParser::new())]
+    pub kafka_env: bool,
+}
+
+/// `--engine`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum EngineChoice {
+    /// io_uring where it can run, plain files where not.
+    Auto,
+    /// io_uring, or no start.
+    Uring,
+    /// Ordinary system calls.
+    PlainFile,
+}
+
+/// `--durability`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum DurabilityChoice {
+    /// On the device.
+    Device,
+    /// In the page cache, as with Kafka's defaults.
+    PageCache,
+}
+
+impl std::convert::From<DurabilityChoice> for Durability {
+    fn from(choice: DurabilityChoice) -> Durability {
+        match choice {
+            DurabilityChoice::Device => Durability::Device,
+            DurabilityChoice::PageCache => Durability::PageCache,
+        }
+    }
+}
+
+impl Overrides {
+    /// With this file, and the environment of the process.
+    pub fn sources(&self, file: Option<PathBuf>) -> Sources {
+        let variables = std::env::vars_os();
+        Sources {
+            file,
+            environment: variables
+                .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
+                .collect(),
+            reads_kafka_variables: self.kafka_env,
+            set: self.set.clone(),
+            ..Sources::default()
+        }
+    }
+}
+
+impl Serve {
+    /// Where the settings come from.
+    pub fn sources(&self) -> Sources {
+        let address = |address: &Option<HostPort>| address.as_ref().map(HostPort::to_string);
+        let local = self.port.map(|port| format!("127.0.0.1:{port}"));
+        let mut flags = machine_flags(self.shards, self.engine);
+        flags.extend(address(&self.listen).or(local).map(|value| ("--listen", value)));
+        flags.extend(address(&self.advertise).map(|value| ("--advertise", value)));
+        flags.extend(address(&self.http).map(|value| ("--http", value)));
+        flags.extend(self.http_token_file.clone().map(|value| ("--http-token-file", value)));
+        let durability = self.durability.map(Durability::from);
+        Sources { flags, durability, ..self.overrides.sources(self.config.clone()) }
+    }
+
+    /// The level that is asked for, if one is.
+    pub fn log_level(&self) -> Option<&str> {
+        match self.verbose {
+            0 => self.log_level.as_deref(),
+            1 => Some("info"),
+            2 => Some("debug"),
+            _ => Some("trace"),
+        }
+    }
+}
+
+impl Recover {
+    /// Where the settings come from.
+    pub fn sources(&self) -> Sources {
+        let mut flags = machine_flags(self.shards, self.engine);
+        // Nobody listens, so the server's address must not stand in the way.
+        flags.push(("--listen", "127.0.0.1:0".to_owned()));
+        Sources { flags, ..self.overrides.sources(self.config.clone()) }
+    }
+}
+
+/// The engine that the settings ask for.
+pub fn engine(config: &ServerConfig) -> server::EngineChoice {
+    match EngineChoice::from_str(&config.engine, false).expect("the setting has the same words") {
+        EngineChoice::Auto => server::EngineChoice::Auto,
+        EngineChoice::Uring => server::EngineChoice::Uring,
+        EngineChoice::PlainFile => server::EngineChoice::PlainFile,
+    }
+}
+
+fn machine_flags(
+    shards: Option<usize>,
+    engine: Option<EngineChoice>,
+) -> Vec<(&'static str, String)> {
+    let engine = engine.and_then(|engine| engine.to_possible_value());
+    let engine = engine.map(|value| ("--engine", value.get_name().to_owned()));
+    shards.map(|count| ("--shards", count.to_string())).into_iter().chain(engine).collect()
+}
+
+fn shards() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..=u64_of(SHARDS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Command;
+    use super::super::tests::parsed;
+    use super::*;
+
+    fn config(options: &str) -> Result<ServerConfig, String> {
+        let Command::Serve(serve) = parsed(&format!("serve {options}"))? else { panic!("serve") };
+        ServerConfig::load(&serve.sources()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn options_are_settings() {
+        assert_eq!(config("").expect("valid").listen.to_string(), "127.0.0.1:9092");
+        let all = config(&format!(
+            "--port 1 --shards {SHARDS_MAX} --engine plain-file --durability page-cache"
+        ))
+        .expect("valid");
+        assert_eq!((all.listen.port, all.shards), (1, Some(SHARDS_MAX)));
+        assert_eq!(
+            (engine(&all), all.durability()),
+            (server::EngineChoice::PlainFile, Durability::PageCache)
+        );
+    }
+
+    #[test]
+    fn every_interface_needs_an_advertised_address() {
+        for address in ["0.0.0.0:9092", "[::]:9092"] {
+            let error = config(&format!("--listen {address}")).expect_err("refused");
+            assert!(error.starts_with("--listen") && error.contains("--advertise"), "{error}");
+            config(&format!("--listen {address} --advertise box:9092")).expect("valid");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Lines as users of Kafka's tools and of kcat type them, put into ours before they are parsed.
+//!
+//! Another name for an option is an alias in its definition. Here is what an alias can't say: an
+//! option of theirs that is a subcommand or a plain argument of ours.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue};
+
+/// `topic --create` is `topic create`. The earlier beats the later: `--describe --members`.
+const ACTIONS: &[(&str, &str)] = &[
+    ("--members", "members"),
+    ("--create", "create"),
+    ("--add", "add"),
+    ("--remove", "remove"),
+    ("--list", "list"),
+    ("--describe", "describe"),
+    ("--alter", "alter"),
+    ("--delete", "delete"),
+    ("--delete-offsets", "delete-offsets"),
+    ("--reset-offsets", "reset"),
+];
+
+/// Options whose value is the command's first argument, behind a prefix.
+fn operands(command: &str) -> &'static [(&'static str, &'static str)] {
+    match command {
+        "produce" | "consume" | "offsets" | "topic" | "topics" | "bench" => {
+            &[("--topic", ""), ("-t", "")]
+        }
+        "group" | "groups" | "consumer-groups" => &[("--group", ""), ("-g", "")],
+        "config" | "configs" => &[
+            ("--topic", "topic/"),
+            ("-t", "topic/"),
+            ("--group", "group/"),
+            ("--broker", "broker/"),
+            ("--broker-logger", "loggers/"),
+        ],
+        _ => &[],
+    }
+}
+
+/// The words of a line, the program's name first, in our spelling.
+pub(super) fn translated(mut words: Vec<OsString>) -> Vec<OsString> {
+    let command = words.get(1).and_then(|word| word.to_str()).unwrap_or_default().to_owned();
+    if operands(&command).is_empty() && !["acl", "acls"].contains(&command.as_str()) {
+        return words;
+    }
+    let plain = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
+    let mut rest = words.split_off(2.min(words.len()));
+    if !["produce", "consume", "offsets"].contains(&command.as_str()) {
+        let Some(action) = take_action(&mut rest) else { return [words, rest, plain].concat() };
+        words.push(action);
+    }
+    for (option, prefix) in operands(&command) {
+        let names = take_values(&mut rest, option);
+        words.extend(names.iter().map(|name| format!("{prefix}{name}").into()));
+    }
+    if command.starts_with("config") {
+        // As topic create and topic alter take settings.
+        let options = match words.get(2).and_then(|action| action.to_str()) {
+            Some("set") => ["--config", "--set"].as_slice(),
+            Some("unset") => &["--unset"],
+            _ => &[],
+        };
+        for option in options {
+            let settings = take_values(&mut rest, option);
+            rest.extend(settings.into_iter().map(OsString::from));
+        }
+    }
+    [words, rest, plain].concat()
+}
+
+fn take_action(words: &mut Vec<OsString>) -> Option<OsString> {
+    if !words.first()?.as_encoded_bytes().starts_with(b"-") {
+        return Some(words.remove(0));
+    }
+    let (option, action) = ACTIONS.iter().find(|(it, _)| words.iter().any(|word| word == it))?;
+    words.retain(|word| word != option && (*action != "members" || word != "--describe"));
+    Some(action.into())
+}
+
+/// Takes out each `OPTION VALUE` and `OPTION=VALUE`. A value that looks like an option stays where
+/// it is, to be refused.
+fn take_values(words: &mut Vec<OsString>, option: &str) -> Vec<String> {
+    let (mut values, mut at) = (Vec::new(), 0);
+    while at < words.len() {
+        let (value, count) = match words[at].to_str().and_then(|word| word.strip_prefix(option)) {
+            Some("") => (words.get(at + 1).and_then(|word| word.to_str()), 2),
+            joined => (joined.and_then(|rest| rest.strip_prefix('=')), 1),
+        };
+        match value.filter(|value| !value.starts_with('-')) {
+            Some(value) => {
+                values.push(value.to_owned());
+                words.drain(at..at + count);
+            }
+            None => at += 1,
+        }
+    }
+    values
+}
+
+/// The error with a tip for an option of Kafka's that has no twin here, and without clap's tip to
+/// pass an unknown option as a value: `-- --config` is a valid name of a topic.
+pub(super) fn with_tip(mut error: clap::Error) -> clap::Error {
+    if error.kind() != clap::error::ErrorKind::UnknownArgument {
+        return error;
+    }
+    if error.get(ContextKind::Suggested).is_some_and(|it| it.to_string().contains("as a value")) {
+        error.remove(ContextKind::Suggested);
+    }
+    let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let tip = match option.as_str() {
+        "--property" | "--reader-property" | "--formatter-property" => {
+            "keys are read with produce --key-separator S, and printed with consume --with key"
+        }
+        "--entity-type" | "--entity-name" | "--entity-default" => {
+            "write topic/NAME, group/NAME, broker/ID, loggers/ID or brokers"
+        }
+        "--zookeeper" | "--host" | "--port" => {
+            "a client finds its broker by --bootstrap HOST:PORT, serve takes --listen HOST:PORT"
+        }
+        _ => return error,
+    };
+    error.remove(ContextKind::SuggestedArg);
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    error
+}

@@ -1,0 +1,78 @@
+//! `uringlog top`.
+
+use std::path::PathBuf;
+
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, ValueEnum};
+
+use super::{HostPort, Server};
+use crate::broker::monitor::status::ROWS_MAX;
+use crate::inspect::time::Span;
+use crate::units::u64_of;
+
+/// `uringlog top`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Top {
+    /// The server.
+    #[command(flatten)]
+    pub server: Server,
+    /// The broker's HTTP port, with https:// for TLS [default: the one that the broker at
+    /// --bootstrap names].
+    #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
+    pub http: Option<HttpAddress>,
+    /// File with that port's token [default: the token in URINGLOG_HTTP_TOKEN, or none].
+    #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
+    pub http_token_file: Option<PathBuf>,
+    /// Order of the partitions.
+    #[arg(long, value_enum, default_value_t = Sort::Rate)]
+    pub sort: Sort,
+    /// Most partitions, and most groups [default: what fits the terminal, or 20].
+    #[arg(long, value_name = "N",
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=u64_of(ROWS_MAX)))]
+    pub limit: Option<usize>,
+    /// Time between two views; they come once a second at most.
+    #[arg(long, value_name = "SPAN", default_value = "2s")]
+    pub interval: Span,
+    /// Print one view and end, as with --json or into a pipe.
+    #[arg(long)]
+    pub once: bool,
+}
+
+/// `--http`.
+#[derive(Clone, PartialEq, Debug)]
+pub struct HttpAddress {
+    /// Where.
+    pub address: HostPort,
+    /// Whether it speaks TLS.
+    pub is_https: bool,
+}
+
+/// `--sort`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Sort {
+    /// The busiest first.
+    Rate,
+    /// The largest first.
+    Size,
+}
+
+impl Sort {
+    /// As it is typed.
+    pub fn name(self) -> &'static str {
+        match self {
+            Sort::Rate => "rate",
+            Sort::Size => "size",
+        }
+    }
+}
+
+/// Also as the server prints it, or as it stands in a browser.
+fn http_address(text: &str) -> Result<HttpAddress, String> {
+    let secure = text.strip_prefix("https://");
+    let address = secure.or(text.strip_prefix("http://")).unwrap_or(text);
+    if address.contains("://") || address.contains('@') {
+        return Err("write HOST:PORT or http[s]://HOST:PORT".to_owned());
+    }
+    let address = address.split('/').next().unwrap_or_default().parse()?;
+    Ok(HttpAddress { address, is_https: secure.is_some() })
+}

@@ -1,0 +1,78 @@
+//! `--command-config`: the file that Kafka's tools and kcat take their security from.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::output::say;
+use crate::broker::config::{ADDRESS_DEFAULT, Providers, read_properties};
+use crate::client::{ClientError, ClientOptions, Security};
+use crate::security::tls::TlsSettings;
+
+/// Secrets that the file may leave to the environment.
+const VARIABLES: [(&str, &str); 2] = [
+    ("sasl.password", "URINGLOG_SASL_PASSWORD"),
+    ("ssl.key.password", "URINGLOG_SSL_KEY_PASSWORD"),
+];
+
+/// How to connect to `bootstrap`.
+pub(super) fn read(path: &Path, bootstrap: &str) -> Result<(ClientOptions, Security), ClientError> {
+    let fault = |why: String| refusal(path, &why);
+    let mut properties = properties(path)?;
+    if bootstrap == ADDRESS_DEFAULT
+        && properties.get("bootstrap.servers").is_some_and(|it| it != bootstrap)
+    {
+        say(&format!(
+            "bootstrap.servers is not read: asking {bootstrap}; --bootstrap names another"
+        ));
+    }
+    let mut options = ClientOptions::default();
+    if let Some(id) = properties.remove("client.id") {
+        if i16::try_from(id.len()).is_err() {
+            return Err(fault(format!("client.id has more than {} bytes", i16::MAX)));
+        }
+        options.connection.client_id = id;
+    }
+    Ok((options, Security::from_properties(&properties).map_err(|it| fault(it.to_string()))?))
+}
+
+/// The `ssl.*` alone, for an HTTPS port.
+pub(super) fn tls(path: Option<&Path>) -> Result<Box<TlsSettings>, ClientError> {
+    let properties = path.map(properties).transpose()?.unwrap_or_default();
+    Ok(Box::new(TlsSettings::read(|name| properties.get(name).map(String::as_str))))
+}
+
+fn refusal(path: &Path, why: &str) -> ClientError {
+    ClientError::Argument(format!("--command-config {path:?}: {why}"))
+}
+
+fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
+    let fault = |why: String| refusal(path, &why);
+    let mut properties = read_properties(path).map_err(fault)?;
+    // As a pipe is when it is read again; going on would mean plain text.
+    if properties.is_empty() && !path.is_file() && path != "/dev/null" {
+        return Err(fault("it is empty; a pipe can be read only once".to_owned()));
+    }
+    fill_placeholders(&mut properties).map_err(fault)?;
+    for (name, variable) in VARIABLES {
+        if let (true, Ok(value)) =
+            (properties.contains_key("security.protocol"), std::env::var(variable))
+        {
+            properties.entry(name.to_owned()).or_insert(value);
+        }
+    }
+    Ok(properties)
+}
+
+/// Only in what is read here: the file may be an application's, with placeholders of its own.
+fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), String> {
+    let variables = std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1)));
+    let (environment, written) = (BTreeMap::from_iter(variables), properties.clone());
+    let providers = Providers::new(written.iter().map(|it| (&**it.0, &**it.1)), &environment);
+    let is_read = |name: &str| ["ssl.", "sasl.", "security."].iter().any(|it| name.starts_with(it));
+    for (name, value) in properties.iter_mut().filter(|it| is_read(it.0)) {
+        if let Some(filled) = providers.resolve(value).map_err(|why| format!("{name}: {why}"))? {
+            *value = filled;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! `uringlog config check`: what a server would make of a configuration, without starting one.
+
+use std::io::Write;
+
+use serde_json::{Value, json};
+
+use super::args::admin::Check;
+use super::command::CommandError;
+use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
+use super::serve;
+use crate::broker::config::{ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
+use crate::broker::listeners::{Listeners, certificates};
+
+/// Prints what is obeyed, ignored and refused.
+///
+/// # Errors
+/// [`CommandError::Usage`] when a server would refuse the configuration.
+pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
+    let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
+    try_listeners(&mut review);
+    if review.faults.is_empty() {
+        review.notes.warnings.extend(serve::doors::warnings(&review.config));
+    }
+    let output = Output::of_process(options.json, ColourChoice::Auto);
+    let text = if output.json { format!("{:#}\n", json(&review)) } else { text(&review, output) };
+    let printed = output::print(out, &text);
+    match review.faults.len() {
+        0 => printed,
+        count => Err(CommandError::Usage(format!(
+            "a server would not start: {}",
+            plural(count, "error")
+        ))),
+    }
+}
+
+/// Reads their files as a start would, unless a refused setting would be missed then.
+fn try_listeners(Review { config, faults, .. }: &mut Review) {
+    if !faults.iter().map(ToString::to_string).any(|it| it.contains("ssl.") || it.contains("sasl."))
+    {
+        faults.extend(Listeners::load(config).and_then(|_| certificates::of_http(config)).err());
+        faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
+    }
+}
+
+fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
+    let obeyed = config.given().map(|(origin, name, value)| (origin, name, format!("= {value}")));
+    let ignored = notes.ignored.iter();
+    let ignored = ignored.map(|(origin, name, why)| (origin, &**name, format!("ignored: {why}")));
+    let mut rows: Vec<_> = obeyed.chain(ignored).collect();
+    rows.retain(|(origin, ..)| faults.iter().all(|fault| fault.origin() != Some(origin)));
+    rows.sort();
+    let mut table = Table::new(&[left("FROM"), left("SETTING"), left("EFFECT")]);
+    for (origin, name, effect) in &rows {
+        let from = line(origin).map_or(origin.to_string(), |line| format!("line {line}"));
+        table.row([from.as_str(), name, effect].map(Cell::from));
+    }
+    let mut lines: Vec<_> = notes.warnings.iter().map(|it| format!("warning: {it}")).collect();
+    lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
+    if faults.is_empty() {
+        let directory = serve::directory(None, config);
+        lines.push(format!(
+            "ok: would serve {} on {}",
+            directory.display(),
+            serve::doors::summary(config)
+        ));
+    }
+    let table = if rows.is_empty() { String::new() } else { table.render(output.colour, None) };
+    lines.iter().fold(table, |text, line| text + &output::printable(line) + "\n")
+}
+
+fn json(Review { config, notes, faults }: &Review) -> Value {
+    let ignored = |(origin, name, why): &(Origin, String, &str)| {
+        let line = line(origin);
+        json!({"name": name, "from": origin.to_string(), "line": line, "reason": why})
+    };
+    let listener = |it: &ListenerConfig| {
+        json!({
+            "name": it.name,
+            "protocol": it.protocol.name(),
+            "address": it.address.to_string(),
+            "advertised": it.advertised.as_ref().map(ToString::to_string),
+        })
+    };
+    let error = |fault: &ConfigFault| {
+        let line = fault.origin().and_then(line);
+        json!({"line": line, "message": fault.to_string()})
+    };
+    json!({
+        "ok": faults.is_empty(),
+        "settings": config.given().map(|(_, name, value)| (name, value)).collect::<Value>(),
+        "listeners": config.listeners.iter().map(listener).collect::<Value>(),
+        "ignored": notes.ignored.iter().map(ignored).collect::<Value>(),
+        "warnings": notes.warnings,
+        "errors": faults.iter().map(error).collect::<Value>(),
+    })
+}
+
+fn line(origin: &Origin) -> Option<usize> {
+    match origin {
+        Origin::File { line, .. } => Some(*line),
+        Origin::Variable(_) | Origin::Set | Origin::Flag(_) => None,
+    }
+}

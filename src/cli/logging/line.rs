@@ -1,0 +1,176 @@
+//! An event as one line, whatever its texts hold. The formats of `tracing-subscriber` pass line
+//! ends through, so a client could write lines of its own by the name of its group.
+
+use std::fmt::Debug;
+
+use serde_json::Value;
+use tracing::Level;
+use tracing::field::{Field, Visit};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+use crate::cli::output::printable;
+use crate::format::text::steers;
+
+/// Of a message or a field, escapes included. journald splits lines at 48 KiB, and what follows
+/// would be an entry of its own.
+const TEXT_BYTES_MAX: usize = 4096;
+const ESCAPE_BYTES_MAX: usize = r"\u{2028}".len();
+
+/// How lines look.
+#[derive(Clone, Copy, Default)]
+pub struct Style {
+    pub is_json: bool,
+    /// `<4>` in front, which journald takes off.
+    pub has_priority: bool,
+    pub has_colour: bool,
+}
+
+pub struct Event {
+    /// RFC 3339, in UTC.
+    time: String,
+    level: Level,
+    target: &'static str,
+    message: String,
+    fields: Vec<(&'static str, Value)>,
+}
+
+impl Event {
+    pub fn new(level: Level, target: &'static str, message: &str) -> Event {
+        let mut time = String::new();
+        SystemTime.format_time(&mut Writer::new(&mut time)).expect("a string takes everything");
+        Event { time, level, target, message: bounded(message), fields: Vec::new() }
+    }
+
+    /// With its line end.
+    pub fn line(&self, style: Style) -> String {
+        let plain = console::Style::new().force_styling(style.has_colour);
+        let (priority, colour) = match self.level {
+            Level::ERROR => (3, plain.red()),
+            Level::WARN => (4, plain.yellow()),
+            Level::INFO => (6, plain.green()),
+            _ => (7, plain.dim()),
+        };
+        let rest = if style.is_json { self.json() } else { self.text() };
+        match (style.has_priority, style.is_json) {
+            (true, _) => format!("<{priority}>{rest}\n"),
+            (false, true) => rest + "\n",
+            (false, false) => format!("{} {:>5} {rest}\n", self.time, colour.apply_to(self.level)),
+        }
+    }
+
+    fn text(&self) -> String {
+        let is_word = |text: &&str| !text.is_empty() && !text.contains([' ', '=', '"']);
+        let mut text = self.message.clone();
+        for (name, value) in &self.fields {
+            text += &match value.as_str().filter(is_word) {
+                Some(word) => format!(" {name}={word}"),
+                None => format!(" {name}={value}"),
+            };
+        }
+        printable(&text)
+    }
+
+    fn json(&self) -> String {
+        let own = [
+            ("time", self.time.as_str()),
+            ("level", self.level.as_str()),
+            ("target", self.target),
+            ("message", &self.message),
+        ];
+        let pairs = own.iter().map(|(name, text)| format!("\"{name}\":{}", Value::from(*text)));
+        let fields = self.fields.iter().map(|(name, value)| {
+            let apart = if own.iter().any(|it| it.0 == *name) { "_" } else { "" };
+            format!("\"{name}{apart}\":{value}")
+        });
+        let mut line = String::from("{");
+        // JSON asks for escapes below U+0020 only; terminals and readers of lines heed more.
+        for character in Vec::from_iter(pairs.chain(fields)).join(",").chars() {
+            match steers(character) {
+                true => line += &format!("\\u{:04x}", u32::from(character)),
+                false => line.push(character),
+            }
+        }
+        line + "}"
+    }
+}
+
+impl Visit for Event {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.record_str(field, &format!("{value:?}"));
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "message" => self.message = bounded(value),
+            name => self.fields.push((name, bounded(value).into())),
+        }
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.fields.push((field.name(), value.into()));
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.fields.push((field.name(), value.into()));
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.fields.push((field.name(), value.into()));
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.fields.push((field.name(), value.into()));
+    }
+}
+
+/// Both ends stay: a long name must not push the reason out of its line.
+fn bounded(text: &str) -> String {
+    let (head, tail) = (fitting(text.chars()), fitting(text.chars().rev()));
+    match text.len().saturating_sub(head + tail) {
+        0 => text.to_owned(),
+        cut => format!("{}[{cut} bytes cut]{}", &text[..head], &text[head + cut..]),
+    }
+}
+
+/// Bytes of as many characters as fill half the limit once they are escaped.
+fn fitting(characters: impl Iterator<Item = char>) -> usize {
+    let mut written = 0;
+    let fits = |it: &char| {
+        let is_escaped = steers(*it) || matches!(it, '"' | '\\');
+        written += if is_escaped { ESCAPE_BYTES_MAX } else { it.len_utf8() };
+        written <= TEXT_BYTES_MAX / 2
+    };
+    characters.take_while(fits).map(char::len_utf8).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(text: &str, is_json: bool, has_priority: bool) -> String {
+        let fields = vec![("level", bounded(text).into()), ("n", 7.into())];
+        let event = Event { time: "T".to_owned(), fields, ..Event::new(Level::WARN, "t", text) };
+        event.line(Style { is_json, has_priority, has_colour: false })
+    }
+
+    #[test]
+    fn each_style_has_its_form() {
+        assert_eq!(line("a", false, false), "T  WARN a level=a n=7\n");
+        assert_eq!(line("a n=8", false, true), "<4>a n=8 level=\"a n=8\" n=7\n");
+        let json = r#"{"time":"T","level":"WARN","target":"t","message":"a","level_":"a","n":7}"#;
+        assert_eq!(line("a", true, true), format!("<4>{json}\n"));
+    }
+
+    #[test]
+    fn no_text_makes_a_second_line_or_a_long_one() {
+        let odd = "a\r\n<0>\"\\\0\u{1b}[2J\u{85}\u{9b}\u{2028}\u{202e}出 end";
+        let parsed: Value = serde_json::from_str(&line(odd, true, false)).expect("JSON");
+        assert_eq!(parsed["message"], odd);
+        for (is_json, has_priority) in [(false, false), (false, true), (true, false)] {
+            let line = line(&(odd.repeat(2_000) + "why"), is_json, has_priority);
+            assert_eq!(line.find(steers), Some(line.len() - 1));
+            assert!(line.len() < 2 * TEXT_BYTES_MAX + 200 && line.contains("why"), "{line}");
+        }
+    }
+}

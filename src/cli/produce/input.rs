@@ -1,0 +1,131 @@
+//! Reads a file or standard input on a thread, since neither can be awaited. Whole lines come
+//! through a bounded channel.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+use tokio::sync::mpsc;
+
+use crate::cli::args::Input;
+use crate::cli::command::CommandError;
+
+/// Bytes that are read at once.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Chunks that wait to be sent.
+const CHUNKS_MAX: usize = 4;
+/// Largest record: a broker's largest frame has no room for more.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
+/// Whole lines, or why there are no more.
+pub(super) type Chunk = io::Result<Vec<u8>>;
+
+/// Fails for a file that can't be read, before anything is created or sent.
+pub(super) fn check(input: &Input) -> Result<(), CommandError> {
+    let Input::File(path) = input else { return Ok(()) };
+    let checked = path.metadata().and_then(|found| match found.file_type() {
+        kind if kind.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        kind if kind.is_file() => File::open(path).map(drop),
+        // A pipe can be opened only once.
+        _ => Ok(()),
+    });
+    checked.map_err(|source| CommandError::Input { name: input.to_string(), source })
+}
+
+/// The input in chunks; in a single one with `is_whole`.
+pub(super) fn read(input: Input, is_whole: bool) -> mpsc::Receiver<Chunk> {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    tokio::task::spawn_blocking(move || {
+        let sent = match input {
+            Input::StandardInput => send_chunks(io::stdin(), is_whole, &sender),
+            Input::File(path) => File::open(path).and_then(|it| send_chunks(it, is_whole, &sender)),
+        };
+        if let Err(error) = sent {
+            // Nobody is left to be told when the command has ended.
+            let _ = sender.blocking_send(Err(error));
+        }
+    });
+    receiver
+}
+
+fn send_chunks(mut input: impl Read, is_whole: bool, to: &mpsc::Sender<Chunk>) -> io::Result<()> {
+    let mut rest = Vec::new();
+    loop {
+        let read = read_some(&mut input, &mut rest)?;
+        if read == 0 {
+            if is_whole || !rest.is_empty() {
+                let _ = to.blocking_send(Ok(rest));
+            }
+            return Ok(());
+        }
+        let has_lines = !is_whole && rest[rest.len() - read..].contains(&b'\n');
+        if has_lines && to.blocking_send(Ok(split_lines(&mut rest))).is_err() {
+            return Ok(());
+        }
+        if rest.len() > RECORD_BYTES_MAX {
+            let what = if is_whole { "record" } else { "line" };
+            let text = format!("it has a {what} of more than {RECORD_BYTES_MAX} bytes");
+            return Err(io::Error::other(text));
+        }
+    }
+}
+
+/// Reads what is there, without waiting for a whole chunk.
+fn read_some(input: &mut impl Read, rest: &mut Vec<u8>) -> io::Result<usize> {
+    let before = rest.len();
+    rest.resize(before + CHUNK_BYTES, 0);
+    let read = loop {
+        match input.read(&mut rest[before..]) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            other => break other,
+        }
+    };
+    rest.truncate(before + *read.as_ref().unwrap_or(&0));
+    read
+}
+
+/// Takes the whole lines out of `rest`.
+fn split_lines(rest: &mut Vec<u8>) -> Vec<u8> {
+    match rest.iter().rposition(|byte| *byte == b'\n') {
+        Some(last) => {
+            let begun = rest.split_off(last + 1);
+            std::mem::replace(rest, begun)
+        }
+        None => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A reader that gives its pieces one by one.
+    struct Pieces(Vec<&'static [u8]>);
+
+    impl Read for Pieces {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            if self.0.is_empty() {
+                return Ok(0);
+            }
+            let piece = self.0.remove(0);
+            buffer[..piece.len()].copy_from_slice(piece);
+            Ok(piece.len())
+        }
+    }
+
+    fn check(pieces: Vec<&'static [u8]>, is_whole: bool, expected: &[&[u8]]) {
+        let (sender, mut receiver) = mpsc::channel(16);
+        send_chunks(Pieces(pieces), is_whole, &sender).expect("readable");
+        let found: Vec<_> = std::iter::from_fn(|| receiver.try_recv().ok()?.ok()).collect();
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn lines_are_whole_however_they_arrive() {
+        check(vec![b"one\ntwo\n"], false, &[b"one\ntwo\n"]);
+        check(vec![b"on", b"e\r", b"\ntw", b"o"], false, &[b"one\r\n", b"two"]);
+        check(vec![b"one\n\n", b"\ntwo"], false, &[b"one\n\n", b"\n", b"two"]);
+        check(vec![], false, &[]);
+        check(vec![b"one\n", b"two"], true, &[b"one\ntwo"]);
+        check(vec![], true, &[b""]);
+    }
+}

@@ -1,0 +1,83 @@
+//! The thread of the HTTP port.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+
+use tokio::sync::oneshot;
+
+use super::{ServeError, resolve};
+use crate::broker::Server;
+use crate::broker::config::{ConfigError, HTTP_LISTENER, ServerConfig};
+use crate::broker::listeners::certificates;
+use crate::broker::monitor::http::{self, Sources};
+use crate::broker::monitor::lock::{Lock, Token};
+use crate::cli::Version;
+use crate::cli::logging::say;
+
+/// The port while it is served. Dropping it ends the thread, too.
+pub struct HttpPort {
+    sources: Sources,
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<std::io::Result<()>>,
+}
+
+impl HttpPort {
+    /// Starts it, if the settings have one; not ready until [`HttpPort::say_ready`].
+    pub fn start(config: &ServerConfig, version: Version) -> Result<Option<HttpPort>, ServeError> {
+        let Some(address) = &config.http else { return Ok(None) };
+        let lock = match Token::find(config.http_token_file.as_deref())? {
+            Some(token) => Lock::Token(token),
+            None if config.is_http_public => Lock::Public,
+            None => Lock::Loopback,
+        };
+        let tls = certificates::of_http(config).map_err(|it| ConfigError(vec![it]))?;
+        let watched = tls.iter().try_for_each(|tls| certificates::watch(HTTP_LISTENER, tls));
+        watched.map_err(|it| ServeError::Process(std::io::Error::other(it)))?;
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let listen = resolve(address)?;
+        let bound = listen.bind(listen.port);
+        let bound = bound.map_err(|(address, error)| ServeError::Http { address, error })?;
+        say(&format!("status page, metrics and health checks at {scheme}://{}/", bound[0].0));
+        match (bound.iter().map(|it| it.0).find(|it| !it.ip().is_loopback()), &lock) {
+            (Some(address), Lock::Loopback) => tracing::warn!(
+                "whoever reaches {address} can read the broker's totals; names of topics and \
+                 groups are shown to this host only. --http-token-file locks the port and shows all"
+            ),
+            (Some(address), Lock::Public) => tracing::warn!(
+                "whoever reaches {address} can read names and figures of all topics and groups; \
+                 --http-token-file locks the port"
+            ),
+            (None, _) | (_, Lock::Token(_)) => {}
+        }
+        let version = version.to_string();
+        let sources =
+            Sources { monitor: Arc::default(), ready: Arc::default(), version, lock, tls };
+        let ((stop, stopped), told) = (oneshot::channel(), sources.clone());
+        let thread = std::thread::Builder::new()
+            .name("http".to_owned())
+            .spawn(move || http::serve(bound, told, stopped))
+            .map_err(ServeError::Process)?;
+        Ok(Some(HttpPort { sources, stop, thread }))
+    }
+
+    /// The server serves, and may still be recovering.
+    pub fn show(&self, server: &Server) {
+        self.sources.monitor.get_or_init(|| server.monitor());
+    }
+
+    pub fn say_ready(&self) {
+        self.sources.ready.store(true, Ordering::Release);
+    }
+
+    pub fn stop(self) {
+        self.sources.ready.store(false, Ordering::Release);
+        // A thread that has ended already needs no word.
+        let _ = self.stop.send(());
+        match self.thread.join() {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "the HTTP port had failed"),
+            Err(_) => tracing::warn!("the thread of the HTTP port had panicked"),
+        }
+    }
+}

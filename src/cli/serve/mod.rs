@@ -1,0 +1,206 @@
+//! `uringlog serve`: starts a broker, says when it is ready, stops it in order.
+
+pub(super) mod doors;
+mod http_port;
+mod systemd;
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use self::http_port::HttpPort;
+use super::logging::{self, say};
+use super::{Version, args};
+use crate::broker::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
+use crate::broker::metadata::log_levels::LogLevels;
+use crate::broker::monitor::lock::TokenError;
+use crate::broker::start::ports::Listen;
+use crate::broker::start::server::{Server, ServerOptions};
+use crate::broker::{StartError, StopError, default_shards};
+use crate::format::properties;
+use crate::ring::limits;
+
+/// Why serving ends with a failure.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// A setting.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The broker doesn't start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// A host's name leads nowhere.
+    #[error("{0}: {1}")]
+    Resolve(HostPort, io::Error),
+    /// The HTTP port can't be had.
+    #[error("cannot listen on {address} (--http): {error}")]
+    Http {
+        /// The address.
+        address: SocketAddr,
+        /// What the system said.
+        error: std::io::Error,
+    },
+    /// Its token can't be had.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// Signals can't be waited for, or the cores can't be asked for.
+    #[error("cannot set the process up: {0}")]
+    Process(std::io::Error),
+    /// The stop was not clean.
+    #[error("stopped, but not cleanly: {0}; the next start recovers")]
+    Stop(#[from] StopError),
+}
+
+/// Serves until SIGTERM or SIGINT. Clients may change the levels of what is logged.
+///
+/// # Errors
+/// [`ServeError`]: the process exits non-zero with its message.
+pub fn run(
+    options: &args::Serve,
+    version: Version,
+    log_levels: LogLevels,
+) -> Result<(), ServeError> {
+    limits::raise_nofile();
+    limits::widen_descriptor_table();
+    // Taken over before anything starts, so that a stop never finds the process unprepared.
+    let orders = Orders::take_over().map_err(ServeError::Process)?;
+    let (config, notes) = ServerConfig::review(&options.sources()).accepted()?;
+    let directory = directory(options.dir.as_deref(), &config);
+    let is_new = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
+    let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
+    say(&format!("uringlog {version}, data in {place}"));
+    notes.summary().inspect(|line| say(line));
+    notes.warnings.iter().for_each(|line| tracing::warn!("{line}"));
+    if config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls) {
+        // Renewal hooks send it. The files are watched anyway, so it only must not end the server.
+        signal_hook::flag::register(SIGHUP, Arc::default()).map_err(ServeError::Process)?;
+    }
+    let http = HttpPort::start(&config, version)?;
+    let advertise = config.advertise.clone();
+    let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
+    let server = Server::begin(ServerOptions {
+        directory,
+        listen: Listen { has_side_doors: options.shards.is_some(), ..resolve(&config.listen)? },
+        advertise: advertise.or(own).map(|it| (it.host, it.port)),
+        shards: config.shards.unwrap_or_else(default_shards),
+        engine: args::serve::engine(&config),
+        config: config.clone(),
+        log_levels: Some(Arc::new(log_levels)),
+        faults: None,
+    })?;
+    orders.expect();
+    http.iter().for_each(|http| http.show(&server));
+    if server.wait_until_ready(|| orders.is_given()).is_some() {
+        http.iter().for_each(HttpPort::say_ready);
+        announce(&server, &config, is_new);
+    }
+    let signal = orders.next();
+    systemd::notify("STOPPING=1\nSTATUS=closing partitions");
+    tracing::info!(signal, "stopping");
+    if let Some(http) = http {
+        http.stop();
+    }
+    match server.stop() {
+        Ok(()) => say("stopped: all data is safe on disk"),
+        Err(left @ StopError::Unrecovered(_)) => {
+            say(&format!("stopped: {left}; the next start goes on"))
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// The data directory in full: `--dir`, or the configuration's, or `data`.
+pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf {
+    let path = option.or(config.directory.as_deref()).unwrap_or(Path::new(args::DIRECTORY_DEFAULT));
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// Standard output has the lines that scripts wait for, standard error those for people.
+fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
+    let address = server.addresses().next().expect("a server that was started listens");
+    doors::announce(config, server.listening());
+    if logging::is_json() {
+        server.ready_lines().iter().for_each(|line| say(line));
+    }
+    // A script that has seen its line may have left.
+    let _ = writeln!(io::stdout(), "{}", server.ready_lines().join("\n"));
+    systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
+    if is_new && doors::is_simple(config) {
+        logging::advise(&first_steps(address));
+    }
+}
+
+fn first_steps(address: SocketAddr) -> String {
+    let local = match address.ip().is_unspecified() {
+        true => format!("127.0.0.1:{}", address.port()),
+        false => address.to_string(),
+    };
+    let bootstrap = match local.as_str() {
+        ADDRESS_DEFAULT => String::new(),
+        _ if local.starts_with('[') => format!(" -b '{local}'"),
+        _ => format!(" -b {local}"),
+    };
+    format!(
+        "next, in another terminal:\n  echo hello | uringlog produce greetings{bootstrap}\n  \
+         uringlog consume greetings{bootstrap}"
+    )
+}
+
+fn resolve(address: &HostPort) -> Result<Listen, ServeError> {
+    Listen::resolve(&address.host, address.port)
+        .map_err(|it| ServeError::Resolve(address.clone(), it))
+}
+
+/// The signals that order a stop. Until the server serves there is nothing to stop in order: the
+/// process ends at once then, as shells expect it.
+struct Orders {
+    is_ready: Arc<AtomicBool>,
+    signals: mpsc::Receiver<i32>,
+    given: Cell<Option<i32>>,
+}
+
+/// What shells add to a signal's number.
+const ENDED_BY_SIGNAL: i32 = 128;
+
+impl Orders {
+    fn take_over() -> std::io::Result<Orders> {
+        let mut signals = Signals::new([SIGTERM, SIGINT])?;
+        let is_ready = Arc::new(AtomicBool::new(false));
+        let (sender, receiver) = mpsc::channel();
+        let is_expected = is_ready.clone();
+        std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            for signal in signals.forever() {
+                if !is_expected.load(Ordering::Acquire) {
+                    tracing::warn!(signal, "ended before it was ready");
+                    std::process::exit(ENDED_BY_SIGNAL + signal);
+                }
+                if sender.send(signal).is_err() {
+                    return;
+                }
+            }
+        })?;
+        Ok(Orders { is_ready, signals: receiver, given: Cell::new(None) })
+    }
+
+    /// The server serves: from here on it is stopped in order.
+    fn expect(&self) {
+        self.is_ready.store(true, Ordering::Release);
+    }
+
+    fn is_given(&self) -> bool {
+        self.given.set(self.given.get().or_else(|| self.signals.try_recv().ok()));
+        self.given.get().is_some()
+    }
+
+    fn next(&self) -> i32 {
+        let signal = self.given.take().or_else(|| self.signals.recv().ok());
+        signal.expect("the thread waits for signals as long as anyone listens")
+    }
+}

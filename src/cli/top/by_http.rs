@@ -1,0 +1,88 @@
+//! The status from a broker's HTTP port. HTTP/1.0 has no chunks: the answer is all that comes.
+
+use std::io;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::broker::config::HostPort;
+use crate::broker::monitor::lock::{TOKEN_VARIABLE, Token};
+use crate::cli::args::top::Sort;
+use crate::cli::command::CommandError;
+use crate::client::{Client, Cluster, Resource};
+use crate::security::tls::{self, TlsSettings};
+
+const CONNECT_WAIT: Duration = Duration::from_secs(3);
+const ANSWER_WAIT: Duration = Duration::from_secs(15);
+const ANSWER_BYTES_MAX: u64 = 16 << 20;
+
+pub struct ByHttp {
+    pub address: HostPort,
+    pub token: Option<Token>,
+    /// `None`: plain text.
+    pub tls: Option<Box<TlsSettings>>,
+}
+
+impl ByHttp {
+    /// The port in the broker's settings, at the host that clients reach the broker by.
+    pub async fn named_by(
+        client: &Client,
+        of: &Cluster,
+        token: Option<Token>,
+        tls: Box<TlsSettings>,
+    ) -> Option<ByHttp> {
+        let broker = of.brokers.first()?;
+        let settings = client.settings(&Resource::Broker(Some(broker.id))).await.ok()?;
+        let value = |name| settings.iter().find(|it| it.name == name)?.value.as_deref();
+        let tls = (value("uringlog.metrics.tls") == Some("true")).then_some(tls);
+        let port = value("uringlog.http")?.parse::<HostPort>().ok()?.port;
+        let address = HostPort { port, ..broker.address.parse().ok()? };
+        (port != 0).then_some(ByHttp { address, token, tls })
+    }
+
+    pub async fn status(&self, sort: Sort, limit: usize) -> Result<Value, CommandError> {
+        let failure = |why: &str| CommandError::Usage(format!("{}: {why}", self.address));
+        let answer = self.get(&format!("/status?sort={}&limit={limit}", sort.name())).await;
+        let answer = answer.map_err(|error| failure(&error.to_string()))?;
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        match (head.split(' ').nth(1), serde_json::from_str::<Value>(body)) {
+            (Some("200"), Ok(status)) if status["partitions"].is_array() => Ok(status),
+            (Some("401"), _) if self.token.is_some() => Err(failure("the token is wrong")),
+            (Some("401"), _) => {
+                Err(failure(&format!("give its token by --http-token-file or {TOKEN_VARIABLE}")))
+            }
+            (Some("403" | "503"), _) => Err(failure(&format!("{:.200}", body.trim()))),
+            _ => Err(failure("it has no /status; --http takes what uringlog serve has as --http")),
+        }
+    }
+
+    async fn get(&self, path: &str) -> io::Result<String> {
+        let HostPort { host, port } = &self.address;
+        let stream = timeout(CONNECT_WAIT, TcpStream::connect((&**host, *port))).await??;
+        let Some(settings) = &self.tls else { return self.exchange(stream, path).await };
+        let handshake = tls::connect(stream, host, settings.client().map_err(io::Error::other)?);
+        self.exchange(timeout(CONNECT_WAIT, handshake).await??, path).await
+    }
+
+    async fn exchange(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        path: &str,
+    ) -> io::Result<String> {
+        let mut request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n", self.address);
+        if let Some(token) = &self.token {
+            request += &format!("Authorization: {}\r\n", token.authorization());
+        }
+        stream.write_all((request + "\r\n").as_bytes()).await?;
+        stream.flush().await?;
+        let mut answer = Vec::new();
+        match timeout(ANSWER_WAIT, stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)).await? {
+            // A reset is how a Kafka port answers.
+            Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
+            _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! As much of the status as Kafka's protocol tells, of any broker: sizes, records per second, lag.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::cli::args::top::Sort;
+use crate::cli::command::CommandError;
+use crate::cli::group::lag::{self, Total};
+use crate::client::{Asker, Client, Cluster, LogDirectory, TopicPartition, timestamp};
+
+const WINDOW_MIN: Duration = Duration::from_secs(1);
+/// The client would try an offline partition for 30 s, for each group that reads it.
+const LAG_WAIT: Duration = Duration::from_secs(2);
+
+pub struct ByKafka {
+    client: Client,
+    /// Why this source is used.
+    note: String,
+    last: Ends,
+}
+
+/// The high watermark of every partition that tells it.
+struct Ends {
+    at: Instant,
+    cluster: Cluster,
+    offsets: BTreeMap<TopicPartition, Option<i64>>,
+}
+
+impl ByKafka {
+    pub async fn start(client: Client, note: String) -> Result<ByKafka, CommandError> {
+        Ok(ByKafka { last: Ends::of(&client).await?, client, note })
+    }
+
+    pub async fn status(&mut self, sort: Sort, limit: usize) -> Result<Value, CommandError> {
+        tokio::time::sleep_until(self.last.at + WINDOW_MIN).await;
+        let before = std::mem::replace(&mut self.last, Ends::of(&self.client).await?);
+        let (now, mut problems) = (&self.last, Vec::new());
+        // A user may have the right to see topics, and not these.
+        let directories = or_problem(self.directories().await, &mut problems);
+        let groups = or_problem(self.groups().await, &mut problems);
+        let sizes = BTreeMap::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
+        let seconds = (now.at - before.at).as_secs_f64();
+        let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
+            let old = before.offsets.get(at).copied().flatten();
+            (at, *end, end.zip(old).map(|(end, old)| (end - old).max(0)), sizes.get(at))
+        }));
+        rows.retain(|(at, end, ..)| !(at.topic.starts_with("__") && *end == Some(0)));
+        rows.sort_by_key(|&(_, end, grown, size)| {
+            Reverse((end.is_none(), grown.filter(|_| sort == Sort::Rate), size))
+        });
+        let rate = |records: i64| records as f64 / seconds;
+        let partitions = rows.iter().take(limit).map(|(at, end, grown, size)| {
+            json!({
+                "topic": at.topic,
+                "partition": at.partition,
+                "state": if end.is_some() { "serving" } else { "unknown" },
+                "size_bytes": size,
+                "high_watermark": end,
+                "records_in_per_second": grown.map(rate),
+            })
+        });
+        let fullest = directories.iter().filter(|it| 0 <= it.usable).min_by_key(|it| it.usable);
+        Ok(json!({
+            "note": self.note,
+            "cluster_id": now.cluster.id,
+            "window_seconds": seconds,
+            "problems": problems,
+            "topic_count": now.cluster.topics.len(),
+            "partition_count": now.offsets.len(),
+            "size_bytes": (!directories.is_empty()).then(|| sizes.values().sum::<i64>()),
+            "disk_size_bytes": fullest.map(|it| it.total),
+            "disk_free_bytes": fullest.map(|it| it.usable),
+            "records_in_per_second": rate(rows.iter().filter_map(|row| row.2).sum()),
+            "partitions": Value::from_iter(partitions),
+            "partitions_omitted": rows.len().saturating_sub(limit),
+            "groups": groups[..limit.min(groups.len())],
+            "groups_omitted": groups.len().saturating_sub(limit),
+        }))
+    }
+
+    async fn directories(&self) -> Result<Vec<LogDirectory>, CommandError> {
+        let mut all = Vec::new();
+        for broker in &self.last.cluster.brokers {
+            all.extend(self.client.log_directories(broker.id).await?);
+        }
+        Ok(all)
+    }
+
+    async fn groups(&self) -> Result<Vec<Value>, CommandError> {
+        let mut groups = Vec::new();
+        for listed in self.client.list_groups().await? {
+            let Some(group) = self.client.describe_group(&listed.id).await? else { continue };
+            let lags = timeout(LAG_WAIT, lag::lags(&self.client, &group)).await;
+            let total = Total::of(&lags.unwrap_or(Ok(Vec::new()))?);
+            groups.push(json!({
+                "group": group.id,
+                "state": group.state,
+                "members": group.members.len(),
+                "lag": total.exact(),
+                "known_lag": total.known,
+            }));
+        }
+        groups.sort_by_key(|group| Reverse(group["known_lag"].as_i64()));
+        Ok(groups)
+    }
+}
+
+impl Ends {
+    async fn of(client: &Client) -> Result<Ends, CommandError> {
+        let cluster = client.metadata(None).await?;
+        let (mut offsets, mut led) = (BTreeMap::new(), Vec::new());
+        for topic in &cluster.topics {
+            for partition in &topic.partitions {
+                let at = TopicPartition::new(&topic.name, partition.index);
+                led.extend((0 <= partition.leader).then(|| at.clone()));
+                offsets.insert(at, None);
+            }
+        }
+        let at = Instant::now();
+        let found = client.try_lookup_offsets(&led, timestamp::LATEST, Asker::Consumer).await?;
+        offsets.extend(found.into_iter().map(|(at, end)| (at, end.ok().map(|it| it.offset))));
+        Ok(Ends { at, cluster, offsets })
+    }
+}
+
+fn or_problem<T>(found: Result<Vec<T>, CommandError>, problems: &mut Vec<String>) -> Vec<T> {
+    found.inspect_err(|error| problems.push(error.to_string())).unwrap_or_default()
+}

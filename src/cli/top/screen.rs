@@ -1,0 +1,94 @@
+//! The terminal while the view is live: its second screen, and keys without Enter.
+
+use std::io::{self, Read, Write};
+
+use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
+use tokio::sync::mpsc;
+
+use crate::cli::args::top::Sort;
+use crate::cli::command::CommandError;
+use crate::cli::output;
+
+/// Second screen, no cursor, no wrapping; and back.
+const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
+const CTRL_C: u8 = 3;
+const CTRL_D: u8 = 4;
+
+pub enum Key {
+    Quit,
+    Sort(Sort),
+}
+
+/// Gives the terminal back as it was when it is dropped.
+pub struct Screen<'a, W: Write> {
+    out: &'a mut W,
+    /// `None` when standard input is no terminal.
+    modes: Option<Termios>,
+    keys: mpsc::Receiver<Key>,
+    drawn: String,
+}
+
+/// Rows and columns, one of each at least.
+pub fn size() -> (usize, usize) {
+    let (rows, columns) = console::Term::stdout().size();
+    (rows.max(1).into(), columns.max(1).into())
+}
+
+impl<'a, W: Write> Screen<'a, W> {
+    pub fn enter(out: &'a mut W) -> Result<Self, CommandError> {
+        let ((typed, keys), modes) = (mpsc::channel(1), termios::tcgetattr(io::stdin()).ok());
+        let screen = Screen { out, modes, keys, drawn: String::new() };
+        if let Some(mut modes) = screen.modes.clone() {
+            // Without signals from keys: Ctrl-Z would leave the shell on this screen.
+            modes.local_modes -= LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG;
+            modes.special_codes[SpecialCodeIndex::VMIN] = 1;
+            let set = termios::tcsetattr(io::stdin(), OptionalActions::Now, &modes);
+            set.map_err(|error| CommandError::Start(error.into()))?;
+            std::thread::spawn(move || {
+                let bytes = io::stdin().lock().bytes().map_while(Result::ok);
+                bytes.filter_map(key).try_for_each(|key| typed.blocking_send(key))
+            });
+        }
+        output::print(screen.out, ENTER)?;
+        Ok(screen)
+    }
+
+    pub async fn key(&mut self) -> Option<Key> {
+        self.keys.recv().await
+    }
+
+    /// Lines from the top, and one at the bottom, cut to the terminal's size.
+    pub fn draw(&mut self, mut lines: Vec<String>, bottom: String) -> Result<(), CommandError> {
+        let (rows, columns) = size();
+        lines.resize(rows - 1, String::new());
+        lines.push(bottom);
+        let frame = String::from_iter((1..).zip(&lines).map(|(row, line): (u32, _)| {
+            format!("\x1b[{row};1H\x1b[K{}", console::truncate_str(line, columns, ""))
+        }));
+        if frame != self.drawn {
+            output::print(self.out, &frame)?;
+            self.drawn = frame;
+        }
+        Ok(())
+    }
+}
+
+impl<W: Write> Drop for Screen<'_, W> {
+    fn drop(&mut self) {
+        // A terminal that is gone needs neither.
+        let _ = output::print(self.out, LEAVE);
+        if let Some(modes) = &self.modes {
+            let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, modes);
+        }
+    }
+}
+
+fn key(byte: u8) -> Option<Key> {
+    match byte {
+        b'q' | CTRL_C | CTRL_D => Some(Key::Quit),
+        b'r' => Some(Key::Sort(Sort::Rate)),
+        b's' => Some(Key::Sort(Sort::Size)),
+        _ => None,
+    }
+}

@@ -1,0 +1,201 @@
+//! A status as lines of text.
+
+use console::Style;
+use serde_json::Value;
+
+use crate::cli::output::{Cell, Column, Output, Table, Tone, left, plural, printable, right};
+use crate::inspect::explain::time::span;
+
+/// An empty line, the names of the columns, and how many rows are left out.
+const LINES_AROUND_TABLE: usize = 3;
+
+/// A column, the field that it shows, and how. A source that lacks the field has no such column.
+type Field<'a> = (Column, &'static str, &'a dyn Fn(&Value, &Value) -> Cell);
+
+/// Partitions and groups share what the rest leaves of `height`.
+pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
+    let mut lines = Vec::from_iter(head(status).iter().map(|line| printable(line)));
+    let problems = list(&status["problems"]).iter().map(|it| (it, Style::new().red().bold()));
+    for (line, style) in problems.chain(status.get("note").map(|it| (it, Style::new().dim()))) {
+        lines.push(style.force_styling(output.colour).apply_to(printable(text(line))).to_string());
+    }
+    let table =
+        |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, (rows, output));
+    let stages: [Field<'_>; _] = [
+        (left("STAGE"), "name", &|it, _| text(it).into()),
+        (right("PER-S"), "per_second", &|it, _| count(it).into()),
+        (right("P50"), "p50_us", &|it, _| latency(it).into()),
+        (right("P99"), "p99_us", &|it, _| latency(it).into()),
+        (right("P99-SINCE-START").optional(1), "p99_since_start_us", &|it, _| latency(it).into()),
+        (left("MEANING").optional(2), "meaning", &|it, _| Cell::from(text(it)).toned(Tone::Dim)),
+    ];
+    lines.extend(table("stages", &stages, usize::MAX));
+    let partitions: [Field<'_>; _] = [
+        (left("PARTITION").shortened(), "topic", &|_, row| partition(row)),
+        (right("SIZE"), "size_bytes", &|it, _| bytes(it).into()),
+        (right("RECORDS/S"), "records_in_per_second", &|it, _| count(it).into()),
+        (right("IN/S").optional(1), "bytes_in_per_second", &|it, _| bytes(it).into()),
+        (right("OUT/S").optional(2), "bytes_out_per_second", &|it, _| bytes(it).into()),
+        (left("NEXT-DELETION").optional(3), "deletes_next", &|it, _| deletion(it, status).into()),
+    ];
+    let groups: [Field<'_>; _] = [
+        (left("GROUP").shortened(), "group", &|it, _| text(it).into()),
+        (left("STATE").optional(2), "state", &|it, _| text(it).into()),
+        (right("MEMBERS").optional(1), "members", &|it, _| Cell::known(it.as_i64())),
+        (right("LAG"), "known_lag", &lag),
+    ];
+    let room = height.saturating_sub(lines.len() + 2 * LINES_AROUND_TABLE);
+    let spare = room.saturating_sub(list(&status["partitions"]).len());
+    let groups = table("groups", &groups, spare.max(room / 2).max(1));
+    let room = height.saturating_sub(lines.len() + groups.len() + LINES_AROUND_TABLE);
+    lines.extend(table("partitions", &partitions, room.max(1)));
+    lines.extend(groups);
+    lines
+}
+
+fn head(status: &Value) -> [String; 3] {
+    let many = |field: &str, thing| plural(status[field].as_u64().unwrap_or(0), thing);
+    let records = format!("{} records/s", count(&status["records_in_per_second"]));
+    let stored = format!(
+        "{}, {}, {} stored; disk: {} free of {}",
+        many("topic_count", "topic"),
+        many("partition_count", "partition"),
+        bytes(&status["size_bytes"]),
+        bytes(&status["disk_free_bytes"]),
+        bytes(&status["disk_size_bytes"]),
+    );
+    let Some(uptime_ms) = status["uptime_ms"].as_i64() else {
+        return [
+            format!("cluster {}", text(&status["cluster_id"])),
+            stored,
+            format!("in {records}"),
+        ];
+    };
+    let who = format!(
+        "uringlog {}, broker {}, up {}, {}, {}",
+        text(&status["version"]),
+        status["broker"],
+        coarse(uptime_ms),
+        many("shards", "shard"),
+        many("connections", "connection"),
+    );
+    let traffic = format!(
+        "in {}/s ({records}), out {}/s, {} requests/s",
+        bytes(&status["bytes_in_per_second"]),
+        bytes(&status["bytes_out_per_second"]),
+        count(&status["requests_per_second"]),
+    );
+    [who, stored, traffic]
+}
+
+fn table(
+    status: &Value,
+    name: &str,
+    fields: &[Field<'_>],
+    (rows_max, output): (usize, Output),
+) -> Vec<String> {
+    let all = list(&status[name]);
+    let Some(first) = all.first() else { return Vec::new() };
+    let (rows, cut) = all.split_at(rows_max.min(all.len()));
+    let fields = fields.iter().filter(|(_, field, _)| first.get(field).is_some());
+    let mut table = Table::new(&Vec::from_iter(fields.clone().map(|it| it.0)));
+    for row in rows {
+        table.row(fields.clone().map(|(_, field, cell)| cell(&row[field], row)));
+    }
+    // Without the table's own last line, about columns that don't fit.
+    let text = format!("\n{}", table.render(output.colour, output.width));
+    let mut lines = Vec::from_iter(text.lines().take(rows.len() + 2).map(str::to_owned));
+    let omitted = status[format!("{name}_omitted")].as_u64().unwrap_or(0);
+    let more = omitted.saturating_add(crate::units::u64_of(cut.len()));
+    lines.extend((more != 0).then(|| format!("({more} more)")));
+    lines
+}
+
+fn partition(row: &Value) -> Cell {
+    let name = format!("{}-{}", text(&row["topic"]), row["partition"]);
+    match text(&row["state"]) {
+        "serving" | "unopened" => name.into(),
+        state => Cell::from(format!("{name} ({state})")).toned(Tone::Bad),
+    }
+}
+
+fn lag(known: &Value, group: &Value) -> Cell {
+    match (known.as_u64(), group["lag"].as_u64()) {
+        (None, _) => Cell::known(None),
+        (_, Some(0)) => Cell::from(0).toned(Tone::Good),
+        (_, Some(lag)) => Cell::from(lag).toned(Tone::Warning),
+        (Some(least), None) => Cell::from(format!("{least}+")).toned(Tone::Warning),
+    }
+}
+
+fn deletion(next: &Value, status: &Value) -> String {
+    let wait = next["at_ms"].as_i64().zip(status["time_ms"].as_i64());
+    match (wait.map(|(at, now)| coarse(at.saturating_sub(now))), &next["after_bytes"]) {
+        _ if next["due_because"].is_string() => "due".to_owned(),
+        (None, Value::Null) => "-".to_owned(),
+        (Some(wait), Value::Null) => format!("in {wait}"),
+        (None, more) => format!("at +{}", bytes(more)),
+        (Some(wait), more) => format!("{wait} or +{}", bytes(more)),
+    }
+}
+
+fn coarse(ms: i64) -> String {
+    span((ms - ms % 1_000).max(1_000))
+}
+
+fn bytes(value: &Value) -> String {
+    scaled(value, &[" B", " kB", " MB", " GB", " TB"])
+}
+
+fn count(value: &Value) -> String {
+    scaled(value, &["", "k", "M"])
+}
+
+fn latency(us: &Value) -> String {
+    scaled(us, &[" us", " ms", " s"])
+}
+
+/// In the largest unit that it reaches, each a thousand of the one before.
+fn scaled(value: &Value, units: &[&str]) -> String {
+    let Some(mut number) = value.as_f64() else { return "-".to_owned() };
+    let mut step = 0;
+    while 1_000.0 <= number && step + 1 < units.len() {
+        (number, step) = (number / 1_000.0, step + 1);
+    }
+    let digits = usize::from(step != 0 || (0.0 < number && number < 1.0));
+    format!("{number:.digits$}{}", units[step])
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or("-")
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn both_tables_fit_any_height_and_names_stay_text() {
+        let odd = format!("\n\u{1b}[2J{}", "出".repeat(99));
+        let status = json!({
+            "cluster_id": "\u{1b}",
+            "problems": ["\u{1b}"],
+            "partitions": vec![json!({"topic": odd, "size_bytes": 1_500}); 30],
+            "groups": vec![json!({"group": odd, "known_lag": 60}); 30],
+        });
+        for height in 12..80 {
+            let output = Output { json: false, colour: false, width: Some(60) };
+            let lines = lines(&status, output, height);
+            assert!((height.min(68) - 2..=height).contains(&lines.len()), "{height}: {lines:#?}");
+            assert!(lines.iter().all(|line| console::measure_text_width(line) <= 60));
+            let all = lines.concat();
+            assert!(all.contains("1.5 kB") && all.contains("60+") && !all.contains(['\n', '\x1b']));
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The client's side of SASL, and logging in again before a session ends (KIP-368).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::connection::Connection;
+use super::error::ClientError;
+use super::security::Credentials;
+use crate::security::protocol::Mechanism;
+use crate::security::scram::{self, Scram};
+use crate::wire::error::ErrorCode;
+
+/// A login that has to be repeated.
+pub(super) struct Session {
+    /// Without a session of its own, so that the login's requests don't wait for the login.
+    connection: Connection,
+    credentials: Arc<Credentials>,
+    renew_at: Option<Instant>,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session").field("renew_at", &self.renew_at).finish_non_exhaustive()
+    }
+}
+
+/// The refusal for a client without SASL, if the listener wants it. Such a listener just hangs up
+/// on requests, but names its mechanisms when it is asked for one that it lacks.
+pub(super) async fn demand(connection: &Connection) -> Result<Option<ClientError>, ClientError> {
+    let offered = connection.ask(&SaslHandshakeRequest::default()).await?.mechanisms;
+    Ok((!offered.is_empty()).then(|| ClientError::Refused {
+        what: format!("connecting to {}", connection.address()),
+        code: ErrorCode::SaslAuthenticationFailed.to_wire(),
+        message: format!("the listener wants a SASL login, by one of {offered:?}"),
+    }))
+}
+
+type Turn = OwnedMutexGuard<Session>;
+
+impl Session {
+    /// Logs in; `None` when that holds for ever.
+    pub async fn begin(
+        connection: Connection,
+        credentials: Arc<Credentials>,
+    ) -> Result<Option<Arc<Mutex<Session>>>, ClientError> {
+        let mut session = Session { connection, credentials, renew_at: None };
+        session.log_in().await?;
+        Ok(session.renew_at.map(|_| Arc::new(Mutex::new(session))))
+    }
+
+    /// The turn to send a request, in a session that isn't about to end.
+    pub async fn turn(session: Arc<Mutex<Session>>) -> Result<Turn, ClientError> {
+        let turn = session.lock_owned().await;
+        if turn.renew_at.is_none_or(|at| Instant::now() < at) {
+            return Ok(turn);
+        }
+        let connection = turn.connection.clone();
+        Session::renew(turn).await.map_err(|_| connection.lost())?
+    }
+
+    /// In a task, so that a caller who gives up leaves no login half done.
+    fn renew(mut turn: Turn) -> JoinHandle<Result<Turn, ClientError>> {
+        tokio::spawn(async move { turn.log_in().await.map(|()| turn) })
+    }
+
+    async fn log_in(&mut self) -> Result<(), ClientError> {
+        let last = match &*self.credentials {
+            Credentials::Password { scram: None, user, password } => {
+                self.handshake(Mechanism::Plain).await?;
+                self.token(format!("\0{user}\0{password}")).await?
+            }
+            Credentials::Password { scram: Some(scram), user, password } => {
+                self.scram(*scram, user, password.clone()).await?
+            }
+            Credentials::Token { .. } => self.bearer().await?,
+        };
+        let lifetime_ms = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms != 0);
+        let early = lifetime_ms.map(|ms| Duration::from_millis(ms) / 5 * 4);
+        self.renew_at = early.and_then(|it| Instant::now().checked_add(it));
+        Ok(())
+    }
+
+    async fn scram(
+        &self,
+        scram: Scram,
+        user: &str,
+        password: String,
+    ) -> Result<SaslAuthenticateResponse, ClientError> {
+        self.handshake(Mechanism::Scram(scram)).await?;
+        let first = scram::client_first(user, &scram::random_word());
+        let challenge = self.token(first.clone()).await?.auth_bytes;
+        let prove = move || {
+            scram::client_final(scram, &password, (&first, str::from_utf8(&challenge).ok()?))
+        };
+        let proved = spawn_blocking(prove).await.ok().flatten();
+        let (proof, expected) = proved.ok_or_else(|| self.failure("the challenge is unsound"))?;
+        let last = self.token(proof).await?;
+        if last.auth_bytes != expected {
+            return Err(
+                self.failure("the broker does not know the password; it may be an impostor")
+            );
+        }
+        Ok(last)
+    }
+
+    async fn bearer(&self) -> Result<SaslAuthenticateResponse, ClientError> {
+        let credentials = self.credentials.clone();
+        let fetch = move || match &*credentials {
+            Credentials::Token { endpoint, login, form } => endpoint.fetch(Some((login, form))),
+            Credentials::Password { .. } => unreachable!("a password is no token"),
+        };
+        let text = spawn_blocking(fetch).await.map_err(|_| self.connection.lost())?;
+        let text = text.map_err(|why| self.failure(&format!("no token: {why}")))?;
+        let granted: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let token = granted["access_token"].as_str().unwrap_or(text.trim());
+        self.handshake(Mechanism::OAuthBearer).await?;
+        let last = self.token(format!("n,,\x01auth=Bearer {token}\x01\x01")).await?;
+        if !last.auth_bytes.is_empty() {
+            self.token("\x01".to_owned()).await?;
+            return Err(self.failure("the token is refused"));
+        }
+        Ok(last)
+    }
+
+    async fn handshake(&self, mechanism: Mechanism) -> Result<(), ClientError> {
+        let request = SaslHandshakeRequest::default().with_mechanism(mechanism.name().into());
+        let answer = self.connection.ask(&request).await?;
+        let message = match answer.mechanisms.as_slice() {
+            [] => "the listener takes no login; see security.protocol".to_owned(),
+            offered => format!("the listener offers {offered:?}; see sasl.mechanism"),
+        };
+        ClientError::check_message(answer.error_code, Some(&message), || self.what())
+    }
+
+    async fn token(&self, token: String) -> Result<SaslAuthenticateResponse, ClientError> {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+        let answer = self.connection.ask(&request).await?;
+        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), || {
+            self.what()
+        })?;
+        Ok(answer)
+    }
+
+    fn what(&self) -> String {
+        format!("logging in at {}", self.connection.address())
+    }
+
+    fn failure(&self, why: &str) -> ClientError {
+        let code = ErrorCode::SaslAuthenticationFailed.to_wire();
+        ClientError::Refused { what: self.what(), code, message: why.to_owned() }
+    }
+}

@@ -1,0 +1,109 @@
+//! How a client encrypts and who it says it is, from the settings of Kafka's clients.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::error::ClientError;
+use crate::security::http::Endpoint;
+use crate::security::jaas::Jaas;
+use crate::security::protocol::{Mechanism, SecurityProtocol};
+use crate::security::scram::Scram;
+use crate::security::tls::{SettingError, TlsSettings};
+
+const PROTOCOL: &str = "security.protocol";
+const JAAS: &str = "sasl.jaas.config";
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// TLS and SASL of a client; the default is neither. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Security {
+    pub(super) tls: Option<Arc<rustls::ClientConfig>>,
+    pub(super) sasl: Option<Arc<Credentials>>,
+}
+
+pub(super) enum Credentials {
+    /// With SCRAM, or else PLAIN.
+    Password { scram: Option<Scram>, user: String, password: String },
+    /// From a file, or by the client credentials grant.
+    Token { endpoint: Endpoint, login: String, form: String },
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (has_tls, has_sasl) = (self.tls.is_some(), self.sasl.is_some());
+        f.write_str(SecurityProtocol { has_tls, has_sasl }.name())
+    }
+}
+
+impl Security {
+    /// Takes `security.protocol`, `ssl.*` and `sasl.*` by the names of Java's client or of
+    /// librdkafka, and reads the files that they name. Other settings are passed over.
+    ///
+    /// # Errors
+    /// [`ClientError::Argument`] names the setting that can't be obeyed.
+    pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Security, ClientError> {
+        read(properties).map_err(|error| ClientError::Argument(error.to_string()))
+    }
+}
+
+fn read(properties: &BTreeMap<String, String>) -> Result<Security, SettingError> {
+    let value = |name: &str| properties.get(name).map(String::as_str);
+    // Whoever has forgotten the protocol must not be served in plain text.
+    let is_meant = properties.keys().any(|it| it.starts_with("ssl.") || it.starts_with("sasl."));
+    let protocol = value(PROTOCOL).unwrap_or(if is_meant { "" } else { "PLAINTEXT" });
+    let protocol = SecurityProtocol::named(protocol).ok_or_else(|| {
+        SettingError::new(PROTOCOL, "set it to SASL_SSL, SSL, SASL_PLAINTEXT or PLAINTEXT")
+    })?;
+    Ok(Security {
+        tls: protocol.has_tls.then(|| TlsSettings::read(value).client()).transpose()?,
+        sasl: protocol.has_sasl.then(|| credentials(properties)).transpose()?.map(Arc::new),
+    })
+}
+
+fn credentials(properties: &BTreeMap<String, String>) -> Result<Credentials, SettingError> {
+    let jaas = properties.get(JAAS).map(|it| it.parse::<Jaas>()).transpose();
+    let options = jaas.map_err(|why| SettingError::new(JAAS, why))?.unwrap_or_default().options;
+    let find = |names: &[&str]| {
+        names.iter().find_map(|name| options.get(*name).or(properties.get(*name))).cloned()
+    };
+    let need = |names: &[&'static str]| {
+        find(names).ok_or_else(|| SettingError::new(names[names.len() - 1], "it is not set"))
+    };
+    let mechanism = find(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
+    let scram = match Mechanism::named(&mechanism) {
+        None => {
+            let why = format!("set it to one of {}", Mechanism::NAMES);
+            return Err(SettingError::new("sasl.mechanism", why));
+        }
+        Some(Mechanism::Plain) => None,
+        Some(Mechanism::Scram(scram)) => Some(scram),
+        Some(Mechanism::OAuthBearer) => {
+            let tls = TlsSettings::read(|name| options.get(name).map(String::as_str));
+            let endpoint = Endpoint::new(&need(&[TOKEN_URL])?, &tls);
+            let endpoint = endpoint.map_err(|why| SettingError::new(TOKEN_URL, why))?;
+            let login = match endpoint {
+                Endpoint::File(_) => String::new(),
+                Endpoint::Http(..) => format!("{}:{}", need(CLIENT_ID)?, need(CLIENT_SECRET)?),
+            };
+            let form = grant(find(&["scope", "sasl.oauthbearer.scope"]));
+            return Ok(Credentials::Token { endpoint, login, form });
+        }
+    };
+    let user = need(&["username", "sasl.username"])?;
+    Ok(Credentials::Password { scram, user, password: need(&["password", "sasl.password"])? })
+}
+
+const CLIENT_ID: &[&str] =
+    &["clientId", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"];
+const CLIENT_SECRET: &[&str] = &[
+    "clientSecret",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.client.credentials.client.secret",
+];
+
+fn grant(scope: Option<String>) -> String {
+    let form = "grant_type=client_credentials".to_owned();
+    let Some(scope) = scope else { return form };
+    scope.bytes().fold(form + "&scope=", |form, byte| form + &format!("%{byte:02X}"))
+}

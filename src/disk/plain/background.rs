@@ -1,0 +1,101 @@
+//! Syncs and removals of the housekeeping lane, on other threads: each may take seconds, and no
+//! append waits for them. Their plan stands still meanwhile, and goes on at a later reap.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use rustix::event::{EventfdFlags, eventfd};
+
+use super::{PlainDisk, outcome, path_of, sync_directory};
+use crate::disk::workers::Workers;
+use crate::disk::{DiskError, Lane, Plan, Step, errors};
+
+/// As many as the ring has for its files.
+const THREADS_MAX: usize = 32;
+/// Each may hold a directory open, so there are fewer where descriptors are scarce.
+const FILES_PER_THREAD: usize = 8;
+
+/// A plan, the step that it stood at, and how that went.
+type Done = (Plan, usize, Result<(), DiskError>);
+
+#[derive(Debug)]
+pub(super) struct Background {
+    workers: Workers,
+    done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
+    bell: Arc<OwnedFd>,
+    under_way: usize,
+}
+
+impl PlainDisk {
+    /// From now on housekeeping plans may be over later than their submission. Returns what gives
+    /// an edge of readability whenever one can go on.
+    ///
+    /// # Errors
+    /// When no descriptor is left.
+    pub fn work_in_background(&mut self) -> io::Result<OwnedFd> {
+        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        self.background = Some(Background {
+            workers: Workers::new(
+                "sync",
+                (self.files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX),
+            ),
+            done: mpsc::channel(),
+            bell: Arc::new(bell.try_clone()?),
+            under_way: 0,
+        });
+        Ok(bell)
+    }
+
+    pub(super) fn is_for_background(&self, lane: Lane, step: &Step) -> bool {
+        let is_slow =
+            matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. });
+        is_slow && lane == Lane::Housekeeping && self.background.is_some()
+    }
+
+    pub(super) fn hand_off(&mut self, plan: Plan, index: usize, delay: Duration) {
+        let file = match &plan.steps[index] {
+            Step::Sync { file } => self.files.get(file).cloned(),
+            _ => None,
+        };
+        let background = self.background.as_mut().expect("it was asked before");
+        let (done, bell) = (background.done.0.clone(), background.bell.clone());
+        background.under_way += 1;
+        background.workers.run(move || {
+            std::thread::sleep(delay);
+            let result = carry_out(&plan.steps[index], file);
+            // The disk may be gone; a count of 64 bits never fills.
+            let _ = done.send((plan, index, result));
+            let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
+        });
+    }
+
+    /// Lets one plan go on whose step is over; `false` when there is none.
+    pub(super) fn take_back(&mut self, wait: bool) -> bool {
+        let Some(it) = self.background.as_mut().filter(|it| 0 < it.under_way) else { return false };
+        let done = if wait { it.done.1.recv().ok() } else { it.done.1.try_recv().ok() };
+        let Some((plan, index, result)) = done else { return false };
+        it.under_way -= 1;
+        match result.map_err(|error| errors::failure(index, &plan.steps[index], 0, error)) {
+            Ok(()) => self.run_from(plan, index + 1, false),
+            failed => self.finish(plan, failed),
+        }
+        true
+    }
+}
+
+fn carry_out(step: &Step, file: Option<Arc<OwnedFd>>) -> Result<(), DiskError> {
+    let mut retries = 0;
+    loop {
+        let result = match step {
+            Step::SyncDirectory { directory } => sync_directory(directory),
+            Step::Remove { place } => rustix::fs::unlink(path_of(place)),
+            _ => rustix::fs::fdatasync(file.as_ref().ok_or_else(errors::not_open)?),
+        };
+        match outcome(step, result) {
+            Err(error) if errors::is_retried(step, 0, error, retries) => retries += 1,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Threads for system calls that a shard must not wait for. They come with the work and go when
+//! there has been none for a while.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
+
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// A bounded pool; jobs begin in their order.
+pub struct Workers {
+    name: &'static str,
+    threads_max: usize,
+    pool: Arc<Pool>,
+}
+
+#[derive(Default)]
+struct Pool {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: VecDeque<Job>,
+    threads: usize,
+    idle: usize,
+    is_dropped: bool,
+}
+
+impl Workers {
+    /// No thread yet.
+    pub fn new(name: &'static str, threads_max: usize) -> Workers {
+        Workers { name, threads_max, pool: Arc::default() }
+    }
+
+    /// Has a job done; on this thread if the process may have no other.
+    pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        let mut state = self.pool.lock();
+        if state.idle <= state.jobs.len() && state.threads < self.threads_max {
+            let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
+            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work());
+            state.threads += usize::from(spawned.is_ok());
+        }
+        if state.threads == 0 {
+            drop(state);
+            return job();
+        }
+        state.jobs.push_back(Box::new(job));
+        drop(state);
+        self.pool.changed.notify_one();
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        self.pool.lock().is_dropped = true;
+        self.pool.changed.notify_all();
+    }
+}
+
+impl std::fmt::Debug for Workers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+impl Pool {
+    fn work(&self) {
+        unpin();
+        while let Some(job) = self.next() {
+            job();
+        }
+    }
+
+    fn next(&self) -> Option<Job> {
+        let mut state = self.lock();
+        state.idle += 1;
+        let waits = |it: &mut State| it.jobs.is_empty() && !it.is_dropped;
+        let woken = self.changed.wait_timeout_while(state, IDLE_MAX, waits);
+        let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        state.idle -= 1;
+        let job = state.jobs.pop_front();
+        state.threads -= usize::from(job.is_none());
+        job
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A thread inherits its shard's core. Where none was pinned the call may be forbidden.
+fn unpin() {
+    let all = sched_getaffinity(Some(rustix::process::getpid()));
+    if let (Ok(all), Ok(own)) = (all, sched_getaffinity(None))
+        && all != own
+    {
+        let _ = sched_setaffinity(None, &all);
+    }
+}

@@ -1,0 +1,181 @@
+//! `lost.jsonl`: what a partition has lost, one JSON object a line. Kafka ignores the file.
+//!
+//! ```text
+//! {"version":1,"time_ms":1798177200000,"kind":"damaged","from_offset":751,"to_offset":771,
+//!  "segment":0,"position":404871,"bytes":3261,"segment_bytes":1047552,"leader_epoch":1}
+//! ```
+//!
+//! What is not known is left out. Lines are only ever added.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+use crate::format::names::{FileKind, SegmentFile};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
+
+/// Its name in a partition's directory; for a journal, in the data directory.
+pub const FILE_NAME: &str = "lost.jsonl";
+
+const VERSION: u64 = 1;
+
+/// What happened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LossKind {
+    /// Bytes of a sealed segment are no batches. They are still there.
+    Damaged,
+    /// The device fails to read them, for now or for good.
+    Unreadable,
+    /// Recovery has moved them to a file of their own.
+    Quarantined,
+    /// No segment has these offsets.
+    #[default]
+    Missing,
+    /// The log ends earlier than it did. Its offsets are given again.
+    Truncated,
+    /// The same, and nobody was told that these bytes were stored.
+    Torn,
+    /// A commit journal could not be replayed to its end.
+    Journal,
+}
+
+const KINDS: [(LossKind, &str); 7] = [
+    (LossKind::Damaged, "damaged"),
+    (LossKind::Unreadable, "unreadable"),
+    (LossKind::Quarantined, "quarantined"),
+    (LossKind::Missing, "missing"),
+    (LossKind::Truncated, "truncated"),
+    (LossKind::Torn, "torn"),
+    (LossKind::Journal, "journal"),
+];
+
+/// Bytes of a `.log`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Extent {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// The first of them.
+    pub at: Position,
+    /// How many they are.
+    pub bytes: ByteCount,
+}
+
+/// One thing that is lost.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Loss {
+    /// What happened.
+    pub kind: LossKind,
+    /// The first offset.
+    pub from: Option<Offset>,
+    /// The offset after the last one.
+    pub to: Option<Offset>,
+    /// Where the records stood.
+    pub extent: Option<Extent>,
+    /// Length of the file that still has the extent: one of another length is another file.
+    pub segment_bytes: Option<ByteCount>,
+    /// The file beside the report that has the bytes now.
+    pub kept_in: Option<String>,
+}
+
+/// One line.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// What is lost.
+    pub loss: Loss,
+    /// When that was found.
+    pub time: Timestamp,
+    /// The leader epoch that the partition has at least from then on.
+    pub epoch: Option<LeaderEpoch>,
+}
+
+impl LossKind {
+    fn name(self) -> &'static str {
+        KINDS.iter().find(|(kind, _)| *kind == self).expect("each has a name").1
+    }
+}
+
+impl Loss {
+    /// How many offsets are known to be concerned.
+    pub fn offsets(&self) -> u64 {
+        self.from.zip(self.to).map_or(0, |(from, to)| to.0.saturating_sub(from.0))
+    }
+}
+
+impl Entry {
+    /// The line, with its end.
+    pub fn print(&self) -> String {
+        let Loss { kind, from, to, extent, segment_bytes, kept_in } = &self.loss;
+        let fields = [
+            ("version", json!(VERSION)),
+            ("time_ms", json!(self.time.0)),
+            ("kind", json!(kind.name())),
+            ("from_offset", json!(from.map(|it| it.0))),
+            ("to_offset", json!(to.map(|it| it.0))),
+            ("segment", json!(extent.map(|it| it.segment.0))),
+            ("position", json!(extent.map(|it| it.at.0))),
+            ("bytes", json!(extent.map(|it| it.bytes.0))),
+            ("segment_bytes", json!(segment_bytes.map(|it| it.0))),
+            ("kept_in", json!(kept_in)),
+            ("leader_epoch", json!(self.epoch.map(|it| it.0))),
+        ];
+        let known = fields.iter().filter(|(_, value)| !value.is_null());
+        let known: Vec<String> = known.map(|(name, value)| format!("\"{name}\":{value}")).collect();
+        format!("{{{}}}\n", known.join(","))
+    }
+
+    /// `None` for a line that is torn, of another version, or somebody else's.
+    pub fn parse(line: &str) -> Option<Entry> {
+        let object: Value = serde_json::from_str(line.trim_start_matches('\u{feff}')).ok()?;
+        // Below 2^63, so that two can be added.
+        let number = |name: &str| u64::try_from(object[name].as_i64()?).ok();
+        let extent = || {
+            let (at, bytes) = (Position(number("position")?), ByteCount(number("bytes")?));
+            Some(Extent { segment: Offset(number("segment")?), at, bytes })
+        };
+        let loss = Loss {
+            kind: KINDS.iter().find(|(_, name)| object["kind"] == *name)?.0,
+            from: number("from_offset").map(Offset),
+            to: number("to_offset").map(Offset),
+            extent: extent(),
+            segment_bytes: number("segment_bytes").map(ByteCount),
+            kept_in: object["kept_in"].as_str().map(str::to_owned),
+        };
+        let epoch = number("leader_epoch").and_then(|it| it.try_into().ok()).map(LeaderEpoch);
+        let time = Timestamp(object["time_ms"].as_i64()?);
+        (number("version")? == VERSION).then_some(Entry { loss, time, epoch })
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind.name())?;
+        match (self.from, self.to) {
+            (Some(from), Some(to)) => write!(f, ", offsets {from} to before {to}")?,
+            (Some(from), None) => write!(f, ", from offset {from}")?,
+            (None, _) => {}
+        }
+        if let Some(Extent { segment, at, bytes }) = self.extent {
+            write!(f, ", {bytes} bytes at {at} of {}", SegmentFile::new(segment, FileKind::Log))?;
+        }
+        self.kept_in.iter().try_for_each(|name| write!(f, ", kept in {name:?}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_is_read_however_it_was_saved_and_nothing_else_is() {
+        let line = concat!(
+            r#"{"version":1,"time_ms":5,"kind":"damaged","from_offset":7,"to_offset":9,"#,
+            r#""segment":0,"position":40,"bytes":32,"segment_bytes":99,"leader_epoch":1}"#
+        );
+        for saved in [line.to_owned(), format!("\u{feff} {line}\r")] {
+            assert_eq!(Entry::parse(&saved).map(|it| it.print()), Some(format!("{line}\n")));
+        }
+        for other in [&line[..60], &line.replace("n\":1", "n\":2"), "[]", "7"] {
+            assert_eq!(Entry::parse(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Durable points of one log: places inside a segment that recovery may begin at.
+//!
+//! Indexes and producers run ahead of the files. So a point is *noted* at the end of what is
+//! staged, where they describe it, and *reached* when the device has caught up with it. It speaks
+//! of bytes that never change: an old point is as true as the newest, and none has to be kept.
+
+mod file;
+
+use std::sync::Arc;
+
+pub use file::{KeptPoints, PointFile};
+
+use super::partition::{Cause, LogState, PartitionLog};
+use crate::disk::Step;
+use crate::disk::plan::Steps;
+use crate::format::durable_points::{Frame, Point, Prefix};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
+
+/// So many producers are saved with any point. For each further one the log must have grown by
+/// [`TAIL_BYTES_PER_PRODUCER`]: a short tail is read faster than a long table is written.
+const PRODUCERS_FREE: usize = 256;
+const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
+
+/// What a log knows of its points.
+#[derive(Debug, Default)]
+pub(super) struct Pointing {
+    /// The newest one that was reached, or proven at the start.
+    pub last: Option<Arc<Point>>,
+    /// The log when it was last noted.
+    seen: Option<Seen>,
+    noted: Option<Box<Noted>>,
+    /// The segment whose indexes have durable names.
+    named: Option<Offset>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    end: (Offset, Position),
+    /// Changes when retention or compaction has changed the sealed segments.
+    shape: (usize, Option<Offset>),
+    is_indexed: bool,
+}
+
+#[derive(Debug)]
+struct Noted {
+    point: Point,
+    /// Without, the files are synced and no point comes of it.
+    has_producers: bool,
+    wants_indexes: bool,
+}
+
+/// How far a log is ahead of what was last noted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lag {
+    pub bytes: ByteCount,
+    /// Whether a point would say more than that the indexes are synced.
+    pub has_changed: bool,
+    pub needs_sync: bool,
+}
+
+/// How far a noted point has come.
+pub(super) enum Pursuit {
+    /// It waits for an append plan.
+    Writing,
+    /// It waits for the housekeeping lane.
+    Syncing,
+    /// It is reached, or given up.
+    Over(Option<Frame>),
+}
+
+impl PartitionLog {
+    /// The point at the end of a log that was closed in order.
+    pub fn closing_point(&mut self) -> Option<Frame> {
+        if self.state != LogState::Offline(Cause::Closed) || self.is_in_flight() {
+            return None;
+        }
+        let producers = self.producers.save();
+        self.reached(Point { is_indexed: true, producers, ..self.point_at_end()? })
+    }
+
+    /// Recovery began at this point.
+    pub(super) fn opened_at(&mut self, point: Arc<Point>) {
+        let is_current = point.sealed == self.sealed_crc(point.segment);
+        let (end, is_indexed) = ((point.segment, point.at), point.is_indexed);
+        self.pointing.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
+        self.pointing.last = Some(point);
+    }
+
+    /// `None` while there is nothing to note.
+    pub(super) fn lag(&self) -> Option<Lag> {
+        let is_free = self.state == LogState::Serving && self.pointing.noted.is_none();
+        if !is_free || self.active.last_batch.is_none() {
+            return None;
+        }
+        let seen = self.pointing.seen;
+        let bytes = self.bytes_behind(seen.map(|it| it.end));
+        let has_changed = 0 < bytes.0 || seen.is_none_or(|it| it.shape != self.shape());
+        let needs_sync = self.on_file_end() < self.cursors.log_end;
+        (has_changed || seen.is_some_and(|it| !it.is_indexed)).then_some(Lag {
+            bytes,
+            has_changed,
+            needs_sync,
+        })
+    }
+
+    /// About what a start would have to read.
+    pub(super) fn tail_bytes(&self) -> ByteCount {
+        self.bytes_behind(self.pointing.last.as_ref().map(|it| (it.segment, it.at)))
+    }
+
+    /// Notes a point at the end of what is staged; [`PartitionLog::pursue_point`] follows it up.
+    pub(super) fn note_point(&mut self, wants_indexes: bool) {
+        let Some(mut point) = self.lag().and_then(|_| self.point_at_end()) else { return };
+        let costly = u64_of(self.producers.len().saturating_sub(PRODUCERS_FREE));
+        let has_producers = costly * TAIL_BYTES_PER_PRODUCER <= self.tail_bytes().0;
+        if has_producers {
+            point.producers = self.producers.save();
+        }
+        let end = (point.segment, point.at);
+        self.pointing.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
+        self.pointing.noted = Some(Box::new(Noted { point, has_producers, wants_indexes }));
+    }
+
+    /// Asks for what the noted point still lacks; to be called whenever a plan of the log is over.
+    pub(super) fn pursue_point(&mut self) -> Pursuit {
+        let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
+        // A segment that retention has taken is never synced, and a power cut may bring it back.
+        let is_serving = self.state == LogState::Serving;
+        self.pointing.noted.take_if(|it| !is_serving || it.point.segment < first);
+        let Some(noted) = &self.pointing.noted else { return Pursuit::Over(None) };
+        let Point { segment, next, .. } = noted.point;
+        if self.cursors.log_end < next {
+            return Pursuit::Writing;
+        }
+        if self.on_file_end() < next {
+            if !self.is_settling() {
+                self.settle();
+            }
+            return Pursuit::Syncing;
+        }
+        if self.unflushed().any(|it| it.base < segment) || self.wants_index_sync() {
+            return Pursuit::Syncing;
+        }
+        let noted = self.pointing.noted.take().filter(|it| it.has_producers);
+        Pursuit::Over(noted.and_then(|it| self.reached(it.point)))
+    }
+
+    /// Syncs the indexes of the noted point, if it waits for that; with its offset.
+    pub(super) fn index_sync(&mut self) -> Option<(Offset, Steps)> {
+        let noted = self.pointing.noted.as_ref().filter(|_| self.wants_index_sync())?;
+        let Point { segment, next, indexes: [.., aborted], .. } = noted.point;
+        let files = [self.active.files.index, self.active.files.time_index];
+        let mut steps = Steps::from_iter(files.map(|file| Step::Sync { file }));
+        let has_aborted = 0 < aborted.length.0;
+        if has_aborted {
+            steps.extend(self.sync_steps(SegmentFile::new(segment, FileKind::TxnIndex)));
+        }
+        if self.pointing.named.replace(segment) != Some(segment) || has_aborted {
+            steps.push(Step::SyncDirectory { directory: self.directory.clone() });
+        }
+        Some((next, steps))
+    }
+
+    pub(super) fn indexes_synced(&mut self, next: Offset) {
+        // The point that asked may have been left behind by a roll.
+        if let Some(noted) = self.pointing.noted.as_mut().filter(|it| it.point.next == next) {
+            noted.point.is_indexed = true;
+        }
+    }
+
+    /// Those of a sealed segment are left to its flush.
+    fn wants_index_sync(&self) -> bool {
+        self.pointing.noted.as_deref().is_some_and(|Noted { point, wants_indexes, .. }| {
+            let is_written = self.state == LogState::Serving && point.next <= self.cursors.log_end;
+            *wants_indexes && !point.is_indexed && is_written && point.segment == self.active.base
+        })
+    }
+
+    /// Without producers and sealed segments.
+    fn point_at_end(&self) -> Option<Point> {
+        let active = &self.active;
+        let last = self.pointing.last.as_ref().filter(|it| it.segment == active.base);
+        let [offsets, times, _] = last.map(|it| it.indexes).unwrap_or_default();
+        let grown = |known: Prefix, all: &[u8]| known.and(&all[usize_of(known.length.0)..]);
+        let (offsets, times) =
+            (grown(offsets, &active.index.offsets), grown(times, &active.index.times));
+        Some(Point {
+            segment: active.base,
+            next: self.cursors.next,
+            at: Position(active.size.0),
+            last_batch: active.last_batch?,
+            first_timestamp: active.first_timestamp?,
+            largest: (active.largest.timestamp, active.largest.offset),
+            indexes: [offsets, times, active.txn_index],
+            is_indexed: false,
+            sealed: 0,
+            producers: Vec::new(),
+        })
+    }
+
+    fn reached(&mut self, point: Point) -> Option<Frame> {
+        let sealed = self.sealed_crc(point.segment);
+        self.pointing.last = Some(Arc::new(Point { sealed, ..point }));
+        Some((self.recorded.name?, self.pointing.last.clone()))
+    }
+
+    fn sealed_crc(&self, before: Offset) -> u32 {
+        let sealed = self.sealed.iter().take_while(|it| it.base < before);
+        sealed_crc(
+            sealed.map(|it| {
+                [it.base.0, it.size.0, it.index_bytes.into(), it.time_index_bytes.into()]
+            }),
+        )
+    }
+
+    fn shape(&self) -> (usize, Option<Offset>) {
+        (self.sealed.len(), self.first_dirty())
+    }
+
+    fn bytes_behind(&self, place: Option<(Offset, Position)>) -> ByteCount {
+        let (segment, at) = place.unwrap_or((self.active.base, Position(0)));
+        let sealed = self.sealed.iter().rev().map(|it| (it.base, it.size));
+        let all = std::iter::once((self.active.base, self.active.size)).chain(sealed);
+        let behind = all.take_while(|(base, _)| segment <= *base);
+        let before = |base| if base == segment { at.0 } else { 0 };
+        ByteCount(behind.map(|(base, size)| size.0.saturating_sub(before(base))).sum())
+    }
+}
+
+/// Of segments by base and the lengths of `.log`, `.index` and `.timeindex`.
+pub(super) fn sealed_crc(segments: impl Iterator<Item = [u64; 4]>) -> u32 {
+    segments.fold(0, |crc, it| crc32c::crc32c_append(crc, it.map(u64::to_be_bytes).as_flattened()))
+}

@@ -1,0 +1,70 @@
+//! From what a recovery did to the lines that the loss report lacks.
+
+use super::report::{Damage, Gap, RecoveryReport, Truncated};
+use crate::format::loss_report::{Entry, Extent, Loss, LossKind};
+use crate::units::Offset;
+
+/// What is known of a log's end from outside its directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Evidence {
+    /// Whether only a write that nobody was told of can be torn: the device tier, after a crash.
+    pub tears_unacknowledged: bool,
+    /// Its furthest durable point.
+    pub point: Option<Offset>,
+    /// Its recovery point.
+    pub checkpoint: Option<Offset>,
+}
+
+impl RecoveryReport {
+    /// What is lost and not among the `known`.
+    pub fn losses(&self, evidence: Evidence, known: &[Entry]) -> Vec<Loss> {
+        let known = || known.iter().map(|it| &it.loss);
+        let reached = evidence.point.max(evidence.checkpoint).filter(|it| self.log_end < *it);
+        let mut losses: Vec<Loss> = self.damages.iter().map(of_damage).collect();
+        let gaps = self.gaps.iter().map(|&Gap { from, to }| Loss {
+            from: Some(from),
+            to: Some(to),
+            ..Loss::default()
+        });
+        losses.extend(gaps.filter(|gap| known().all(|it| it != gap)));
+        losses.extend(self.of_tail(evidence, reached));
+        // Also what a recovery has set aside that was killed before it could report.
+        for name in self.kept.iter().chain(&self.quarantines) {
+            let names_it = |it: &Loss| it.kept_in.as_ref() == Some(name);
+            if !known().any(names_it) && !losses.iter().any(names_it) {
+                let (kind, kept_in) = (LossKind::Quarantined, Some(name.clone()));
+                losses.push(Loss { kind, from: first_offset(name), kept_in, ..Loss::default() });
+            }
+        }
+        losses
+    }
+
+    /// What is gone at the log's end. Bytes cut off an earlier segment held none of its offsets.
+    fn of_tail(&self, evidence: Evidence, reached: Option<Offset>) -> Option<Loss> {
+        let cut = self.truncated.last().filter(|it| it.segment == self.active);
+        let extent = cut.map(|&Truncated { segment, at, bytes }| Extent { segment, at, bytes });
+        let from = Some(self.log_end);
+        let kept_in = self.kept.last().filter(|it| first_offset(it) == from).cloned();
+        let is_torn = evidence.tears_unacknowledged && reached.is_none() && kept_in.is_none();
+        let kind = if is_torn { LossKind::Torn } else { LossKind::Truncated };
+        let loss = Loss { kind, from, to: reached, extent, kept_in, segment_bytes: None };
+        (cut.is_some() || reached.is_some()).then_some(loss)
+    }
+}
+
+fn of_damage(damage: &Damage) -> Loss {
+    let Damage { segment, at, bytes, lost_from, lost_to, was_unsynced, .. } = *damage;
+    Loss {
+        kind: if was_unsynced { LossKind::Torn } else { LossKind::Quarantined },
+        from: Some(lost_from),
+        to: (!was_unsynced).then_some(lost_to),
+        extent: Some(Extent { segment, at, bytes }),
+        segment_bytes: None,
+        // A segment that merely ends early leaves nothing to keep.
+        kept_in: (0 < bytes.0).then(|| damage.quarantine.clone()),
+    }
+}
+
+fn first_offset(quarantine: &str) -> Option<Offset> {
+    Offset::from_wire(quarantine.split(['.', '-']).next()?.parse().ok()?)
+}

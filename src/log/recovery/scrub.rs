@@ -1,0 +1,117 @@
+//! Checks the batches of a sealed segment, and finds where damage begins and ends. Only reads.
+
+use std::path::Path;
+
+use super::files::Files;
+use super::report::OpenError;
+use super::search::Search;
+use super::walk::{WINDOW_BYTES, Window};
+use crate::disk::Disk;
+use crate::format::batch::{BatchHeader, HEADER_BYTES};
+use crate::format::scan::{self, Scan};
+use crate::log::flaws::Boundary;
+use crate::units::{ByteCount, Offset, Position, u64_of};
+
+/// To learn its first offset, a packed message of an old format is unpacked up to this size.
+const UNPACKED_MAX: ByteCount = ByteCount(16 << 20);
+
+/// A check of the batches between two boundaries.
+pub struct Scrub<'a> {
+    files: Files<'a>,
+    window: Window,
+    base: Offset,
+    end: Boundary,
+    /// How far it has come.
+    pub reached: Boundary,
+    /// Whether offsets were missing between good batches, as compaction leaves them.
+    pub has_gaps: bool,
+}
+
+/// What a header says.
+struct Claim {
+    header: BatchHeader,
+    first: Offset,
+    end: Boundary,
+}
+
+impl<'a> Scrub<'a> {
+    /// Every read of `disk` is one of the segment's `.log`, which is at least as long as `end`
+    /// says.
+    pub fn new(disk: &'a mut dyn Disk, from: Boundary, end: Boundary) -> Scrub<'a> {
+        let mut files = Files::new(disk, Path::new("").into(), 0);
+        let window = Window::new(files.new_file(), ByteCount(end.at.0));
+        Scrub { files, window, base: from.offset, end, reached: from, has_gaps: false }
+    }
+
+    /// Goes on while batches are good; `true` when they are up to the end.
+    ///
+    /// # Errors
+    /// A read failed.
+    pub fn pass_good(&mut self) -> Result<bool, OpenError> {
+        while let Some(batch) = self.good_batch(self.reached)? {
+            if self.reached.offset < batch.first {
+                // No checksum covers a base offset. It is too high if the next batch begins before
+                // this one's end, and would leave it room.
+                let least = self.reached.offset + (batch.end.offset - batch.first);
+                let next = self.claim(batch.end.at)?;
+                if next.is_some_and(|it| (least..batch.end.offset).contains(&it.first)) {
+                    break;
+                }
+                self.has_gaps = true;
+            }
+            self.reached = batch.end;
+        }
+        Ok(self.reached.at == self.end.at)
+    }
+
+    /// Goes on from what is no good batch to the next one, or to the end.
+    ///
+    /// # Errors
+    /// A read failed.
+    pub fn pass_bad(&mut self) -> Result<(), OpenError> {
+        let Boundary { at, offset } = self.reached;
+        // A length that the offsets bear out spares the search, which could take a batch that a
+        // record holds for one of the log.
+        if let Some(bad) = self.claim(at)? {
+            let next = self.good_batch(Boundary { at: bad.end.at, offset })?.map(|it| it.first);
+            let next = next.or((bad.end.at == self.end.at).then_some(self.end.offset));
+            let expected = [bad.end.offset.0, offset.0 + (bad.end.offset - bad.first)];
+            if let Some(offset) = next.filter(|it| expected.contains(&it.0)) {
+                self.reached = Boundary { at: bad.end.at, offset };
+                return Ok(());
+            }
+        }
+        self.search_from(at + ByteCount(1))
+    }
+
+    /// Goes on to the first good batch from a position on, or to the end.
+    ///
+    /// # Errors
+    /// A read failed.
+    pub fn search_from(&mut self, from: Position) -> Result<(), OpenError> {
+        let (next, limit, from) = (self.reached.offset, self.end.offset, from.min(self.end.at));
+        let search = Search { base: self.base, next, limit, from, unpacked_max: UNPACKED_MAX };
+        let found = search.run(&mut self.files, &mut self.window)?.batch;
+        self.reached = found.map_or(self.end, |(at, offset)| Boundary { at, offset });
+        Ok(())
+    }
+
+    fn good_batch(&mut self, from: Boundary) -> Result<Option<Claim>, OpenError> {
+        let limit = self.end.offset;
+        let fits = |it: &Claim| from.offset <= it.first && it.end.offset <= limit;
+        let Some(claim) = self.claim(from.at)?.filter(fits) else { return Ok(None) };
+        Ok(self.window.is_crc_right(&mut self.files, from.at, &claim.header)?.then_some(claim))
+    }
+
+    fn claim(&mut self, at: Position) -> Result<Option<Claim>, OpenError> {
+        let bytes = self.window.get(&mut self.files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?;
+        let scan = scan::header_at(scan::Window { bytes, at }, at, self.end.at);
+        let Scan::Batch { header, next, .. } = scan else { return Ok(None) };
+        let offsets = header.base().zip(header.last_offset()).filter(|it| it.0 <= it.1);
+        Ok(offsets.map(|(first, last)| Claim {
+            header,
+            first,
+            end: Boundary { at: next, offset: Offset(last.0 + 1) },
+        }))
+    }
+}

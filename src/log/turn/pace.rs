@@ -1,0 +1,192 @@
+//! Background syncs: which logs of a shard get a durable point next.
+//!
+//! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
+//! trip to the device for next to nothing, so those are rationed, the longest waiting first.
+
+use std::collections::VecDeque;
+use std::mem::take;
+
+use super::Logs;
+use crate::format::durable_points::Frame;
+use crate::log::points::Pursuit;
+use crate::units::{ByteCount, Timestamp};
+
+/// Logs of a shard that are synced at a time; the journal's writes queue behind them.
+const UNDER_WAY_MAX: usize = 4;
+/// From here on a sync is not rationed.
+const LARGE_BYTES: u64 = 256 << 10;
+/// Indexes wait so many intervals: only a power cut takes them.
+const INDEX_INTERVALS: u64 = 15;
+const INDEX_SYNCS: u64 = 2;
+/// A shard that nobody has appended to for an interval syncs so many times faster.
+const IDLE_FACTOR: u64 = 10;
+const MS_PER_SECOND: u64 = 1_000;
+
+/// How far the device may be behind a shard's logs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SyncPolicy {
+    /// A log is synced so long after it grew.
+    pub interval_ms: u64,
+    /// Or at once, when all together have grown by this much.
+    pub bytes: ByteCount,
+    /// The ration of small syncs.
+    pub syncs_per_second: u64,
+}
+
+/// Times are the caller's uptime: the wall clock may be set back.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// Logs that are due, and whether with their indexes.
+    queue: VecDeque<(u32, bool)>,
+    under_way: Vec<u32>,
+    reached: Vec<Frame>,
+    looked_ms: u64,
+    /// Thousandths of syncs that were taken in advance.
+    debt: u64,
+    /// The sum of all logs' ends, and when it last changed.
+    appended: (u64, u64),
+}
+
+/// Since when a log waits for a point, and for one with indexes.
+#[derive(Debug, Default)]
+pub(super) struct Since {
+    point: Option<u64>,
+    indexes: Option<u64>,
+}
+
+/// In the order of urgency.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Due {
+    is_for_indexes_only: bool,
+    since_ms: u64,
+    number: u32,
+    /// Whether it is due without its indexes, too.
+    is_due: bool,
+    wants_indexes: bool,
+    /// Of its `.log`; none if that is synced already, or has much to sync.
+    rationed_syncs: u64,
+}
+
+impl Logs {
+    /// Begins the syncs that are due; to be called a few times a second.
+    pub fn pace(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
+        let ends = self.entries.values().map(|it| it.log.cursors().next.0);
+        let ends = ends.fold(0, u64::wrapping_add);
+        if self.pace.appended.0 != ends {
+            self.pace.appended = (ends, uptime_ms);
+        }
+        let is_idle = policy.interval_ms <= uptime_ms - self.pace.appended.1;
+        let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
+        let passed_ms = uptime_ms - std::mem::replace(&mut self.pace.looked_ms, uptime_ms);
+        let due = self.due(policy, uptime_ms, is_idle);
+        self.pace.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
+        self.pursue_points(now);
+        if is_idle && self.pace.under_way.is_empty() {
+            self.release_journal();
+        }
+    }
+
+    /// Begins no further sync until the next [`Logs::pace`].
+    pub fn stop_pace(&mut self) {
+        self.pace.queue.clear();
+    }
+
+    /// The points that were reached since the last call.
+    pub fn take_points(&mut self) -> Vec<Frame> {
+        take(&mut self.pace.reached)
+    }
+
+    /// Bytes behind the newest points.
+    pub fn tail_bytes(&self) -> ByteCount {
+        ByteCount(self.entries.values().map(|it| it.log.tail_bytes().0).sum())
+    }
+
+    /// A plan of this log is over.
+    pub(super) fn keep_pace(&mut self, number: u32, now: Timestamp) {
+        if self.pace.under_way.contains(&number) {
+            self.pursue_points(now);
+        }
+    }
+
+    fn due(&mut self, policy: SyncPolicy, uptime_ms: u64, is_idle: bool) -> Vec<Due> {
+        let is_over_limit = policy.bytes <= self.tail_bytes();
+        let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
+        let due = self.entries.iter_mut().filter_map(|(number, entry)| {
+            let (lag, Since { point, indexes }) = (entry.log.lag()?, &mut entry.since);
+            let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
+            // With time to spare all records come before any index.
+            let wants_indexes = is_late && !(is_idle && lag.has_changed);
+            let since_ms = *if lag.has_changed { point } else { indexes }.get_or_insert(uptime_ms);
+            let is_cheap = !lag.needs_sync || LARGE_BYTES <= lag.bytes.0;
+            let is_old = policy.interval_ms <= uptime_ms - since_ms;
+            let is_due = lag.has_changed && (is_old || (is_over_limit && is_cheap));
+            (is_due || wants_indexes).then_some(Due {
+                is_for_indexes_only: is_idle && !lag.has_changed,
+                since_ms,
+                number: *number,
+                is_due,
+                wants_indexes,
+                rationed_syncs: u64::from(!is_cheap),
+            })
+        });
+        due.collect()
+    }
+
+    fn pursue_points(&mut self, now: Timestamp) {
+        let mut under_way = take(&mut self.pace.under_way);
+        under_way.retain(|number| self.pursue(*number, now));
+        while under_way.len() < UNDER_WAY_MAX
+            && let Some((number, wants_indexes)) = self.pace.queue.pop_front()
+        {
+            let Some(entry) = self.entries.get_mut(&number) else { continue };
+            entry.log.note_point(wants_indexes);
+            let indexes = entry.since.indexes.filter(|_| !wants_indexes);
+            entry.since = Since { point: None, indexes };
+            if self.pursue(number, now) {
+                under_way.push(number);
+            }
+        }
+        self.pace.under_way = under_way;
+    }
+
+    /// Whether the log's point is still under way.
+    fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
+        let Some(entry) = self.entries.get_mut(&number) else { return false };
+        match entry.log.pursue_point() {
+            Pursuit::Writing => {}
+            Pursuit::Syncing => drop(self.start_chore(number, now)),
+            Pursuit::Over(reached) => {
+                self.pace.reached.extend(reached);
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Only a record says that those before it need no replay, and an idle shard writes none.
+    fn release_journal(&mut self) {
+        let last = self.entries.values().filter_map(|it| it.log.recorded.last()).max();
+        if let (Some(journal), Some(last)) = (&mut self.journal, last) {
+            journal.pass(last);
+            self.is_begun |= journal.wants_seal();
+        }
+    }
+}
+
+impl Pace {
+    /// `ration` is in thousandths of syncs.
+    fn enqueue(&mut self, mut due: Vec<Due>, ration: u64) {
+        due.sort_unstable();
+        self.queue.clear();
+        for Due { number, is_due, wants_indexes, rationed_syncs, .. } in due {
+            if self.debt < ration {
+                let syncs = rationed_syncs + if wants_indexes { INDEX_SYNCS } else { 0 };
+                self.debt += syncs * MS_PER_SECOND;
+                self.queue.push_back((number, wants_indexes));
+            } else if rationed_syncs == 0 && is_due {
+                self.queue.push_back((number, false));
+            }
+        }
+        self.debt = self.debt.saturating_sub(ration);
+    }
+}

@@ -1,0 +1,406 @@
+//! One connection: a task that receives and a task that answers, in order.
+//!
+//! Pipelined requests (Produce) are handed on as fast as they parse, or group commit would die;
+//! their answers are sent in the order of the requests. Every other request is a barrier: it is
+//! handed on when all answers before it have left, and the next one when its own has, as Kafka's
+//! muted channels do. Between two frames, when nothing is under way, it may move to another shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::net::TcpStream;
+use std::rc::Rc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use smallvec::SmallVec;
+use tokio::sync::Notify;
+
+use crate::net::LOGGER;
+use crate::net::accept::Arrival;
+use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
+use crate::net::budget::Held;
+use crate::net::entrance::Admission;
+use crate::net::frames::{FrameError, FrameReader};
+use crate::net::info::ConnectionInfo;
+use crate::net::limits::Permit;
+use crate::net::server::{Server, Service};
+use crate::net::transport::Transport;
+use crate::shard::edge;
+use crate::units::byte_count;
+
+/// Logins with frames up to this size never wait for strangers who send larger ones.
+const USUAL_TOKEN_BYTES: usize = 4 << 10;
+
+/// Bytes of requests of one connection whose answers haven't left, or that left early; beyond
+/// that, too, the shard stops reading. Enough to keep a disk busy while the next plan is received;
+/// more would only leave the processor's caches before it is written.
+const UNANSWERED_BYTES_MAX: u64 = 8 << 20;
+
+/// Requests of one connection that were answered before everything was done, as Produce is after
+/// its timeout; beyond that the shard stops reading.
+const EARLY_MAX: usize = 1024;
+
+pub(crate) struct Connection {
+    pub info: ConnectionInfo,
+    transport: Transport,
+    /// Gone when it has ended, or moved on.
+    permit: Cell<Option<Permit>>,
+    queue: RefCell<VecDeque<Pending>>,
+    /// Answers that have not left yet, the one being sent included.
+    unsent: Cell<usize>,
+    /// Bytes of the requests that these belong to.
+    unsent_bytes: Cell<u64>,
+    /// Requests whose answers left early; their bytes are in `unsent_bytes`.
+    early: Cell<usize>,
+    /// Told when something is put into the queue, or nothing more will be.
+    arrived: Notify,
+    /// Told when an answer has left.
+    departed: Notify,
+    /// No further request will come.
+    ended: Cell<bool>,
+    /// An answer could not be sent, or the service gave the connection up.
+    broken: Cell<bool>,
+    /// It goes on on another shard.
+    has_moved: Cell<bool>,
+    last_progress: Cell<Instant>,
+    in_frame: Cell<bool>,
+    /// Whether the answer to a pipelined request is being sent.
+    pub is_acknowledging: Cell<bool>,
+}
+
+/// Answers that leave with the one before them, at most.
+const JOINED_MAX: usize = 255;
+
+/// What the requests of joined answers hold.
+type Joined = SmallVec<[Held; 16]>;
+
+struct Pending {
+    reply: Reply,
+    // Given back when the answer has left, and the rest is over.
+    held: Held,
+}
+
+impl Connection {
+    pub(super) fn new(info: ConnectionInfo, transport: Transport, permit: Permit) -> Connection {
+        Connection {
+            info,
+            transport,
+            permit: Cell::new(Some(permit)),
+            queue: RefCell::default(),
+            unsent: Cell::new(0),
+            unsent_bytes: Cell::new(0),
+            early: Cell::new(0),
+            arrived: Notify::new(),
+            departed: Notify::new(),
+            ended: Cell::new(false),
+            broken: Cell::new(false),
+            has_moved: Cell::new(false),
+            last_progress: Cell::new(Instant::now()),
+            in_frame: Cell::new(false),
+            is_acknowledging: Cell::new(false),
+        }
+    }
+
+    /// Ends the connection: whatever waits on its socket completes.
+    pub fn shut_down(&self) {
+        self.transport.shut_down();
+    }
+
+    /// When bytes last moved in either direction.
+    pub fn last_progress(&self) -> Instant {
+        self.last_progress.get()
+    }
+
+    /// Whether part of a frame has come, and the rest has not.
+    pub fn is_in_frame(&self) -> bool {
+        self.in_frame.get()
+    }
+
+    /// Whether a request is being worked on, as a long poll is.
+    pub fn is_working(&self) -> bool {
+        self.unsent.get() != 0
+    }
+
+    /// Adds the answers that follow and are due by now, as long as they are bytes alone: one plan
+    /// makes many answers due at once, and they leave in one send.
+    fn join_due(&self, parts: &mut AnswerParts) -> Joined {
+        let mut joined = Joined::new();
+        while joined.len() < JOINED_MAX {
+            let Some(Pending { reply, held }) = self.queue.borrow_mut().pop_front() else { break };
+            match reply.by_now() {
+                Reply::Ready(Answer::Parts(more)) if answer::is_bytes(&more) => {
+                    parts.extend(more);
+                    joined.push(held);
+                }
+                reply => {
+                    self.queue.borrow_mut().push_front(Pending { reply, held });
+                    break;
+                }
+            }
+        }
+        joined
+    }
+
+    fn give_up(&self) {
+        self.broken.set(true);
+        self.transport.shut_down();
+        self.arrived.notify_one();
+        self.departed.notify_one();
+    }
+
+    fn push(&self, reply: Reply, held: Held) {
+        self.unsent.set(self.unsent.get() + 1);
+        self.unsent_bytes.set(self.unsent_bytes.get() + held.bytes());
+        self.queue.borrow_mut().push_back(Pending { reply, held });
+        self.arrived.notify_one();
+    }
+
+    /// Waits until fewer than `limit` answers are unsent; `false` when the connection broke.
+    async fn below(&self, limit: usize) -> bool {
+        while !self.broken.get() && self.is_full(limit) {
+            self.departed.notified().await;
+        }
+        !self.broken.get()
+    }
+
+    fn is_full(&self, limit: usize) -> bool {
+        limit <= self.unsent.get()
+            || UNANSWERED_BYTES_MAX <= self.unsent_bytes.get()
+            || EARLY_MAX <= self.early.get()
+    }
+
+    fn sent(&self) {
+        self.unsent.set(self.unsent.get() - 1);
+        self.departed.notify_one();
+    }
+
+    fn release(&self, held: Held) {
+        self.unsent_bytes.set(self.unsent_bytes.get() - held.bytes());
+        drop(held);
+        self.departed.notify_one();
+    }
+
+    /// The answer has left; the request's bytes are given back when the rest is over, too.
+    fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
+        self.early.set(self.early.get() + 1);
+        let connection = self.clone();
+        edge::spawn(async move {
+            rest.await;
+            connection.early.set(connection.early.get() - 1);
+            connection.release(held);
+        });
+    }
+}
+
+/// Serves one connection to its end.
+pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
+    edge::spawn(answers(server.clone(), connection.clone()));
+    edge::spawn(requests(server, connection, head));
+}
+
+/// Only what the client has done wrong is worth a line that everyone sees.
+fn turn_away<S: Service>(server: &Server<S>, connection: &Connection, error: &FrameError) {
+    let peer = connection.info.peer;
+    match error {
+        FrameError::Length { .. }
+        | FrameError::BeforeLogin { .. }
+        | FrameError::Tls
+        | FrameError::NoMemory(_) => {
+            server.service.turned_away(peer, &error.to_string());
+        }
+        FrameError::Cut { .. } | FrameError::Socket(_) => {
+            tracing::info!(target: LOGGER, %peer, %error, "connection closed");
+        }
+    }
+}
+
+async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
+    let limit = server.options.frame_bytes_max;
+    let mut reader = FrameReader::new(&connection.transport, head, limit);
+    while connection.info.admission() != Admission::Refused {
+        connection.info.unmuted().await;
+        if let Some((shard, stream)) = better_shard(&server, &connection).await {
+            let (peer, luggage) = (connection.info.peer, server.service.pack(&connection.info));
+            connection.has_moved.set(true);
+            server.forget(&connection);
+            server.engine.core.stats.connections_moved.add(1);
+            server.dealer.deal(
+                shard,
+                Arrival {
+                    stream,
+                    peer,
+                    head: reader.into_head(),
+                    tls: connection.transport.depart(),
+                    guest: connection.info.state.guest.borrow_mut().depart(),
+                    permit: connection.permit.take().expect("it has not ended"),
+                    luggage: Some(luggage),
+                },
+            );
+            break;
+        }
+        let frame = match next_frame(&server, &connection, &mut reader).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => break,
+            Err(error) => {
+                turn_away(&server, &connection, &error);
+                server.engine.core.stats.connections_refused.add(1);
+                connection.give_up();
+                break;
+            }
+        };
+        connection.in_frame.set(false);
+        if !take(&server, &connection, frame).await {
+            break;
+        }
+    }
+    connection.ended.set(true);
+    connection.arrived.notify_one();
+}
+
+/// Before its login a client gets little memory, and for large frames not that of the others.
+async fn next_frame<S: Service>(
+    server: &Server<S>,
+    connection: &Connection,
+    reader: &mut FrameReader<'_>,
+) -> Result<Option<(BytesMut, Held)>, FrameError> {
+    let progress = |in_frame| {
+        connection.last_progress.set(Instant::now());
+        connection.in_frame.set(in_frame);
+    };
+    let Some(length) = reader.length(&progress).await? else { return Ok(None) };
+    let mut budget = &server.budget;
+    if let Admission::Pending(_) = connection.info.admission() {
+        let entrance = connection.info.entrance();
+        if let Some(limit) = entrance.login_bytes_max.filter(|it| *it < byte_count(length)) {
+            tokio::time::sleep(entrance.refusal_delay).await;
+            return Err(FrameError::BeforeLogin { length, limit: limit.0 });
+        }
+        budget = if length <= USUAL_TOKEN_BYTES { budget } else { &server.login_budget };
+    }
+    let is_pipelined = |head: &[u8]| server.service.is_pipelined(head);
+    reader.frame(length, (budget, is_pipelined), progress).await.map(Some)
+}
+
+/// The shard that the connection is to move to, and its socket for the way. Everything that it has
+/// asked for is over by then, so nothing that it asks for there can overtake.
+async fn better_shard<S>(
+    server: &Server<S>,
+    connection: &Connection,
+) -> Option<(usize, TcpStream)> {
+    let pull = &connection.info.state.pull;
+    let shard = pull.get().shard().filter(|it| server.options.follows && *it != server.shard)?;
+    pull.take();
+    let is_idle = connection.below(1).await && connection.early.get() == 0;
+    if !is_idle || !server.dealer.is_alive(shard) {
+        return None;
+    }
+    Some((shard, connection.transport.socket.descriptor().try_clone().ok()?.into()))
+}
+
+/// Hands one frame to the service; `false` when the connection broke.
+async fn take<S: Service>(
+    server: &Server<S>,
+    connection: &Connection,
+    (frame, mut held): (BytesMut, Held),
+) -> bool {
+    let stats = &server.engine.core.stats;
+    stats.requests.add(1);
+    let pipelined = server.service.is_pipelined(&frame)
+        && !matches!(connection.info.admission(), Admission::Pending(_));
+    if pipelined {
+        held.join_backlog();
+    }
+    if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
+        return false;
+    }
+    let started = Instant::now();
+    let reply = server.service.call(frame, &connection.info);
+    if pipelined {
+        stats.parse.record(started.elapsed());
+    }
+    connection.push(reply.settled().await, held);
+    pipelined || connection.below(1).await
+}
+
+async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
+    while !connection.broken.get() {
+        let pending = connection.queue.borrow_mut().pop_front();
+        let Some(pending) = pending else {
+            if connection.ended.get() {
+                break;
+            }
+            connection.arrived.notified().await;
+            continue;
+        };
+        let Pending { reply, held } = pending;
+        let mut joined = Joined::new();
+        let answer = reply.answer().await;
+        connection.is_acknowledging.set(held.is_backlog());
+        let (sent, rest) = match answer {
+            Answer::Parts(mut parts) => {
+                if answer::is_bytes(&parts) {
+                    joined = connection.join_due(&mut parts);
+                }
+                (send(&server, &connection, parts).await, None)
+            }
+            Answer::Early(parts, rest) => (send(&server, &connection, parts).await, Some(rest)),
+            Answer::Nothing => (true, None),
+            Answer::Close(reason) => {
+                server.service.turned_away(connection.info.peer, &reason);
+                server.engine.core.stats.connections_refused.add(1);
+                (false, None)
+            }
+        };
+        connection.is_acknowledging.set(false);
+        if !sent {
+            connection.give_up();
+        }
+        match rest {
+            Some(rest) => connection.release_after(rest, held),
+            None => connection.release(held),
+        }
+        connection.sent();
+        for held in joined {
+            connection.release(held);
+            connection.sent();
+        }
+    }
+    if connection.has_moved.get() {
+        return;
+    }
+    server.forget(&connection);
+    server.engine.core.stats.connections_closed.add(1);
+    connection.permit.take();
+    connection.shut_down();
+    let queue = std::mem::take(&mut *connection.queue.borrow_mut());
+    unheard(queue).await;
+}
+
+/// Nobody hears the answers of a broken connection, but what its requests asked for is under way
+/// and counts until it is over.
+async fn unheard(queue: VecDeque<Pending>) {
+    for Pending { reply, held } in queue {
+        if let Answer::Early(_, rest) = reply.answer().await {
+            rest.await;
+        }
+        drop(held);
+    }
+}
+
+/// Sends one answer; `false` when the connection is to be closed.
+async fn send<S: Service>(server: &Server<S>, connection: &Connection, parts: AnswerParts) -> bool {
+    let peer = connection.info.peer;
+    let due = Instant::now();
+    connection.last_progress.set(due);
+    let progress = || connection.last_progress.set(Instant::now());
+    match answer::send(&connection.transport, parts, progress).await {
+        Ok(()) => {
+            server.engine.core.stats.answer.record(due.elapsed());
+            true
+        }
+        Err(error) => {
+            tracing::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
+            false
+        }
+    }
+}

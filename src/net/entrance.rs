@@ -1,0 +1,81 @@
+//! What a listener asks of its clients, and how far one of them has come.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::security::principal::ANONYMOUS;
+use crate::security::tls::ServerTls;
+use crate::units::ByteCount;
+
+/// The network's part of a listener; the default is a first one in plain text, open to all.
+#[derive(Default)]
+pub struct Entrance {
+    /// Its place among the listeners.
+    pub number: usize,
+    /// `None`: plain text.
+    pub tls: Option<Arc<ServerTls>>,
+    /// The largest frame before the login; `None`: there is no login.
+    pub login_bytes_max: Option<ByteCount>,
+    /// For the TLS handshake, and again for each login.
+    pub timeout: Duration,
+    /// `connection.failed.authentication.delay.ms`.
+    pub refusal_delay: Duration,
+    /// TLS handshakes that failed or took too long.
+    pub failed_handshakes: Counter,
+    /// Connections that were closed because their session was over.
+    pub expired_sessions: Counter,
+}
+
+/// Counts rare events of all threads.
+#[derive(Default)]
+pub struct Counter(AtomicU64);
+
+impl Counter {
+    /// One more.
+    pub fn count(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How many.
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Whether a connection's requests are served.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// Not yet: its login must be over by then, and its frames are small and come one at a time.
+    Pending(Instant),
+    /// As long as it lives.
+    Granted,
+    /// Until its session ends.
+    Until(Instant),
+    /// No more: it ends when the answers that are due have left.
+    Refused,
+}
+
+/// Who is at the other end. It moves from shard to shard as one value, so no part can be lost.
+pub(super) struct Guest {
+    pub entrance: Arc<Entrance>,
+    pub principal: Arc<str>,
+    pub admission: Admission,
+    /// The service's state of the login.
+    pub login: Option<Box<dyn Any + Send>>,
+}
+
+impl Guest {
+    pub fn new(entrance: Arc<Entrance>) -> Guest {
+        let pending = |_| Admission::Pending(Instant::now() + entrance.timeout);
+        let admission = entrance.login_bytes_max.map_or(Admission::Granted, pending);
+        Guest { entrance, principal: ANONYMOUS.into(), admission, login: None }
+    }
+
+    /// For the next shard.
+    pub fn depart(&mut self) -> Guest {
+        let (entrance, principal) = (self.entrance.clone(), self.principal.clone());
+        Guest { entrance, principal, admission: self.admission, login: self.login.take() }
+    }
+}

@@ -1,0 +1,171 @@
+//! Receiving frames: a small first read, then straight into a buffer of the frame's full size.
+//!
+//! The large buffer is not touched before bytes arrive, so a frame that is only announced costs
+//! address space, not memory; and a batch is never copied on its way from the socket to the file,
+//! except for what came with the first 512 bytes.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::net::budget::{Budget, Held};
+use crate::net::transport::Transport;
+use crate::security::tls::HANDSHAKE_RECORD;
+use crate::units::{ByteCount, u64_of};
+
+/// What the first read of a frame asks for: its length, its header and small requests whole.
+pub const FIRST_READ_BYTES: usize = 512;
+
+const LENGTH_BYTES: usize = size_of::<i32>();
+
+/// So much of a frame tells whether it is pipelined.
+const KIND_BYTES: usize = 4;
+
+/// Why no further frame can be had from a connection.
+#[derive(Debug, thiserror::Error)]
+pub enum FrameError {
+    /// The announced length is negative or over the limit.
+    #[error("frame length {length} is outside 0..={limit} (socket.request.max.bytes)")]
+    Length {
+        /// As announced.
+        length: i32,
+        /// The limit.
+        limit: u64,
+    },
+    /// Too large for a client that has not logged in.
+    #[error(
+        "a frame of {length} bytes came before the login; sasl.server.max.receive.size is {limit}"
+    )]
+    BeforeLogin {
+        /// As announced.
+        length: usize,
+        /// The limit.
+        limit: u64,
+    },
+    /// A TLS handshake.
+    #[error("the client speaks TLS on a plaintext port; see its security.protocol")]
+    Tls,
+    /// The peer left in the middle of a frame.
+    #[error("the peer closed the connection {missing} bytes before a frame's end")]
+    Cut {
+        /// Bytes that never came.
+        missing: u64,
+    },
+    /// No memory for a frame of this size.
+    #[error("no memory for a frame of {0} bytes")]
+    NoMemory(u64),
+    /// The socket failed.
+    #[error("receiving failed: {0}")]
+    Socket(#[from] io::Error),
+}
+
+/// One connection's receiving side.
+pub struct FrameReader<'a> {
+    transport: &'a Transport,
+    /// Bytes of the next frames that came with an earlier read.
+    head: Vec<u8>,
+    limit: ByteCount,
+}
+
+impl FrameReader<'_> {
+    /// A reader that has received `head` already; frames over `limit` bytes are refused.
+    pub fn new(transport: &Transport, mut head: Vec<u8>, limit: ByteCount) -> FrameReader<'_> {
+        head.reserve_exact(FIRST_READ_BYTES.saturating_sub(head.len()));
+        FrameReader { transport, head, limit }
+    }
+
+    /// What was received behind the last frame.
+    pub fn into_head(self) -> Vec<u8> {
+        self.head
+    }
+
+    /// The frame whose length has come, and what it holds of the budget. `progress` is called
+    /// whenever bytes came, and around a wait for the budget: with `true` when the client owes the
+    /// rest of a frame.
+    ///
+    /// # Errors
+    /// [`FrameError`]: the connection is of no more use.
+    pub async fn frame(
+        &mut self,
+        length: usize,
+        (budget, is_pipelined): (&Budget, impl Fn(&[u8]) -> bool),
+        progress: impl Fn(bool),
+    ) -> Result<(BytesMut, Held), FrameError> {
+        let mut charge = budget.open(length);
+        if charge.must_wait() {
+            self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), &progress).await?;
+        }
+        let mut frame = Vec::new();
+        // A large frame's last read brings the next one's length along, which saves a read each.
+        let room = if FIRST_READ_BYTES < length { length + LENGTH_BYTES } else { length };
+        frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
+        let present = length.min(self.head.len() - LENGTH_BYTES);
+        frame.extend_from_slice(&self.head[LENGTH_BYTES..LENGTH_BYTES + present]);
+        self.head.drain(..LENGTH_BYTES + present);
+        charge.add(present);
+        if present < length {
+            progress(true);
+        }
+        while frame.len() < length {
+            if charge.must_wait() {
+                // It is the shard that keeps the client waiting: the frame isn't stalled.
+                progress(false);
+                match is_pipelined(&frame) {
+                    true => charge.admit_pipelined().await,
+                    false => charge.admit().await,
+                }
+                progress(true);
+            }
+            let (received, buffer) = self.transport.receive(frame).await;
+            frame = buffer;
+            let received = received?;
+            if received == 0 {
+                return Err(FrameError::Cut { missing: u64_of(length - frame.len()) });
+            }
+            progress(frame.len() < length);
+            charge.add(received - frame.len().saturating_sub(length));
+        }
+        self.head.extend_from_slice(&frame[length..]);
+        frame.resize(room, 0);
+        // Neither conversion copies: length and capacity are equal, and nobody else has the bytes.
+        let mut frame = BytesMut::from(Bytes::from(frame));
+        frame.truncate(length);
+        Ok((frame, charge.finish()))
+    }
+
+    /// Receives until so many bytes are there; `false` when the peer is done and none is.
+    async fn fill_head(
+        &mut self,
+        bytes: usize,
+        progress: &impl Fn(bool),
+    ) -> Result<bool, FrameError> {
+        while self.head.len() < bytes {
+            let head = std::mem::take(&mut self.head);
+            let (received, buffer) = self.transport.receive(head).await;
+            self.head = buffer;
+            if received? == 0 {
+                if self.head.is_empty() {
+                    return Ok(false);
+                }
+                return Err(FrameError::Cut { missing: u64_of(bytes - self.head.len()) });
+            }
+            progress(true);
+        }
+        Ok(true)
+    }
+
+    /// The length of the next frame; `None` when the peer is done.
+    pub async fn length(&mut self, progress: &impl Fn(bool)) -> Result<Option<usize>, FrameError> {
+        if !self.fill_head(LENGTH_BYTES, progress).await? {
+            return Ok(None);
+        }
+        let prefix = self.head.first_chunk::<LENGTH_BYTES>().expect("four bytes are there");
+        let length = i32::from_be_bytes(*prefix);
+        match usize::try_from(length) {
+            // These few lengths near 352 MiB are given up, should the limit allow them.
+            _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
+            Ok(bytes) if u64_of(bytes) <= self.limit.0 => Ok(Some(bytes)),
+            _ => Err(FrameError::Length { length, limit: self.limit.0 }),
+        }
+    }
+}

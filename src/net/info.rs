@@ -1,0 +1,98 @@
+//! What a request knows of its connection.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell, RefMut};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::net::entrance::{Admission, Entrance, Guest};
+use crate::net::pull::Pull;
+
+/// Who is connected.
+#[derive(Clone)]
+pub struct ConnectionInfo {
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// Unique in the shard's lifetime.
+    pub id: u64,
+    pub(super) state: Rc<State>,
+}
+
+/// What requests leave behind for the next ones.
+pub(super) struct State {
+    muted_until: Cell<Option<Instant>>,
+    pub pull: Cell<Pull>,
+    session: Cell<i32>,
+    pub guest: RefCell<Guest>,
+}
+
+impl ConnectionInfo {
+    pub(super) fn new(peer: SocketAddr, id: u64, guest: Guest) -> ConnectionInfo {
+        let (muted_until, pull, session) = Default::default();
+        let state = State { muted_until, pull, session, guest: guest.into() };
+        ConnectionInfo { peer, id, state: Rc::new(state) }
+    }
+
+    /// Who the client is, as Kafka writes it: `User:ANONYMOUS` until it has proved a name.
+    pub fn principal(&self) -> Arc<str> {
+        self.state.guest.borrow().principal.clone()
+    }
+
+    /// The client has proved who it is. That is before its first request with an effect, and holds
+    /// for the life of the connection.
+    pub fn set_principal(&self, principal: Arc<str>) {
+        self.state.guest.borrow_mut().principal = principal;
+    }
+
+    /// The listener that it came by.
+    pub fn entrance(&self) -> Arc<Entrance> {
+        self.state.guest.borrow().entrance.clone()
+    }
+
+    /// Whether its requests are served.
+    pub fn admission(&self) -> Admission {
+        self.state.guest.borrow().admission
+    }
+
+    /// A login has begun, succeeded or failed.
+    pub fn admit(&self, admission: Admission) {
+        self.state.guest.borrow_mut().admission = admission;
+    }
+
+    /// The service's state of the login; nothing else here may be called while it is held.
+    pub fn login<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
+        RefMut::map(self.state.guest.borrow_mut(), |guest| {
+            let login = guest.login.get_or_insert_with(|| Box::new(T::default()));
+            login.downcast_mut().expect("a service has one kind of login")
+        })
+    }
+
+    /// No further request is read from this connection before then (KIP-219): its client has used
+    /// up its share.
+    pub fn mute_until(&self, then: Instant) {
+        let later = self.state.muted_until.get().map_or(then, |before| before.max(then));
+        self.state.muted_until.set(Some(later));
+    }
+
+    /// A request wants records of these shards.
+    pub fn wants(&self, mut shards: impl Iterator<Item = usize>) {
+        if let Some(first) = shards.next() {
+            let only = shards.all(|shard| shard == first).then_some(first);
+            self.state.pull.update(|pull| pull.after(only));
+        }
+    }
+
+    /// The fetch session that it has used last.
+    pub fn session(&self) -> &Cell<i32> {
+        &self.state.session
+    }
+
+    /// Waits until it may be read.
+    pub(super) async fn unmuted(&self) {
+        while let Some(until) = self.state.muted_until.take() {
+            tokio::time::sleep_until(until.into()).await;
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! How many connections there may be, and how fast they may come: for the broker, for a listener
+//! and for an address, whichever shards serve them. Time is an argument.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The connections that a rate allows in this time may come at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// How soon a listener that is held asks again.
+const HELD_PAUSE: Duration = Duration::from_millis(5);
+
+/// Those who are counted together.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Scope {
+    /// All.
+    Broker,
+    /// By its number.
+    Listener(usize),
+    /// In its canonical form; `None` stands for each address without a limit of its own.
+    Address(Option<IpAddr>),
+}
+
+/// The limits that are set.
+#[derive(Default)]
+pub struct LimitRules {
+    /// Connections at a time.
+    pub open_max: HashMap<Scope, u32>,
+    /// New ones a second.
+    pub rates: HashMap<Scope, u32>,
+}
+
+/// The rules and the counts; cheap to clone. Locked only when a connection begins or ends.
+#[derive(Clone, Default)]
+pub struct ConnectionLimits(Arc<Mutex<Ledger>>);
+
+#[derive(Default)]
+struct Ledger {
+    rules: LimitRules,
+    open: HashMap<Scope, u32>,
+    /// When the connections so far will have been paid for at the scope's rate.
+    paid_at: HashMap<Scope, Instant>,
+    swept: Option<Instant>,
+    is_held: bool,
+}
+
+/// A connection's place, free again when this is dropped.
+pub(super) struct Permit {
+    limits: ConnectionLimits,
+    scopes: [Scope; 3],
+}
+
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Excess {
+    #[error("{0} is reached ({1})")]
+    Count(&'static str, u32),
+    /// The next one may come after so long.
+    #[error("its address is beyond the quota connection_creation_rate")]
+    Rate(Duration),
+}
+
+impl ConnectionLimits {
+    /// For connections from now on; those that are open stay.
+    pub fn enforce(&self, rules: LimitRules) {
+        self.ledger().rules = rules;
+    }
+
+    /// New connections wait in the kernel's queue until [`ConnectionLimits::release`].
+    pub fn hold(&self) {
+        self.ledger().is_held = true;
+    }
+
+    /// They are accepted again.
+    pub fn release(&self) {
+        self.ledger().is_held = false;
+    }
+
+    /// How long this listener must not accept.
+    pub(super) fn pause(&self, listener: usize, now: Instant) -> Duration {
+        let ledger = self.ledger();
+        if ledger.is_held {
+            return HELD_PAUSE;
+        }
+        ledger.wait(Scope::Broker, now).max(ledger.wait(Scope::Listener(listener), now))
+    }
+
+    pub(super) fn admit(
+        &self,
+        listener: usize,
+        peer: IpAddr,
+        now: Instant,
+    ) -> Result<Permit, Excess> {
+        let (mut ledger, address) = (self.ledger(), Scope::Address(Some(peer.to_canonical())));
+        let scopes = [Scope::Broker, Scope::Listener(listener), address];
+        let names = ["max.connections", "the listener's max.connections", "max.connections.per.ip"];
+        for (scope, name) in scopes.into_iter().zip(names) {
+            let open = ledger.open.get(&scope).copied().unwrap_or(0);
+            if let Some(most) = rule(&ledger.rules.open_max, scope).filter(|most| *most <= open) {
+                return Err(Excess::Count(name, most));
+            }
+        }
+        let wait = ledger.wait(address, now);
+        if !wait.is_zero() {
+            return Err(Excess::Rate(wait));
+        }
+        ledger.sweep(now);
+        scopes.into_iter().for_each(|scope| ledger.enter(scope, now));
+        Ok(Permit { limits: self.clone(), scopes })
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn rule(rules: &HashMap<Scope, u32>, scope: Scope) -> Option<u32> {
+    let default = if let Scope::Address(_) = scope { Scope::Address(None) } else { scope };
+    rules.get(&scope).or(rules.get(&default)).copied()
+}
+
+impl Ledger {
+    /// When one more would have been paid for.
+    fn next(&self, scope: Scope, now: Instant) -> Option<Instant> {
+        let cost = Duration::from_secs(1) / rule(&self.rules.rates, scope)?.max(1);
+        Some(self.paid_at.get(&scope).map_or(now, |at| now.max(*at)) + cost)
+    }
+
+    fn wait(&self, scope: Scope, now: Instant) -> Duration {
+        self.next(scope, now).unwrap_or(now).saturating_duration_since(now + BURST)
+    }
+
+    fn enter(&mut self, scope: Scope, now: Instant) {
+        *self.open.entry(scope).or_default() += 1;
+        self.paid_at.extend(self.next(scope, now).map(|at| (scope, at)));
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        if self.swept.is_none_or(|at| at + BURST < now) {
+            self.swept = Some(now);
+            self.paid_at.retain(|_, at| now < *at);
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let open = &mut self.limits.ledger().open;
+        for scope in self.scopes {
+            let others = open.remove(&scope).expect("it was counted") - 1;
+            open.extend((others != 0).then_some((scope, others)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_lets_a_second_come_at_once_and_leaves_nothing_behind() {
+        let (limits, now) = (ConnectionLimits::default(), Instant::now());
+        let rates = [(Scope::Address(None), 2), (Scope::Listener(0), 4)].into();
+        limits.enforce(LimitRules { rates, ..LimitRules::default() });
+        let refusal = |peer: &str, at| limits.admit(0, peer.parse().expect("legal"), at).err();
+        assert_eq!(["127.0.0.1"; 2].map(|it| refusal(it, now)), [None, None]);
+        assert_eq!(refusal("::ffff:127.0.0.1", now), Some(Excess::Rate(BURST / 2)));
+        assert_eq!(["::1"; 2].map(|it| refusal(it, now)), [None, None]);
+        assert_eq!([0, 1].map(|it| limits.pause(it, now)), [BURST / 4, Duration::ZERO]);
+        assert_eq!(refusal("::1", now + BURST * 2), None);
+        let ledger = limits.ledger();
+        assert_eq!((ledger.open.len(), ledger.paid_at.len()), (0, 2));
+    }
+}

@@ -1,0 +1,278 @@
+//! A shard's server: its connections, and the service that answers them.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use tokio::sync::Notify;
+
+use crate::net::LOGGER;
+use crate::net::accept::{Arrival, Arrivals, Dealer};
+use crate::net::answer::Reply;
+use crate::net::budget::Budget;
+use crate::net::connection::{self, Connection};
+use crate::net::entrance::Admission;
+use crate::net::info::ConnectionInfo;
+use crate::net::transport::Transport;
+use crate::shard::Engine;
+use crate::shard::edge::{self, Socket};
+use crate::units::ByteCount;
+
+/// What answers requests. The broker is one; tests have smaller ones.
+pub trait Service: 'static {
+    /// Whether the request may be handed on while answers before it are still due. `frame` is the
+    /// frame without its length, or as much of it as has come.
+    fn is_pipelined(&self, frame: &[u8]) -> bool;
+
+    /// Takes a request in. A pipelined one has taken effect (its batches are appended) when this
+    /// returns, or when a [`Reply::Unsettled`] is over; the answer may come later.
+    fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply;
+
+    /// A connection moves to another shard: what the service there has to know of it.
+    fn pack(&self, _connection: &ConnectionInfo) -> Box<dyn Any + Send> {
+        Box::new(())
+    }
+
+    /// A connection has come from another shard, with what [`Service::pack`] gave there.
+    fn unpack(&self, _connection: &ConnectionInfo, _luggage: Box<dyn Any + Send>) {}
+
+    /// A connection ends because of what its client has sent: says so where an operator looks.
+    fn turned_away(&self, peer: SocketAddr, reason: &str) {
+        tracing::warn!(target: LOGGER, %peer, reason, "connection closed");
+    }
+}
+
+/// Limits of a shard's network side.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkOptions {
+    /// `socket.request.max.bytes`.
+    pub frame_bytes_max: ByteCount,
+    /// Bytes of frames that may be held by all connections together.
+    pub frames_bytes_max: ByteCount,
+    /// Whether a connection moves to the shard that has nearly all that it asks for.
+    pub follows: bool,
+    /// Answers of one connection that may be under way together; beyond that it isn't read. At
+    /// least 1.
+    pub pipeline_max: usize,
+    /// `connections.max.idle.ms`.
+    pub idle_ms: u64,
+}
+
+impl Default for NetworkOptions {
+    fn default() -> Self {
+        NetworkOptions {
+            frame_bytes_max: ByteCount(100 << 20),
+            frames_bytes_max: ByteCount(128 << 20),
+            follows: true,
+            pipeline_max: 1024,
+            idle_ms: 600_000,
+        }
+    }
+}
+
+/// While the budget is spent, a connection whose frame makes no progress for this long is closed,
+/// so that it can't keep the others waiting. So is one that takes no answers to its backlog.
+const STALLED_FRAME: Duration = Duration::from_secs(10);
+
+/// How long answers that are due may still leave after the order to stop.
+const STOP_GRACE: Duration = Duration::from_millis(250);
+
+const LOGIN_FRAMES_BYTES_MAX: ByteCount = ByteCount(8 << 20);
+
+/// How often idle connections are looked for.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Server<S> {
+    pub engine: Engine,
+    pub shard: usize,
+    pub dealer: Dealer,
+    pub service: Rc<S>,
+    pub options: NetworkOptions,
+    pub budget: Budget,
+    /// For large frames of clients that have not logged in.
+    pub login_budget: Budget,
+    connections: RefCell<HashMap<u64, Rc<Connection>>>,
+    next_id: Cell<u64>,
+    stopping: Cell<bool>,
+}
+
+/// Serves the connections that are dealt to this shard until `stop` is told, then lets due answers
+/// leave and closes the rest.
+pub async fn serve<S: Service>(
+    engine: &Engine,
+    Arrivals { shard, dealer, mut receiver }: Arrivals,
+    service: Rc<S>,
+    (options, stop): (NetworkOptions, Rc<Notify>),
+) {
+    let server = Server::new(engine.clone(), (shard, dealer), service, options);
+    let admitting = server.clone();
+    edge::spawn(async move {
+        while let Some(arrival) = receiver.recv().await.filter(|_| !admitting.stopping.get()) {
+            admitting.admit(arrival);
+        }
+    });
+    edge::spawn(sweep(server.clone()));
+    stop.notified().await;
+    server.stopping.set(true);
+    let deadline = Instant::now() + STOP_GRACE;
+    while server.is_working() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    for connection in server.all() {
+        connection.shut_down();
+    }
+}
+
+impl<S: Service> Server<S> {
+    fn new(
+        engine: Engine,
+        (shard, dealer): (usize, Dealer),
+        service: Rc<S>,
+        options: NetworkOptions,
+    ) -> Rc<Server<S>> {
+        Rc::new(Server {
+            engine,
+            shard,
+            dealer,
+            service,
+            options,
+            budget: Budget::new(options.frames_bytes_max),
+            login_budget: Budget::new(LOGIN_FRAMES_BYTES_MAX),
+            connections: RefCell::default(),
+            next_id: Cell::new(0),
+            stopping: Cell::new(false),
+        })
+    }
+
+    fn admit(self: &Rc<Self>, arrival: Arrival) {
+        let Arrival { stream, peer, head, tls, guest, permit, luggage } = arrival;
+        let socket = match Socket::from_std(stream) {
+            Ok(socket) => socket,
+            Err(error) => {
+                self.service.turned_away(peer, &error.to_string());
+                return self.dealer.left(self.shard);
+            }
+        };
+        let id = self.next_id.replace(self.next_id.get() + 1);
+        let info = ConnectionInfo::new(peer, id, guest);
+        let connection = Rc::new(Connection::new(info, Transport::new(socket, tls), permit));
+        match luggage {
+            Some(luggage) => self.service.unpack(&connection.info, luggage),
+            None => self.engine.core.stats.connections_opened.add(1),
+        }
+        self.connections.borrow_mut().insert(id, connection.clone());
+        connection::start(self.clone(), connection, head);
+    }
+
+    /// The connection is over, or another shard's.
+    pub fn forget(&self, connection: &Connection) {
+        self.connections.borrow_mut().remove(&connection.info.id);
+        self.dealer.left(self.shard);
+    }
+
+    fn all(&self) -> Vec<Rc<Connection>> {
+        self.connections.borrow().values().cloned().collect()
+    }
+
+    fn is_working(&self) -> bool {
+        self.connections.borrow().values().any(|it| it.is_working())
+    }
+}
+
+/// Closes connections that nothing moves on.
+async fn sweep<S: Service>(server: Rc<Server<S>>) {
+    let idle = Duration::from_millis(server.options.idle_ms);
+    while !server.stopping.get() {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let refused = server.dealer.refused.swap(0, Ordering::Relaxed);
+        server.engine.core.stats.connections_refused.add(refused);
+        let spent = server.options.frames_bytes_max <= server.budget.used();
+        for connection in server.all() {
+            let still = connection.last_progress().elapsed();
+            let holds_up = (spent && connection.is_in_frame())
+                || (server.budget.is_backlogged() && connection.is_acknowledging.get());
+            let stalled = holds_up && STALLED_FRAME < still;
+            let peer = connection.info.peer;
+            let admission = connection.info.admission();
+            if matches!(admission, Admission::Pending(end) if end < Instant::now()) {
+                server.service.turned_away(peer, "no login within uringlog.login.timeout.ms");
+                connection.shut_down();
+            } else if idle < still || stalled {
+                tracing::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
+                connection.shut_down();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::answer::{Answer, AnswerPart, AnswerParts};
+    use crate::shard::EngineKind;
+    use crate::shard::EngineOptions;
+    use crate::shard::Pulse;
+    use crate::shard::edge::EdgeKind;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::sync::oneshot;
+
+    /// Answers every request at once, although it isn't over before the sender has spoken.
+    struct Hasty(RefCell<Option<oneshot::Receiver<()>>>);
+
+    impl Service for Hasty {
+        fn is_pipelined(&self, _frame: &[u8]) -> bool {
+            true
+        }
+
+        fn call(self: &Rc<Self>, frame: BytesMut, _connection: &ConnectionInfo) -> Reply {
+            let over = self.0.borrow_mut().take().expect("the test sends one request");
+            let parts = AnswerParts::from_iter([AnswerPart::Bytes(frame.freeze())]);
+            let rest = Box::pin(async move { over.await.expect("the test tells") });
+            Reply::Ready(Answer::Early(parts, rest))
+        }
+    }
+
+    fn server(directory: &std::path::Path, over: oneshot::Receiver<()>) -> Rc<Server<Hasty>> {
+        let options = EngineOptions::new(directory, EngineKind::PlainFile);
+        let engine = Engine::start(options).expect("plain files need nothing");
+        let (dealer, _) = Dealer::new(&[Pulse::default()]);
+        let service = Rc::new(Hasty(RefCell::new(Some(over))));
+        Server::new(engine, (0, dealer), service, NetworkOptions::default())
+    }
+
+    /// During a stall of the disk, clients that try again after each timeout must not fill the
+    /// memory.
+    #[test]
+    fn what_is_answered_early_stays_charged_until_it_is_over() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = edge::run(EdgeKind::Tokio, async move {
+            let (tell, over) = oneshot::channel();
+            let server = server(directory.path(), over);
+            let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+            let address = socket.local_addr().expect("bound");
+            let mut client = tokio::net::TcpStream::connect(address).await.expect("accepted");
+            let (stream, peer) = socket.accept().expect("it has connected");
+            let permit =
+                crate::net::ConnectionLimits::default().admit(0, peer.ip(), Instant::now());
+            server.admit(Arrival::new(stream, peer, Default::default(), permit.expect("no limit")));
+            client.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await.expect("sent");
+            let mut answer = [0; 4];
+            client.read_exact(&mut answer).await.expect("answered");
+            assert_eq!(answer, [1, 2, 3, 4]);
+            while server.is_working() {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(server.budget.used(), ByteCount(4), "the answer has left, the bytes stay");
+            tell.send(()).expect("somebody waits");
+            while server.budget.used() != ByteCount(0) {
+                tokio::task::yield_now().await;
+            }
+        });
+        run.expect("a runtime");
+    }
+}

@@ -1,0 +1,139 @@
+//! Appends that the ring's own thread writes.
+//!
+//! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
+//! worker: two switches of threads, for a copy of a few microseconds. There, a plan that only
+//! appends is written by system call. A plan with a sync stays a chain, since it needs a worker
+//! anyway. The price: while the kernel holds writers back, the whole shard waits.
+
+use std::collections::{HashMap, VecDeque};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use crate::disk::faults::{FaultHook, WriteFault};
+use crate::disk::plain::{file_system_type, parts_bytes, write_at};
+use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
+use crate::ring::disk::RingDisk;
+use crate::ring::probe;
+
+/// ext2 to ext4, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine or
+/// process, as it may on NFS and FUSE.
+const LOCAL_FILE_SYSTEMS: [u32; 4] = [0xef53, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
+
+/// Who carries out appends that need no sync.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Writes {
+    /// The ring's thread, by `pwritev`.
+    Inline,
+    /// The ring.
+    Chains,
+}
+
+impl Writes {
+    /// By the word of the setting.
+    pub fn named(name: &str) -> Option<Writes> {
+        match name {
+            "inline" => Some(Writes::Inline),
+            "chains" => Some(Writes::Chains),
+            _ => None,
+        }
+    }
+
+    /// What is faster in this directory.
+    pub fn best_in(directory: &Path) -> Writes {
+        let is_local =
+            file_system_type(directory).is_some_and(|it| LOCAL_FILE_SYSTEMS.contains(&it));
+        // A full disk refuses the probe, and is no reason to be slow until the next start.
+        let is_punted =
+            || probe::punting(directory).ok().is_none_or(|it| it == probe::Punting::Always);
+        if is_local && is_punted() { Writes::Inline } else { Writes::Chains }
+    }
+}
+
+/// The plans that wait for [`RingDisk::run_inline`], and what they are written through.
+#[derive(Default)]
+pub(super) struct Inline {
+    pub(super) plans: VecDeque<Plan>,
+    /// Of files of the table, from their first such plan until they are to be closed.
+    descriptors: HashMap<FileId, OwnedFd>,
+    descriptors_max: usize,
+}
+
+impl Inline {
+    pub(super) fn forget(&mut self, file: FileId) {
+        self.descriptors.remove(&file);
+    }
+}
+
+impl RingDisk {
+    /// Has appends without a sync written on this thread from now on. Each file takes a descriptor
+    /// for that; appends to further files stay chains.
+    pub fn write_inline(&mut self, descriptors_max: usize) {
+        self.inline.descriptors_max = descriptors_max;
+    }
+
+    /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
+    pub(super) fn prepare_inline(&mut self, plan: &Plan) -> bool {
+        if self.inline.descriptors_max == 0 {
+            return false;
+        }
+        let written = |step: &Step| match step {
+            Step::Write { file, .. } => Some(*file),
+            _ => None,
+        };
+        if plan.tag.lane == Lane::Append && plan.steps.iter().all(|it| written(it).is_some()) {
+            return plan.steps.iter().filter_map(written).all(|it| self.obtain_descriptor(it));
+        }
+        for step in &plan.steps {
+            if let Step::Close { file } = step {
+                // Ours goes first: the last to let go of a deleted file frees all its pages.
+                self.run_inline();
+                self.inline.forget(*file);
+            }
+        }
+        false
+    }
+
+    fn obtain_descriptor(&mut self, file: FileId) -> bool {
+        if self.descriptor_of(file).is_some() {
+            return true;
+        }
+        self.inline.descriptors.len() < self.inline.descriptors_max
+            && self.lend(file).map(|it| self.inline.descriptors.insert(file, it)).is_ok()
+    }
+
+    fn descriptor_of(&self, file: FileId) -> Option<&OwnedFd> {
+        self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
+    }
+
+    /// Runs the plans that wait for it, each to its end.
+    pub(super) fn run_inline(&mut self) {
+        while let Some(plan) = self.inline.plans.pop_front() {
+            let result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
+            self.counters.inline_plans += 1;
+            self.finished.push_back(Finished { plan, result });
+        }
+    }
+
+    fn write_step(&self, (index, step): (usize, &Step)) -> Result<(), StepFailure> {
+        let mut retries = 0;
+        while let Err((done, error)) = self.attempt(step) {
+            if !errors::is_retried(step, done, error, retries) {
+                return Err(errors::failure(index, step, done, error));
+            }
+            retries += 1;
+        }
+        Ok(())
+    }
+
+    fn attempt(&self, step: &Step) -> Result<(), (u64, DiskError)> {
+        let Step::Write { file, at, parts } = step else { unreachable!("only writes run inline") };
+        let descriptor = self.descriptor_of(*file).ok_or((0, errors::not_open()))?;
+        match self.options.faults.as_ref().map_or(WriteFault::None, FaultHook::before_write) {
+            WriteFault::None => write_at(descriptor, *at, parts, u64::MAX),
+            WriteFault::Short { bytes, errno } => {
+                write_at(descriptor, *at, parts, bytes)?;
+                Err((parts_bytes(parts).min(bytes), errors::classify(errno)))
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Password-based encryption of keys and stores: PBES2 (RFC 8018), and the older schemes and the
+//! MAC of PKCS12 (RFC 7292). `None` is a wrong password, damage, or an unknown scheme.
+
+use std::num::NonZeroU32;
+
+use cbc::cipher::block_padding::Pkcs7;
+use cbc::cipher::{BlockCipher, BlockDecryptMut, InnerIvInit, KeyInit};
+use ring::{digest, hmac, pbkdf2};
+
+use super::der::{Der, OCTETS, SEQUENCE};
+
+/// A damaged count must not make a start take hours.
+const ITERATIONS_MAX: u32 = 5_000_000;
+
+/// What the derivation of PKCS12 is asked for.
+const KEY: u8 = 1;
+const IV: u8 = 2;
+const MAC_KEY: u8 = 3;
+
+/// The PKCS#8 key in an EncryptedPrivateKeyInfo.
+pub fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
+    let mut info = Der(encrypted).inside(SEQUENCE)?;
+    decrypt(info.inside(SEQUENCE)?, info.take(OCTETS)?, password)
+}
+
+pub fn decrypt(mut scheme: Der<'_>, data: &[u8], password: &str) -> Option<Vec<u8>> {
+    let (oid, mut parameters) = (scheme.oid()?, scheme.inside(SEQUENCE)?);
+    let plain = if oid == "1.2.840.113549.1.5.13" {
+        pbes2(parameters, data, password)?
+    } else {
+        let salted = (password, parameters.take(OCTETS)?, iterations(parameters.number()?)?);
+        let derive = |id, bytes| derive(&digest::SHA1_FOR_LEGACY_USE_ONLY, salted, id, bytes);
+        match oid.strip_prefix("1.2.840.113549.1.12.1.")? {
+            "3" => cbc::<des::TdesEde3>(&derive(KEY, 24), &derive(IV, 8), data)?,
+            "5" => cbc::<rc2::Rc2>(&derive(KEY, 16), &derive(IV, 8), data)?,
+            "6" => cbc::<rc2::Rc2>(&derive(KEY, 5), &derive(IV, 8), data)?,
+            _ => return None,
+        }
+    };
+    // One wrong password in 256 leaves valid padding.
+    (Der(&plain).all(SEQUENCE)?.len() == 1).then_some(plain)
+}
+
+/// Whether the MacData of a store fits its content and this password.
+pub fn is_authentic(mut mac: Der<'_>, content: &[u8], password: &str) -> Option<bool> {
+    let mut info = mac.inside(SEQUENCE)?;
+    let algorithm = match info.inside(SEQUENCE)?.oid()?.as_str() {
+        "1.3.14.3.2.26" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+        "2.16.840.1.101.3.4.2.1" => hmac::HMAC_SHA256,
+        "2.16.840.1.101.3.4.2.2" => hmac::HMAC_SHA384,
+        "2.16.840.1.101.3.4.2.3" => hmac::HMAC_SHA512,
+        _ => return None,
+    };
+    let salted = (password, mac.take(OCTETS)?, iterations(mac.number().unwrap_or(1))?);
+    let hash = algorithm.digest_algorithm();
+    let key = hmac::Key::new(algorithm, &derive(hash, salted, MAC_KEY, hash.output_len()));
+    Some(hmac::verify(&key, content, info.take(OCTETS)?).is_ok())
+}
+
+fn iterations(count: u32) -> Option<NonZeroU32> {
+    NonZeroU32::new(count).filter(|_| count <= ITERATIONS_MAX)
+}
+
+fn pbes2(mut parameters: Der<'_>, data: &[u8], password: &str) -> Option<Vec<u8>> {
+    let (mut derivation, mut cipher) = (parameters.inside(SEQUENCE)?, parameters.inside(SEQUENCE)?);
+    derivation.oid().filter(|oid| oid == "1.2.840.113549.1.5.12")?;
+    let mut pbkdf2 = derivation.inside(SEQUENCE)?;
+    let (salt, count) = (pbkdf2.take(OCTETS)?, iterations(pbkdf2.number()?)?);
+    let _key_bytes = pbkdf2.number();
+    let hash = match pbkdf2.inside(SEQUENCE).and_then(|mut it| it.oid()).as_deref() {
+        None | Some("1.2.840.113549.2.7") => pbkdf2::PBKDF2_HMAC_SHA1,
+        Some("1.2.840.113549.2.9") => pbkdf2::PBKDF2_HMAC_SHA256,
+        Some("1.2.840.113549.2.10") => pbkdf2::PBKDF2_HMAC_SHA384,
+        Some("1.2.840.113549.2.11") => pbkdf2::PBKDF2_HMAC_SHA512,
+        Some(_) => return None,
+    };
+    let mut key = [0; 32];
+    pbkdf2::derive(hash, count, salt, password.as_bytes(), &mut key);
+    let (oid, iv) = (cipher.oid()?, cipher.take(OCTETS)?);
+    match oid.as_str() {
+        "2.16.840.1.101.3.4.1.2" => cbc::<aes::Aes128Dec>(&key[..16], iv, data),
+        "2.16.840.1.101.3.4.1.22" => cbc::<aes::Aes192Dec>(&key[..24], iv, data),
+        "2.16.840.1.101.3.4.1.42" => cbc::<aes::Aes256Dec>(&key, iv, data),
+        "1.2.840.113549.3.7" => cbc::<des::TdesEde3>(&key[..24], iv, data),
+        _ => None,
+    }
+}
+
+fn cbc<C>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>>
+where
+    C: BlockCipher + BlockDecryptMut + KeyInit,
+{
+    let mode = cbc::Decryptor::inner_iv_slice_init(C::new_from_slice(key).ok()?, iv).ok()?;
+    mode.decrypt_padded_vec_mut::<Pkcs7>(data).ok()
+}
+
+/// RFC 7292, appendix B.2.
+fn derive(
+    hash: &'static digest::Algorithm,
+    (password, salt, iterations): (&str, &[u8], NonZeroU32),
+    id: u8,
+    bytes: usize,
+) -> Vec<u8> {
+    let block = hash.block_len();
+    let filled = |part: &[u8]| -> Vec<u8> {
+        part.iter().copied().cycle().take(part.len().next_multiple_of(block)).collect()
+    };
+    let password: Vec<_> = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
+    let mut input = [filled(&[id]), filled(salt), filled(&password)].concat();
+    let mut output = Vec::new();
+    while output.len() < bytes {
+        let first = digest::digest(hash, &input);
+        let last = (1..iterations.get()).fold(first, |sum, _| digest::digest(hash, sum.as_ref()));
+        output.extend_from_slice(last.as_ref());
+        for number in input.chunks_mut(block).skip(1) {
+            let mut carry = 1;
+            for (digit, added) in number.iter_mut().zip(filled(last.as_ref())).rev() {
+                let sum = u16::from(*digit) + u16::from(added) + u16::from(carry);
+                [carry, *digit] = sum.to_be_bytes();
+            }
+        }
+    }
+    output.truncate(bytes);
+    output
+}

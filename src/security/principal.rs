@@ -1,0 +1,102 @@
+//! `ssl.principal.mapping.rules`: from the subject of a certificate to the name of a user.
+
+use std::str::FromStr;
+
+use regex::Regex;
+
+/// Whoever has proved no name.
+pub const ANONYMOUS: &str = "User:ANONYMOUS";
+
+/// `RULE:pattern/replacement/[LU]` and `DEFAULT`, separated by commas.
+#[derive(Debug)]
+pub struct MappingRules(Vec<Rule>);
+
+#[derive(Debug)]
+enum Rule {
+    Default,
+    Replace { whole: Regex, pattern: Regex, replacement: String, case: fn(&str) -> String },
+}
+
+impl MappingRules {
+    /// By the first rule that matches the whole subject.
+    pub fn user(&self, subject: &str) -> Option<String> {
+        self.0.iter().find_map(|rule| match rule {
+            Rule::Default => Some(subject.to_owned()),
+            Rule::Replace { whole, pattern, replacement, case } => {
+                whole.is_match(subject).then(|| case(&pattern.replace_all(subject, replacement)))
+            }
+        })
+    }
+}
+
+impl FromStr for MappingRules {
+    type Err = String;
+
+    fn from_str(mut text: &str) -> Result<MappingRules, String> {
+        let syntax = r"^\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,|$)";
+        let (syntax, mut rules) = (Regex::new(syntax).expect("valid"), Vec::new());
+        while !text.trim().is_empty() {
+            let parts = syntax.captures(text).ok_or_else(|| {
+                format!("{text:?} is neither DEFAULT nor RULE:pattern/replacement/[LU]")
+            })?;
+            rules.push(match parts.get(1) {
+                Some(pattern) => rule(pattern.as_str(), &parts[2], &parts[3])?,
+                None => Rule::Default,
+            });
+            text = &text[parts[0].len()..];
+        }
+        Ok(MappingRules(rules))
+    }
+}
+
+fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
+    let compile = |text: &str| {
+        Regex::new(text).map_err(|error| {
+            format!("pattern {pattern:?}: {}", error.to_string().lines().last().unwrap_or_default())
+        })
+    };
+    let (pattern, whole) = (compile(pattern)?, compile(&format!("^(?:{pattern})$"))?);
+    let case = match case {
+        "L" => str::to_lowercase,
+        "U" => str::to_uppercase,
+        _ => str::to_owned,
+    };
+    let replacement = from_java(replacement, pattern.captures_len());
+    Ok(Rule::Replace { whole, pattern, replacement, case })
+}
+
+/// In Java a backslash escapes, and `$` takes as many digits as name a group.
+fn from_java(replacement: &str, groups: usize) -> String {
+    let special = Regex::new(r"\\(.)|\$([0-9]+)").expect("valid");
+    let translated = special.replace_all(replacement, |found: &regex::Captures<'_>| {
+        let Some(digits) = found.get(2).map(|it| it.as_str()) else {
+            return found[1].replace('$', "$$");
+        };
+        let mut splits = (1..=digits.len()).rev().map(|at| digits.split_at(at));
+        match splits.find(|(number, _)| number.parse().is_ok_and(|it: usize| it < groups)) {
+            Some((number, rest)) => format!("${{{number}}}{rest}"),
+            None => format!("$${digits}"),
+        }
+    });
+    translated.into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_rule_that_matches_all_decides() {
+        let user = |rules: &str| rules.parse::<MappingRules>().map(|it| it.user("CN=Ada,OU=a/b"));
+        for (rules, expected) in [
+            ("RULE:^CN=(.*?),OU=.*$/$1/L,DEFAULT", Some("ada")),
+            (r"RULE:CN=x/y/ , RULE:CN=(\w+),OU=a\/(.)/$1_$20\/\$$7/U", Some("ADA_B0/$$7")),
+            ("RULE:CN=Ada/x/, DEFAULT", Some("CN=Ada,OU=a/b")),
+            ("RULE:CN=Ada|x/x/", None),
+        ] {
+            assert_eq!(user(rules), Ok(expected.map(str::to_owned)), "{rules}");
+        }
+        assert!(user("RULE:(?=C).*/x/").expect_err("Java's alone").contains("look-around"));
+        assert!(user("RULE:a/b").is_err() && user("default").is_err());
+    }
+}

@@ -1,0 +1,355 @@
+//! From Kafka's `ssl.*` settings to rustls, for a client and for a listener.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustls::crypto::CryptoProvider;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector, client};
+
+use super::keystore::{Store, read_file};
+use super::principal::{ANONYMOUS, MappingRules};
+use super::trust::Trust;
+use super::x509::Certificate;
+use super::{quoted, unix_seconds};
+
+/// The first byte of every TLS connection.
+pub const HANDSHAKE_RECORD: u8 = 0x16;
+
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+
+/// Where distributions keep their authorities.
+const SYSTEM_STORES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// A setting that can't be obeyed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{setting}: {why}")]
+pub struct SettingError {
+    /// Its name, without a listener's prefix.
+    pub setting: &'static str,
+    /// What is wrong.
+    pub why: String,
+}
+
+impl SettingError {
+    /// The two together.
+    pub fn new(setting: &'static str, why: impl Into<String>) -> SettingError {
+        SettingError { setting, why: why.into() }
+    }
+}
+
+/// The `ssl.*` of one side. No file has been read for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TlsSettings {
+    keys: Store,
+    key_password: Option<String>,
+    trusted: Store,
+    protocols: Option<String>,
+    suites: Option<String>,
+    client_auth: Option<String>,
+    rules: Option<String>,
+    checks_name: bool,
+}
+
+impl TlsSettings {
+    /// Asks for each setting by Java's name, or librdkafka's.
+    pub fn read<'a>(value: impl Fn(&str) -> Option<&'a str>) -> TlsSettings {
+        let text = |name: &str| value(name).filter(|it| !it.is_empty()).map(str::to_owned);
+        let store = |files: &[&str], inline: &[&str], password| Store {
+            files: files.iter().filter_map(|name| text(name)).map(PathBuf::from).collect(),
+            inline: inline.iter().filter_map(|name| text(name)).collect(),
+            password: text(password),
+        };
+        TlsSettings {
+            keys: store(
+                &["ssl.keystore.location", "ssl.certificate.location", "ssl.key.location"],
+                &["ssl.keystore.key", "ssl.keystore.certificate.chain"],
+                "ssl.keystore.password",
+            ),
+            key_password: text("ssl.key.password"),
+            trusted: store(
+                &["ssl.truststore.location", "ssl.ca.location"],
+                &["ssl.truststore.certificates"],
+                "ssl.truststore.password",
+            ),
+            protocols: text("ssl.enabled.protocols"),
+            suites: text("ssl.cipher.suites"),
+            client_auth: text("ssl.client.auth").filter(|it| it != "none"),
+            rules: text("ssl.principal.mapping.rules"),
+            checks_name: !matches!(
+                value("ssl.endpoint.identification.algorithm"),
+                Some("" | "none")
+            ),
+        }
+    }
+
+    /// Whether no client gets in without a certificate.
+    pub fn requires_certificate(&self) -> bool {
+        self.client_auth.as_deref() == Some("required")
+    }
+
+    /// Reads the files of a client; without a trust store, the system's.
+    ///
+    /// # Errors
+    /// The first setting that can't be obeyed.
+    pub fn client(&self) -> Result<Arc<ClientConfig>, SettingError> {
+        let (provider, mut trusted) = (self.provider()?, self.trusted.clone());
+        if !trusted.is_set() {
+            let usual = || SYSTEM_STORES.map(PathBuf::from).into_iter().find(|it| it.exists());
+            trusted.files.extend(std::env::var_os("SSL_CERT_FILE").map(Into::into).or_else(usual));
+        }
+        let builder = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has a suite")
+            .dangerous()
+            .with_custom_certificate_verifier(trust(&trusted, provider, self.checks_name)?);
+        Ok(Arc::new(match self.keys.is_set() {
+            true => builder
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.identity()?.0))),
+            false => builder.with_no_client_auth(),
+        }))
+    }
+
+    fn server(&self) -> Result<Loaded, SettingError> {
+        let (provider, (identity, expires)) = (self.provider()?, self.identity()?);
+        let algorithm = identity.key.algorithm();
+        if !provider.cipher_suites.iter().any(|it| it.usable_for_signature_algorithm(algorithm)) {
+            let why = format!("none is for the certificate's {algorithm:?} key; add one that is");
+            return Err(SettingError::new("ssl.cipher.suites", why));
+        }
+        let builder = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has a suite");
+        let is_required = self.requires_certificate();
+        let builder = match self.client_auth {
+            Some(_) => {
+                builder.with_client_cert_verifier(trust(&self.trusted, provider, is_required)?)
+            }
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        // Connections live long, and a resumed one would get in on a certificate that has expired.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        let rules = self.rules.as_deref().unwrap_or("DEFAULT").parse();
+        let rules =
+            rules.map_err(|why: String| SettingError::new("ssl.principal.mapping.rules", why))?;
+        Ok(Loaded { config: Arc::new(config), rules, expires })
+    }
+
+    /// The key with its chain, and when its certificate expires.
+    fn identity(&self) -> Result<(CertifiedKey, i64), SettingError> {
+        let setting = one_source(&self.keys, ["ssl.keystore.location", "ssl.keystore.key"])?;
+        let identity = self.keys.identity(self.key_password.as_deref());
+        let identity = identity.map_err(|why| SettingError::new(setting, why))?;
+        let Certificate { subject, not_before, not_after, .. } =
+            Certificate::parse(&identity.cert[0]).expect("it was parsed before");
+        let state = match unix_seconds() {
+            now if not_after < now => "has expired; renew it",
+            now if now < not_before => "is not valid yet; is this host's clock right?",
+            _ => return Ok((identity, not_after)),
+        };
+        let why = format!("the certificate of {} {state}", quoted(&subject));
+        Err(SettingError::new(setting, self.keys.fault(&why)))
+    }
+
+    /// rustls speaks the versions that it has a suite for.
+    fn provider(&self) -> Result<Arc<CryptoProvider>, SettingError> {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange; see Cargo.toml")]
+        let mut provider = rustls::crypto::ring::default_provider();
+        let suites = &mut provider.cipher_suites;
+        let name = |it: &rustls::SupportedCipherSuite| {
+            format!("{:?}", it.suite()).replace("TLS13_", "TLS_")
+        };
+        if let Some(wanted) = &self.suites {
+            let known = suites.iter().map(name).collect::<Vec<_>>().join(", ");
+            let find = |word: &str| {
+                suites.iter().copied().find(|it| name(it) == word.trim()).ok_or_else(|| {
+                    SettingError::new("ssl.cipher.suites", format!("{word:?} is none of {known}"))
+                })
+            };
+            *suites = wanted.split(',').map(find).collect::<Result<_, _>>()?;
+        }
+        if let Some(wanted) = &self.protocols {
+            let has = |version| wanted.split(',').any(|it| it.trim().eq_ignore_ascii_case(version));
+            suites.retain(|it| has(if it.tls13().is_some() { "TLSv1.3" } else { "TLSv1.2" }));
+        }
+        if suites.is_empty() {
+            let why = "name TLSv1.2 or TLSv1.3, and leave it a cipher suite";
+            return Err(SettingError::new("ssl.enabled.protocols", why));
+        }
+        Ok(Arc::new(provider))
+    }
+
+    /// Changes with what the files hold, however they are replaced and whatever their times say.
+    fn fingerprint(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let files = self.keys.files.iter().chain(&self.trusted.files);
+        files.for_each(|path| read_file(path).hash(&mut hasher));
+        hasher.finish()
+    }
+}
+
+/// Which of the two settings gives the store.
+fn one_source(
+    store: &Store,
+    [file, text]: [&'static str; 2],
+) -> Result<&'static str, SettingError> {
+    match (store.files.is_empty(), store.inline.is_empty()) {
+        (false, true) => Ok(file),
+        (true, false) => Ok(text),
+        (true, true) => Err(SettingError::new(file, "it is not set; name a PEM or PKCS12 file")),
+        (false, false) => Err(SettingError::new(file, format!("{text} is set too; keep one"))),
+    }
+}
+
+fn trust(
+    store: &Store,
+    provider: Arc<CryptoProvider>,
+    is_strict: bool,
+) -> Result<Arc<Trust>, SettingError> {
+    let setting = one_source(store, ["ssl.truststore.location", "ssl.truststore.certificates"])?;
+    let certificates = store.certificates().map_err(|why| SettingError::new(setting, why))?;
+    Ok(Arc::new(Trust::new(certificates, provider, is_strict)))
+}
+
+/// A listener's TLS, whose certificates can be replaced while it serves.
+pub struct ServerTls {
+    current: Mutex<Arc<Loaded>>,
+    /// Held while files are read, which handshakes never wait for.
+    tried: Mutex<Tried>,
+}
+
+struct Tried {
+    settings: TlsSettings,
+    fingerprint: u64,
+    failed: Option<Instant>,
+}
+
+struct Loaded {
+    config: Arc<ServerConfig>,
+    rules: MappingRules,
+    expires: i64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl ServerTls {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// The first setting that can't be obeyed.
+    pub fn load(settings: TlsSettings) -> Result<ServerTls, SettingError> {
+        let fingerprint = settings.fingerprint();
+        let current = Mutex::new(Arc::new(settings.server()?));
+        Ok(ServerTls { current, tried: Mutex::new(Tried { settings, fingerprint, failed: None }) })
+    }
+
+    /// Loads anew if the settings or their files have changed since the last try, and says how that
+    /// went. After a failure everything stays as it was, and it is tried again now and then in
+    /// silence: a certificate may just not be valid yet.
+    pub fn reload(&self, settings: Option<TlsSettings>) -> Option<Result<(), SettingError>> {
+        let mut tried = lock(&self.tried);
+        let settings = settings.unwrap_or_else(|| tried.settings.clone());
+        let fingerprint = settings.fingerprint();
+        let is_new = settings != tried.settings || fingerprint != tried.fingerprint;
+        if !is_new && tried.failed.is_none_or(|at| at.elapsed() < RETRY_EVERY) {
+            return None;
+        }
+        let outcome = settings.server().map(|loaded| *lock(&self.current) = Arc::new(loaded));
+        *tried = Tried { settings, fingerprint, failed: outcome.is_err().then(Instant::now) };
+        (is_new || outcome.is_ok()).then_some(outcome)
+    }
+
+    /// When the certificate expires, in seconds since the epoch.
+    pub fn expires(&self) -> i64 {
+        lock(&self.current).expires
+    }
+
+    /// Does the handshake; `None` for a client that leaves without a byte, as health checks do.
+    ///
+    /// # Errors
+    /// The likely cause.
+    pub async fn accept(&self, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>, String> {
+        let mut first = [0];
+        if stream.peek(&mut first).await.unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+        // No alert: a plaintext client would read it as a length, and allocate 352 MB.
+        if first != [HANDSHAKE_RECORD] {
+            return Err("the client speaks plain text on a TLS port; its security.protocol is \
+                        probably not SSL or SASL_SSL"
+                .to_owned());
+        }
+        let acceptor = TlsAcceptor::from(lock(&self.current).config.clone());
+        // Boxed, so that a client that sends nothing holds next to nothing.
+        Box::pin(acceptor.accept(stream)).await.map(Some).map_err(|error| explain(&error))
+    }
+
+    /// Who the client is by its certificate.
+    ///
+    /// # Errors
+    /// No mapping rule matches.
+    pub fn principal(&self, session: &rustls::ServerConnection) -> Result<String, String> {
+        let Some([own, ..]) = session.peer_certificates() else { return Ok(ANONYMOUS.to_owned()) };
+        let subject = Certificate::parse(own).expect("it was verified").subject;
+        match lock(&self.current).rules.user(&subject) {
+            Some(user) => Ok(format!("User:{user}")),
+            None => {
+                Err(format!("none of ssl.principal.mapping.rules matches {}", quoted(&subject)))
+            }
+        }
+    }
+}
+
+/// A client's handshake.
+///
+/// # Errors
+/// Of the kind `InvalidData`, with the likely cause.
+pub async fn connect(
+    stream: TcpStream,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> io::Result<client::TlsStream<TcpStream>> {
+    let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(io::Error::other)?;
+    TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
+        let why = match error.kind() {
+            io::ErrorKind::InvalidData => explain(&error),
+            _ => format!("{error}; does the port speak TLS?"),
+        };
+        io::Error::new(io::ErrorKind::InvalidData, format!("TLS handshake failed: {why}"))
+    })
+}
+
+/// An error of a TLS stream with its likely cause.
+pub fn explain(error: &io::Error) -> String {
+    use AlertDescription::{BadCertificate, CertificateRequired, CertificateUnknown, UnknownCA};
+    use CertificateError::{BadSignature, Other, UnknownIssuer};
+    let cause = match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_))) => {
+            "is its issuer in ssl.truststore.location?"
+        }
+        Some(Error::NoCertificatesPresented) => "ssl.client.auth requires one",
+        Some(Error::AlertReceived(CertificateRequired)) => "set ssl.keystore.location",
+        Some(Error::AlertReceived(UnknownCA | CertificateUnknown | BadCertificate)) => {
+            "the peer does not trust our certificate, or expects another name in it"
+        }
+        Some(Error::PeerIncompatible(_)) => "there is no TLS version or cipher suite in common",
+        _ => return error.to_string(),
+    };
+    format!("{error}; {cause}")
+}

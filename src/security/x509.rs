@@ -1,0 +1,220 @@
+//! What rustls doesn't tell of a certificate: its names as Java writes them, its dates, its key.
+
+use rustls::pki_types::SignatureVerificationAlgorithm;
+
+use super::der::{BOOLEAN, Der, EXPLICIT, Element, INTEGER, OCTETS, SEQUENCE, SET};
+
+const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+pub const ALTERNATIVE_NAMES: &str = "2.5.29.17";
+pub const NAME_CONSTRAINTS: &str = "2.5.29.30";
+
+/// The attributes that RFC 2253 has a word for; all others are written as numbers.
+const KEYWORDS: &[(&str, &str)] = &[
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+pub struct Certificate<'a> {
+    pub der: &'a [u8],
+    pub is_version_1: bool,
+    /// As `X500Principal#getName` writes it, and so as ACLs name it.
+    pub subject: String,
+    pub issuer: String,
+    /// The last CN of the subject.
+    pub common_name: Option<String>,
+    /// Seconds since the epoch.
+    pub not_before: i64,
+    pub not_after: i64,
+    /// The whole SubjectPublicKeyInfo.
+    pub key_info: &'a [u8],
+    pub key: &'a [u8],
+    key_algorithm: &'a [u8],
+    extensions: Vec<Der<'a>>,
+    signed: &'a [u8],
+    signature_algorithm: &'a [u8],
+    signature: &'a [u8],
+}
+
+type Algorithms<'a> = &'a [&'static dyn SignatureVerificationAlgorithm];
+
+impl<'a> Certificate<'a> {
+    pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
+        let mut outer = Der(der).inside(SEQUENCE)?;
+        let signed = outer.any()?.whole;
+        let mut fields = Der(signed).inside(SEQUENCE)?;
+        let has_version = fields.take(EXPLICIT).is_some();
+        fields.take(INTEGER)?;
+        let signature_algorithm = fields.take(SEQUENCE)?;
+        outer.take(SEQUENCE).filter(|again| *again == signature_algorithm)?;
+        let issuer = name(fields.inside(SEQUENCE)?)?;
+        let mut validity = fields.inside(SEQUENCE)?;
+        let subject = name(fields.inside(SEQUENCE)?)?;
+        let key_info = fields.any()?.whole;
+        let mut key = Der(key_info).inside(SEQUENCE)?;
+        let is_version_1 = !has_version && fields.0.is_empty();
+        let extensions = match std::iter::from_fn(|| fields.any()).find(|it| it.tag == EXPLICIT + 3)
+        {
+            Some(list) => Der(list.content).inside(SEQUENCE)?.all(SEQUENCE)?,
+            None => Vec::new(),
+        };
+        Some(Certificate {
+            der,
+            is_version_1,
+            common_name: subject.iter().find_map(|it| it.strip_prefix("CN=")).map(str::to_owned),
+            subject: subject.join(","),
+            issuer: issuer.join(","),
+            not_before: time(&validity.any()?)?,
+            not_after: time(&validity.any()?)?,
+            key_info,
+            key_algorithm: key.take(SEQUENCE)?,
+            key: key.bits()?,
+            extensions,
+            signed,
+            signature_algorithm,
+            signature: outer.bits()?,
+        })
+    }
+
+    pub fn extension(&self, oid: &str) -> Option<Der<'a>> {
+        self.extensions.iter().copied().find_map(|mut extension| {
+            extension.oid().filter(|it| it == oid)?;
+            extension.take(BOOLEAN);
+            extension.inside(OCTETS)
+        })
+    }
+
+    /// Whether it may vouch for others. Version 1 can't say so; there only a root does.
+    pub fn is_authority(&self) -> bool {
+        let flag = || self.extension(BASIC_CONSTRAINTS)?.inside(SEQUENCE)?.take(BOOLEAN);
+        flag().is_some_and(|it| it != [0]) || (self.is_version_1 && self.subject == self.issuer)
+    }
+
+    /// Whether its key has made the signature, by one of these algorithms.
+    pub fn has_signed(&self, message: &[u8], signature: &[u8], by: Algorithms<'_>) -> bool {
+        let mut fitting = by.iter().filter(|it| *it.public_key_alg_id() == *self.key_algorithm);
+        fitting.any(|it| it.verify_signature(self.key, message, signature).is_ok())
+    }
+
+    pub fn has_issued(&self, other: &Certificate<'_>, by: Algorithms<'_>) -> bool {
+        let mut named = by.iter().filter(|it| *it.signature_alg_id() == *other.signature_algorithm);
+        self.subject == other.issuer
+            && named.any(|it| self.has_signed(other.signed, other.signature, &[*it]))
+    }
+}
+
+/// The parts of a name, the most specific first.
+fn name(name: Der<'_>) -> Option<Vec<String>> {
+    let part = |set: Der<'_>| {
+        let attributes: Option<Vec<_>> = set.all(SEQUENCE)?.into_iter().map(attribute).collect();
+        Some(attributes?.join("+"))
+    };
+    name.all(SET)?.into_iter().rev().map(part).collect()
+}
+
+fn attribute(mut pair: Der<'_>) -> Option<String> {
+    let (oid, value) = (pair.oid()?, pair.any()?);
+    let keyword = KEYWORDS.iter().find(|it| it.0 == oid).map(|it| it.1);
+    Some(match keyword.zip(text(&value)) {
+        Some((keyword, text)) => format!("{keyword}={}", escaped(&text)),
+        None => {
+            let hex: Vec<_> = value.whole.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!("{}=#{}", keyword.unwrap_or(&oid), hex.concat())
+        }
+    })
+}
+
+fn text(value: &Element<'_>) -> Option<String> {
+    const UTF8_PRINTABLE_IA5_GENERAL: [u8; 4] = [0x0c, 0x13, 0x16, 0x1b];
+    const TELETEX: u8 = 0x14;
+    const BMP: u8 = 0x1e;
+    match (value.tag, value.content.as_chunks()) {
+        (TELETEX, _) => Some(value.content.iter().copied().map(char::from).collect()),
+        (BMP, (pairs, [])) => {
+            let units = pairs.iter().copied().map(u16::from_be_bytes);
+            char::decode_utf16(units).map(Result::ok).collect()
+        }
+        (tag, _) if UTF8_PRINTABLE_IA5_GENERAL.contains(&tag) => {
+            String::from_utf8(value.content.to_vec()).ok()
+        }
+        _ => None,
+    }
+}
+
+fn escaped(text: &str) -> String {
+    let blanks = [' ', '\r'];
+    let inner =
+        text.len() - text.trim_start_matches(blanks).len()..text.trim_end_matches(blanks).len();
+    let escape = |(at, character)| match character {
+        '\0' => r"\00".to_owned(),
+        _ if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) => format!("\\{character}"),
+        _ => character.to_string(),
+    };
+    text.char_indices().map(escape).collect()
+}
+
+/// `[YY]YYMMDDhhmmssZ` as seconds since the epoch.
+fn time(value: &Element<'_>) -> Option<i64> {
+    let digits = value.content.strip_suffix(b"Z").filter(|it| it.iter().all(u8::is_ascii_digit))?;
+    let (pairs, []) = digits.as_chunks() else { return None };
+    let pairs = Vec::from_iter(pairs.iter().map(|[a, b]| i64::from((a - b'0') * 10 + (b - b'0'))));
+    let (year, [month, day, hour, minute, second]) = pairs.split_last_chunk()?;
+    let year = match year {
+        [short @ 50..=99] => 1900 + short,
+        [short] => 2000 + short,
+        [century, short] => century * 100 + short,
+        _ => return None,
+    };
+    // In years that begin with March, the leap day comes last.
+    let (year, month) = if *month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
+    const EPOCH_DAY: i64 = 719_469;
+    Some((((days - EPOCH_DAY) * 24 + hour) * 60 + minute) * 60 + second)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Strangers send these before anything is verified.
+    #[test]
+    fn no_damage_makes_it_panic() {
+        let of = |tag, parts: &[&[u8]]| super::super::der::encode(tag, parts).expect("small");
+        let list = |parts: &[&[u8]]| of(SEQUENCE, parts);
+        let name = list(&[&of(SET, &[&list(&[b"\x06\x03\x55\x04\x03\x0c\x02ab"])])]);
+        let (none, time, bits) = (list(&[]), of(0x17, &[b"240229235959Z"]), [3, 2, 0, 7]);
+        let flag = list(&[b"\x06\x03\x55\x1d\x13\x04\x05\x30\x03\x01\x01\xff"]);
+        let (key, extensions) = (list(&[&none, &bits]), of(EXPLICIT + 3, &[&list(&[&flag])]));
+        let signed =
+            list(&[&[2, 1, 1], &none, &name, &list(&[&time, &time]), &name, &key, &extensions]);
+        let whole = list(&[&signed, &none, &bits]);
+        let read = |der: &[u8]| Certificate::parse(der).map(|it| (it.is_authority(), it.subject));
+        assert_eq!(read(&whole), Some((true, "CN=ab".to_owned())));
+        for at in 0..whole.len() {
+            assert_eq!(read(&whole[..at]), None);
+            for byte in 0..=u8::MAX {
+                read(&[&whole[..at], &[byte], &whole[at + 1..]].concat());
+            }
+        }
+    }
+
+    #[test]
+    fn times() {
+        let read = |text: &str| time(&Element { tag: 0, content: text.as_bytes(), whole: &[] });
+        assert_eq!(read("700101000000Z"), Some(0));
+        assert_eq!(read("240229235959Z"), Some(1_709_251_199));
+        assert_eq!(read("21000301000000Z"), Some(4_107_542_400));
+        assert_eq!([read("7001010000Z"), read("70010100000/Z"), read("")], [None; 3]);
+    }
+
+    #[test]
+    fn a_value_cannot_pass_for_several() {
+        assert_eq!(escaped(" a,CN=b c\\\0 "), r"\ a\,CN\=b c\\\00\ ");
+    }
+}

@@ -1,0 +1,168 @@
+//! Every loss is told in one way: a line in `lost.jsonl`, one in the log, the metrics, and a higher
+//! leader epoch. Reading and writing the file blocks.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use crate::disk::uncached::Uncached;
+use crate::format::loss_report::{Entry, Extent, FILE_NAME, Loss, LossKind};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::log::flaws::{Boundary, Flaw};
+use crate::log::recovery::{Evidence, Scrub};
+use crate::log::{PartitionLog, RecoveryReport};
+use crate::shard::engine::now;
+use crate::shard::stats::Stats;
+use crate::units::{ByteCount, LeaderEpoch, Position, u64_of};
+
+/// A report grows no further, at about 20,000 lines.
+const REPORT_BYTES_MAX: u64 = 4 << 20;
+
+/// The report in one directory.
+pub(crate) struct LossReport {
+    path: PathBuf,
+    entries: Vec<Entry>,
+    /// How many of them the file had.
+    old: usize,
+}
+
+/// What the metrics take from a report.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Tally {
+    losses: u64,
+    offsets: u64,
+    newest_seconds: u64,
+}
+
+impl LossReport {
+    /// Reads it. What can't be read is named and left as it is.
+    pub fn load(directory: &Path) -> LossReport {
+        let (path, mut bytes) = (directory.join(FILE_NAME), Vec::new());
+        // A pipe of that name must not hold up the partition.
+        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        if let Err(error) = file.and_then(|it| it.take(REPORT_BYTES_MAX).read_to_end(&mut bytes))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("{}: {error}; earlier losses are not known", path.display());
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let lines = text.lines().filter(|line| !line.trim().is_empty());
+        let entries: Vec<Entry> = lines.clone().filter_map(Entry::parse).collect();
+        if let others @ 1.. = lines.count() - entries.len() {
+            tracing::warn!("{}: lines that are not understood: {others}", path.display());
+        }
+        LossReport { path, old: entries.len(), entries }
+    }
+
+    /// For a log that was just opened: adds what its recovery has lost, which ends `epoch`, and
+    /// hides what is still damaged.
+    pub fn after_recovery(
+        log: &mut PartitionLog,
+        recovery: &RecoveryReport,
+        evidence: Evidence,
+        epoch: Option<LeaderEpoch>,
+    ) -> LossReport {
+        let mut report = LossReport::load(log.directory());
+        report.entries.iter().for_each(|entry| hide_again(log, &entry.loss));
+        report.add(recovery.losses(evidence, &report.entries), epoch);
+        report
+    }
+
+    /// Tells of losses that end `epoch`. The log has them even if the disk has no room.
+    pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) {
+        let ended = epoch.and(epoch.max(self.epoch()));
+        let epoch = ended.map(|it| LeaderEpoch(it.0.saturating_add(1)));
+        let (path, mut text) = (self.path.display(), String::new());
+        for loss in losses {
+            match loss.kind {
+                LossKind::Torn => tracing::info!("{path}: never acknowledged: {loss}"),
+                _ => tracing::error!("{path}: records are lost: {loss}"),
+            }
+            let entry = Entry { loss, time: now(), epoch };
+            text += &entry.print();
+            self.entries.push(entry);
+        }
+        if !text.is_empty()
+            && let Err(error) = append(&self.path, text)
+        {
+            tracing::error!("{path} can't be written, so only this log has the loss: {error}");
+        }
+    }
+
+    /// All losses, oldest first.
+    pub fn losses(&self) -> impl Iterator<Item = &Loss> {
+        self.entries.iter().map(|it| &it.loss)
+    }
+
+    /// The least leader epoch that the partition may have. A crash may have kept it from the
+    /// metadata.
+    pub fn epoch(&self) -> Option<LeaderEpoch> {
+        self.entries.iter().filter_map(|it| it.epoch).max()
+    }
+
+    /// Counts what was added since it was read.
+    pub fn tally(&self) -> Tally {
+        let counts = |it: &&Entry| it.loss.kind != LossKind::Torn;
+        let new = self.entries[self.old..].iter().filter(counts);
+        let newest_ms = self.entries.iter().filter(counts).map(|it| it.time.0).max();
+        Tally {
+            losses: u64_of(new.clone().count()),
+            offsets: new.map(|it| it.loss.offsets()).fold(0, u64::saturating_add),
+            newest_seconds: u64::try_from(newest_ms.unwrap_or(0) / 1_000).unwrap_or(0),
+        }
+    }
+}
+
+impl Tally {
+    /// Adds it to a shard's metrics.
+    pub fn count(self, stats: &Stats) {
+        stats.losses.add(self.losses);
+        stats.lost_offsets.add(self.offsets);
+        let newest = &stats.last_loss_timestamp_seconds;
+        newest.set(newest.get().max(self.newest_seconds));
+    }
+}
+
+/// Whether a fresh reading finds nothing but good batches there.
+pub(crate) fn is_whole(directory: &Path, flaw: Flaw, admit: &dyn Fn(ByteCount) -> bool) -> bool {
+    let path = directory.join(SegmentFile::new(flaw.segment, FileKind::Log).to_string());
+    Uncached::open(&path, admit).is_ok_and(|(mut file, _)| {
+        Scrub::new(&mut file, flaw.from, flaw.to).pass_good() == Ok(true)
+    })
+}
+
+/// The segment may have been deleted, repaired or restored since.
+fn hide_again(log: &mut PartitionLog, loss: &Loss) {
+    let Loss { kind: LossKind::Damaged, from: Some(from), to: Some(to), .. } = *loss else {
+        return;
+    };
+    let Some(Extent { segment, at, bytes }) = loss.extent else { return };
+    let Some(found) = log.resting_segment(segment) else { return };
+    let end = Position((at.0 + bytes.0).min(found.size.0));
+    let is_same = (found.base, Some(found.size)) == (segment, loss.segment_bytes);
+    let fits = at < end && [segment, from, to, found.next_base].is_sorted();
+    let (from, to) = (Boundary { at, offset: from }, Boundary { at: end, offset: to });
+    let flaw = Flaw { segment, from, to };
+    if is_same && fits && !is_whole(log.directory(), flaw, &|_| true) {
+        tracing::warn!("{}: not served: {loss}", log.directory().display());
+        log.hide(flaw);
+    }
+}
+
+fn append(path: &Path, mut text: String) -> io::Result<()> {
+    let mut file = File::options().read(true).append(true).create(true).open(path)?;
+    let (length, mut last) = (file.metadata()?.len(), *b"\n");
+    if REPORT_BYTES_MAX <= length + u64_of(text.len()) {
+        return Err(io::Error::other(format!(
+            "it may have {REPORT_BYTES_MAX} bytes; move it away"
+        )));
+    }
+    // A crash or an editor may have left the last line without its end.
+    if file.read_at(&mut last, length.saturating_sub(1))? == 1 && last != *b"\n" {
+        text.insert(0, '\n');
+    }
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    File::open(path.parent().expect("it lies in a directory"))?.sync_all()
+}

@@ -1,0 +1,35 @@
+//! Whether a shard's thread still runs: it may hang in a system call, or be gone.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// When a shard last gave a sign of life; cheap to clone, readable from any thread.
+#[derive(Clone, Debug)]
+pub struct Pulse {
+    origin: Instant,
+    beat_ms: Arc<AtomicU64>,
+}
+
+impl Pulse {
+    /// How often a shard that runs calls [`Pulse::beat`].
+    pub const EVERY: Duration = Duration::from_millis(250);
+
+    /// The shard runs.
+    pub fn beat(&self) {
+        let ms = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.beat_ms.store(ms, Ordering::Relaxed);
+    }
+
+    /// Time since the last beat.
+    pub fn silence(&self) -> Duration {
+        let beat = Duration::from_millis(self.beat_ms.load(Ordering::Relaxed));
+        self.origin.elapsed().saturating_sub(beat)
+    }
+}
+
+impl Default for Pulse {
+    fn default() -> Pulse {
+        Pulse { origin: Instant::now(), beat_ms: Arc::default() }
+    }
+}

@@ -1,0 +1,234 @@
+//! Ranges of files on their way to a reader, on this shard or on another.
+//!
+//! A range stays readable to its end whatever becomes of its segment: deletion is unlink, and the
+//! file stays open. Here it does because a plan's `Close` of it is put off until the last slice is
+//! gone; another shard is lent a descriptor of its own.
+
+use std::collections::HashMap;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use bytes::{Bytes, BytesMut};
+
+use crate::disk::{FileId, Plan, Step, plain};
+use crate::ring::Source;
+use crate::shard::engine::{Core, Engine};
+use crate::shard::lent;
+use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::reader::ReadError;
+use crate::shard::storage::EngineKind;
+use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
+
+/// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
+pub struct ReadSlice {
+    origin: Origin,
+    pub(crate) at: Position,
+    /// How many bytes.
+    pub length: ByteCount,
+    pub(crate) core: Rc<Core>,
+}
+
+#[derive(Clone)]
+enum Origin {
+    Own(FilePin),
+    /// With its partition's count of bytes sent.
+    Lent(Arc<OwnedFd>, Arc<AtomicU64>),
+}
+
+/// A slice that can go to another shard, which makes it its own by [`Engine::borrow_slice`].
+pub(crate) struct LentSlice {
+    file: Arc<OwnedFd>,
+    sent: Arc<AtomicU64>,
+    at: Position,
+    length: ByteCount,
+}
+
+/// The files that a shard has lent: all who read one share its descriptor.
+pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
+
+/// Keeps a segment's file open and its index loaded.
+pub(crate) struct FilePin {
+    partition: Partition,
+    pub segment: Offset,
+    pub file: FileId,
+}
+
+/// What a partition knows of a file that is pinned.
+pub(crate) struct Pinned {
+    pub segment: Offset,
+    count: u32,
+    /// The log takes it for closed; the last pin closes it.
+    is_given_up: bool,
+}
+
+impl ReadSlice {
+    pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
+        ReadSlice { core: pin.partition.core.clone(), origin: Origin::Own(pin), at, length }
+    }
+
+    /// Whether its segment will never have more: a reader behind it has no reason to wait.
+    pub fn is_of_complete_segment(&self) -> bool {
+        self.pin().is_some_and(|pin| pin.partition.cell.log().is_complete(pin.segment))
+    }
+
+    /// Reads the slice into memory.
+    ///
+    /// # Errors
+    /// [`ReadError::Disk`].
+    pub async fn bytes(&self) -> Result<Bytes, ReadError> {
+        Ok(self.read_into(BytesMut::zeroed(usize_of(self.length.0))).await?.freeze())
+    }
+
+    /// Reads the slice into `buffer`, whose length is the slice's.
+    ///
+    /// # Errors
+    /// [`ReadError::Disk`].
+    ///
+    /// # Panics
+    /// When the lengths differ.
+    pub async fn read_into(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
+        assert!(u64_of(buffer.len()) == self.length.0);
+        match &self.origin {
+            Origin::Own(pin) => self.core.fill(pin.file, self.at, buffer).await,
+            Origin::Lent(file, _) if self.core.options.kind == EngineKind::Ring => {
+                lent::read(file.clone(), self.at, buffer).await.map_err(ReadError::Disk)
+            }
+            Origin::Lent(file, _) => match plain::read_at(file, self.at, &mut buffer) {
+                Ok(()) => Ok(buffer),
+                Err((_, error)) => Err(ReadError::Disk(error)),
+            },
+        }
+    }
+
+    /// Its partition's count of bytes sent.
+    pub(crate) fn meter(&self) -> &Arc<AtomicU64> {
+        match &self.origin {
+            Origin::Own(pin) => &pin.partition.cell.meter.bytes_out,
+            Origin::Lent(_, sent) => sent,
+        }
+    }
+
+    /// Counts it as sent, for this shard and for its partition.
+    pub(crate) fn count_sent(&self) {
+        self.meter().fetch_add(self.length.0, Ordering::Relaxed);
+        self.core.stats.bytes_out.add(self.length.0);
+    }
+
+    /// Whether a copy is cheaper than a splice.
+    pub(crate) fn is_small(&self) -> bool {
+        self.length < self.core.options.splice_bytes_min
+    }
+
+    /// Whether it goes to a socket by splice. A lent one does at any size: a read may be slow.
+    pub(crate) fn is_spliced(&self) -> bool {
+        self.core.options.kind == EngineKind::Ring && (self.pin().is_none() || !self.is_small())
+    }
+
+    /// The file as a splice names it.
+    pub(crate) fn source(&self) -> Source {
+        match &self.origin {
+            Origin::Own(pin) => Source::Own(pin.file),
+            Origin::Lent(file, _) => Source::Lent(file.clone()),
+        }
+    }
+
+    /// Its segment, if that is this shard's.
+    pub(crate) fn pin(&self) -> Option<&FilePin> {
+        match &self.origin {
+            Origin::Own(pin) => Some(pin),
+            Origin::Lent(..) => None,
+        }
+    }
+
+    /// Takes the first `length` bytes off, to be read on their own.
+    pub(crate) fn split_to(&mut self, length: ByteCount) -> ReadSlice {
+        let rest = self.length.0.checked_sub(length.0).expect("no more than there is");
+        let (origin, core) = (self.origin.clone(), self.core.clone());
+        let first = ReadSlice { origin, at: self.at, length, core };
+        self.at += length;
+        self.length = ByteCount(rest);
+        first
+    }
+
+    /// The same range for another shard; `None` when this one has lent `files_max` other files, or
+    /// the process has no descriptor left.
+    pub(crate) fn lend(&self, files_max: usize) -> Option<LentSlice> {
+        let file = self.core.loan_of(self.pin()?.file, files_max)?;
+        let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
+        Some(LentSlice { file, sent, at: self.at, length: self.length })
+    }
+}
+
+impl Engine {
+    /// What another shard has lent, to be sent by this one.
+    pub(crate) fn borrow_slice(
+        &self,
+        LentSlice { file, sent, at, length }: LentSlice,
+    ) -> ReadSlice {
+        ReadSlice { origin: Origin::Lent(file, sent), at, length, core: self.core.clone() }
+    }
+}
+
+impl Core {
+    fn loan_of(&self, file: FileId, files_max: usize) -> Option<Arc<OwnedFd>> {
+        let mut loans = self.loans.borrow_mut();
+        if let Some(lent) = loans.get(&file).and_then(Weak::upgrade) {
+            return Some(lent);
+        }
+        if files_max <= loans.len() {
+            loans.retain(|_, lent| lent.strong_count() != 0);
+        }
+        if files_max <= loans.len() {
+            return None;
+        }
+        let lent = Arc::new(self.lend(file).ok()?);
+        loans.insert(file, Arc::downgrade(&lent));
+        Some(lent)
+    }
+
+    /// Takes the closing of pinned files out of a plan that deletes or retires them.
+    pub fn spare_pinned(&self, plan: &mut Plan) {
+        let closes = plan.steps.iter().filter(|step| matches!(step, Step::Close { .. })).count();
+        // One that only closes is for files that nobody reads, and must not become empty.
+        if closes == 0 || closes == plan.steps.len() {
+            return;
+        }
+        let Some(cell) = self.cell(plan.tag.owner) else { return };
+        plan.steps.retain(|step| !matches!(step, Step::Close { file } if cell.give_up(*file)));
+    }
+}
+
+impl PartitionCell {
+    /// Leaves the closing of a file to its pins; whether it has any.
+    fn give_up(&self, file: FileId) -> bool {
+        self.pins.borrow_mut().get_mut(&file).map(|pinned| pinned.is_given_up = true).is_some()
+    }
+}
+
+impl FilePin {
+    pub fn new(partition: &Partition, segment: Offset, file: FileId) -> FilePin {
+        let first = Pinned { segment, count: 0, is_given_up: false };
+        partition.cell.pins.borrow_mut().entry(file).or_insert(first).count += 1;
+        FilePin { partition: partition.clone(), segment, file }
+    }
+}
+
+impl Clone for FilePin {
+    fn clone(&self) -> FilePin {
+        FilePin::new(&self.partition, self.segment, self.file)
+    }
+}
+
+impl Drop for FilePin {
+    fn drop(&mut self) {
+        let Partition { core, cell } = &self.partition;
+        let mut pins = cell.pins.borrow_mut();
+        let pinned = pins.get_mut(&self.file).expect("pinned when it was made");
+        pinned.count -= 1;
+        if pinned.count == 0 && pins.remove(&self.file).is_some_and(|it| it.is_given_up) {
+            core.submit(core.reader_plan(Step::Close { file: self.file }));
+        }
+    }
+}

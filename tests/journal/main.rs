@@ -1,0 +1,23 @@
+//! Random histories of a shard's commit journal on a disk that lies, with the power cut or the
+//! process killed at any step, and again during the replay.
+//!
+//! What must hold afterwards: every acknowledged batch is there, once, at its offset and byte for
+//! byte, in segments that hold nothing else; nothing is there that was never appended, nor anything
+//! that was given up; and the logs go on. Where the journal itself is damaged, the replay says what
+//! may be missing.
+
+mod actions;
+mod check;
+mod directed;
+mod first_blocks;
+mod histories;
+mod known;
+mod points;
+mod random;
+mod same_files;
+mod seeds;
+mod shrink;
+mod start;
+mod state;
+mod turns;
+mod world;

@@ -1,0 +1,61 @@
+//! Which histories are played, and what becomes of one that fails. docs/testing.md has the
+//! variables.
+
+use std::fs;
+use std::io::Write;
+use std::panic::{catch_unwind, resume_unwind};
+use std::time::Instant;
+
+use crate::histories::{Kind, SHORT_FROM};
+use crate::shrink::shortest;
+use crate::world::Counts;
+
+/// How many of the histories are played where nobody says otherwise; `scripts/test journal` plays
+/// more, optimised.
+const PERCENT: u64 = 2;
+
+/// A line is a seed that has failed once, and its kind.
+const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/journal/seeds.txt");
+
+/// Plays the kept seeds of a kind and a share of `count` others. `is_telling` says whether enough
+/// has happened in them, unless they are short.
+pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
+    let number = |name: &str| std::env::var(name).ok().map(|it| it.parse().expect("a number"));
+    if let Some(seed) = number("JOURNAL_SEED") {
+        play(kind, seed);
+        return;
+    }
+    let first = number("JOURNAL_FROM").unwrap_or(0);
+    let seeds = first..first + count * number("JOURNAL_PERCENT").unwrap_or(PERCENT) / 100;
+    let (began, mut total) = (Instant::now(), Counts::default());
+    kept(kind).into_iter().chain(seeds.clone()).for_each(|seed| total.add(play(kind, seed)));
+    // Past the capture of the test's output: whoever looks at CI sees how many there were.
+    let took = began.elapsed().as_secs();
+    let said = writeln!(std::io::stderr(), "{}: seeds {seeds:?}, {took} s, {total:?}", kind.name);
+    said.expect("stderr takes a line");
+    assert!(SHORT_FROM <= first || is_telling(&total), "{total:?}");
+}
+
+fn kept(kind: Kind) -> Vec<u64> {
+    let text = fs::read_to_string(KEPT).expect("it is part of the tests");
+    let lines = text.lines().filter_map(|line| line.split_once(' '));
+    lines.filter(|it| it.1 == kind.name).map(|it| it.0.parse().expect("a seed")).collect()
+}
+
+fn play(kind: Kind, seed: u64) -> Counts {
+    let history = kind.history(seed);
+    catch_unwind(|| kind.play(&history, false)).unwrap_or_else(|failure| {
+        eprintln!("JOURNAL_SEED={seed} fails; its line in seeds.txt is `{seed} {}`", kind.name);
+        if std::env::var_os("MUTANT").is_none() && !kept(kind).contains(&seed) {
+            let file = fs::OpenOptions::new().append(true).open(KEPT);
+            let line = format!("{seed} {}\n", kind.name);
+            // A tree that is read-only has the line above.
+            let _ = file.and_then(|mut it| it.write_all(line.as_bytes()));
+        }
+        let short = shortest(history.clone(), |it| _ = kind.play(it, false));
+        let (left, all) = (short.events.len(), history.events.len());
+        eprintln!("the shortest history found that fails alike has {left} of {all} events:");
+        kind.play(&short, true);
+        resume_unwind(failure)
+    })
+}

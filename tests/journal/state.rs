@@ -1,0 +1,122 @@
+//! Producers and transactions in a history; and what a start has made of them and of the indexes,
+//! against a reading of every batch.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES};
+use uringlog::format::names::{FileKind, SegmentFile};
+use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use uringlog::format::{control, index};
+use uringlog::log::producers::{Marker, Producers, Verdict};
+use uringlog::log::{Guard, LogState};
+use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of};
+
+use crate::world::World;
+
+/// The first is idempotent only.
+const PRODUCERS: [ProducerId; 3] = [ProducerId(0), ProducerId(1), ProducerId(2)];
+const EPOCH: ProducerEpoch = ProducerEpoch(3);
+
+impl World {
+    /// A producer's next batch, or the end of its transaction.
+    pub fn transact(&mut self, slot: usize) {
+        let (id, ends) = (self.random.of(&PRODUCERS), self.random.one_in(2));
+        let Some(log) = self.log(slot).filter(|it| it.state() == LogState::Serving) else { return };
+        if ends && log.producers().standing(id).is_some_and(|it| it.is_open) {
+            return self.end_transaction(slot, id);
+        }
+        let sequence = log.producers().last_sequence(id).map_or(Sequence(0), |it| it.1.plus(1));
+        let batch = BatchBuilder::new(Codec::None).with_producer(id, EPOCH, sequence);
+        let mut batch = if id == PRODUCERS[0] { batch } else { batch.transactional() };
+        let value = self.random.next().to_be_bytes().repeat(1 + self.random.size_below(40));
+        batch.push(&NewRecord::value(Timestamp(self.now.0 - self.random.of(&[0, 50])), &value));
+        self.append(slot, batch.build());
+    }
+
+    fn end_transaction(&mut self, slot: usize, producer_id: ProducerId) {
+        let (commits, now) = (self.random.one_in(3), self.now);
+        let marker = Marker {
+            producer_id,
+            epoch: EPOCH,
+            raises_epoch: false,
+            coordinator_epoch: 5,
+            commits,
+        };
+        let (logs, number) = self.logs(slot);
+        let at = logs.change(number, |log| log.append_marker(&marker, now)).expect("it serves");
+        let (key, value) = control::marker(commits, marker.coordinator_epoch);
+        let batch = BatchBuilder::new(Codec::None).with_producer(producer_id, EPOCH, Sequence(-1));
+        let mut batch = batch.transactional().control();
+        batch.push(&NewRecord { key: Some(&key), ..NewRecord::value(now, &value) });
+        let mut batch = batch.build();
+        batch.assign(at.base_offset, logs.log(number).leader_epoch());
+        self.slots[slot].known.stage(at.base_offset.0, at.last_offset.0, batch.as_bytes().to_vec());
+    }
+
+    /// For histories in which no batch is deleted and no producer expires.
+    pub fn check_producers(&self, slot: usize, logs: &BTreeMap<u64, Vec<u8>>) {
+        let log = self.log(slot).expect("it was opened");
+        let (mut model, mut aborted) = (Producers::default(), Vec::new());
+        for (_, header, payload) in logs.values().flat_map(|bytes| batches(bytes)) {
+            let ended = model.update_with(&header, header.is_control().then_some(5), self.now);
+            let first = RecordsIter::new(&header, payload).next().and_then(Result::ok);
+            let kind = first.and_then(|it| control::kind(it.key).ok());
+            aborted.extend(ended.filter(|_| kind == Some(control::ABORT)));
+        }
+        model.replicated(log.cursors().log_end);
+        // A snapshot has no timestamp of a batch beside that of its producer.
+        let by_id = |it: &Producers| {
+            let mut entries = it.entries();
+            entries.iter_mut().flat_map(|it| &mut it.batch).for_each(|it| it.timestamp.0 = 0);
+            BTreeMap::from_iter(entries.into_iter().map(|entry| (entry.producer_id, entry)))
+        };
+        assert_eq!(by_id(log.producers()), by_id(&model));
+        assert_eq!(log.producers().first_unstable(), model.first_unstable());
+        assert_eq!(Vec::from_iter(log.aborted(Offset(0), Offset::MAX).copied()), aborted);
+        // A snapshot, of a roll or a clean stop, has one batch of each producer.
+        let active = logs.values().next_back().filter(|_| self.counts.clean_stops == 0);
+        for (_, header, _) in active.into_iter().flat_map(|it| batches(it)) {
+            let again = |it: &Producers| it.check(&header, Guard::Verified).ok();
+            if !header.is_control() && matches!(again(&model), Some(Verdict::Duplicate { .. })) {
+                assert_eq!(again(log.producers()), again(&model), "sent again: {header:?}");
+            }
+        }
+    }
+
+    /// Entries name batches, and segments know their largest timestamp.
+    pub fn check_indexes(&self, slot: usize, logs: &BTreeMap<u64, Vec<u8>>) {
+        let tree = self.disk.tree(&self.slots[slot].directory).expect("it was opened");
+        let log = self.log(slot).expect("it was opened");
+        for segment in log.segments().filter(|it| log.cursors().log_start < it.next_base) {
+            let (base, all) = (segment.base, Vec::from_iter(batches(&logs[&segment.base.0])));
+            let largest = all.iter().map(|it| it.1.max_timestamp).max();
+            assert_eq!(segment.largest_timestamp, largest.unwrap_or(Timestamp::NONE), "of {base}");
+            let file = |kind| &tree[Path::new(&SegmentFile::new(base, kind).to_string())];
+            let (offsets, times) = (file(FileKind::Index), file(FileKind::TimeIndex));
+            let batch = |last| all.iter().find(|it| it.1.last_offset() == Some(last));
+            for it in index::offset_entries(&offsets[..index::offset_index_used(offsets)]) {
+                assert_eq!(
+                    batch(it.offset(base)).map(|it| it.0),
+                    Some(usize_of(it.position.into()))
+                );
+            }
+            for it in index::time_entries(&times[..index::time_index_used(times)]) {
+                assert_eq!(
+                    batch(it.offset(base)).map(|it| it.1.max_timestamp.0),
+                    Some(it.timestamp)
+                );
+            }
+        }
+    }
+}
+
+/// Position, header and records of each batch.
+fn batches(log: &[u8]) -> impl Iterator<Item = (usize, BatchHeader, &[u8])> {
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let (at, header) = (end, BatchHeader::decode(&log[end..]).ok()?);
+        end += usize_of(header.size.0);
+        Some((at, header, &log[at + HEADER_BYTES..end]))
+    })
+}

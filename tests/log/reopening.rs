@@ -1,0 +1,130 @@
+//! A disk that parks files answers as one that holds them all.
+
+use std::path::Path;
+
+use bytes::BytesMut;
+use uringlog::disk::faults::FaultHook;
+use uringlog::disk::plain::PlainDisk;
+use uringlog::disk::reopening::Reopening;
+use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step};
+use uringlog::ring::{RingDisk, RingOptions};
+use uringlog::units::Position;
+
+const OWNERS: u32 = 12;
+const FILES_MAX: u32 = 6;
+
+fn plan(owner: u32, steps: impl IntoIterator<Item = Step>) -> Plan {
+    Plan {
+        tag: PlanTag { owner, lane: Lane::Append, number: 77 },
+        steps: steps.into_iter().collect(),
+    }
+}
+
+fn place(directory: &Path, name: impl ToString) -> Place {
+    Place { directory: directory.into(), name: name.to_string().into() }
+}
+
+fn write(file: FileId, value: u32) -> Step {
+    let parts = [value.to_be_bytes().to_vec().into()].into_iter().collect();
+    Step::Write { file, at: Position(0), parts }
+}
+
+fn read(file: FileId) -> Step {
+    Step::Read { file, at: Position(0), bytes: BytesMut::zeroed(4) }
+}
+
+/// Random plans of all owners at once; how each ended and what it read.
+fn history(disk: &mut dyn Disk, mut state: u64) -> Vec<String> {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let mut below = |limit: u32| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as u32 % limit
+    };
+    let mut outcomes = Vec::new();
+    for round in 0..15 {
+        for owner in 0..OWNERS {
+            let file = |number| FileId { owner, number };
+            let name = |number| place(root.path(), format!("{owner}-{number}"));
+            let mut steps = vec![Step::Create { file: file(round), place: name(round) }];
+            steps.push(write(file(round), below(1 << 30)));
+            for _ in 0..4 {
+                let (one, other) = (below(round + 1), below(round + 1));
+                match below(12) {
+                    0 => steps.push(Step::Close { file: file(one) }),
+                    1 => steps.push(Step::Sync { file: file(one) }),
+                    2..5 => steps.push(write(file(one), below(1 << 30))),
+                    // Two files change names, as in a compaction.
+                    5..7 if one != other => steps.extend(
+                        [(one, 99), (other, one), (99, other)]
+                            .map(|(from, to)| Step::Rename { from: name(from), to: name(to) }),
+                    ),
+                    _ => steps.push(read(file(one))),
+                }
+            }
+            disk.submit(plan(owner, steps));
+        }
+        disk.enter();
+        while let Some(mut finished) = disk.reap(true) {
+            finished.plan.steps.retain(|step| matches!(step, Step::Read { .. }));
+            outcomes.push(format!("{round} {finished:?}"));
+        }
+    }
+    outcomes.sort();
+    outcomes
+}
+
+#[test]
+fn plans_end_alike_however_few_files_fit() {
+    for seed in 0..2 {
+        let expected = history(&mut PlainDisk::new(1000, None), seed);
+        let few = FILES_MAX as usize;
+        assert_eq!(history(&mut Reopening::new(PlainDisk::new(few, None), few), seed), expected);
+        for make in [RingDisk::new, RingDisk::with_registered_files] {
+            let ring = make(RingOptions { files_max: FILES_MAX, ..RingOptions::default() });
+            assert_eq!(history(&mut Reopening::new(ring.expect("io_uring"), few), seed), expected);
+        }
+    }
+}
+
+/// Makes files with these numbers, and writes to each.
+fn made(disk: &mut dyn Disk, directory: &Path, numbers: std::ops::Range<u32>) -> FileId {
+    for number in numbers.clone() {
+        let file = FileId { owner: 0, number };
+        let steps = [Step::Create { file, place: place(directory, number) }, write(file, number)];
+        assert_eq!(disk.run(plan(0, steps)).result, Ok(()));
+    }
+    FileId { owner: 0, number: numbers.start }
+}
+
+#[test]
+fn a_parked_file_outlives_its_name_and_follows_its_directory() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let folder = root.path().join("a");
+    std::fs::create_dir(&folder).expect("it is ours");
+    let mut disk = Reopening::new(PlainDisk::new(4, None), 4);
+    made(&mut disk, &folder, 0..10);
+    let changes = [
+        Step::Remove { place: place(&folder, 0) },
+        Step::Rename { from: place(&folder, 2), to: place(&folder, 1) },
+        Step::Rename { from: place(root.path(), "a"), to: place(root.path(), "b") },
+    ];
+    assert_eq!(disk.run(plan(0, changes)).result, Ok(()));
+    for number in (0..10).rev() {
+        let finished = disk.run(plan(0, [read(FileId { owner: 0, number })]));
+        let Step::Read { bytes, .. } = &finished.plan.steps[0] else { panic!("a read") };
+        assert_eq!((finished.result, &bytes[..]), (Ok(()), &number.to_be_bytes()[..]));
+    }
+}
+
+#[test]
+fn a_sync_that_failed_at_the_parking_fails_its_owners() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let faults = FaultHook::new();
+    let mut disk = Reopening::new(PlainDisk::new(4, Some(faults.clone())), 4);
+    let held = made(&mut disk, root.path(), 0..1);
+    assert!(disk.hold(held));
+    faults.fail_sync(1, 5);
+    let parked = made(&mut disk, root.path(), 1..20);
+    let mut sync = |file| disk.run(plan(0, [Step::Sync { file }])).result.map_err(|it| it.error);
+    assert_eq!((sync(held), sync(parked)), (Ok(()), Err(DiskError::Io(5))));
+}

@@ -1,0 +1,164 @@
+# For `promtool test rules`. Each case is an hour of two brokers: exactly one alert fires for "ill",
+# and none ever does for "well", which comes close.
+rule_files: [../../packaging/monitoring/alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="ill", job="uringlog"}', values: 0x60}
+      - {series: 'up{instance="well", job="uringlog"}', values: 1 0 1x58}
+    promql_expr_test:
+      - expr: &fired count by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogDown", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_ready{instance="ill"}', values: 0x60}
+      - {series: 'uringlog_ready{instance="well"}', values: 0x5 1x55}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogNotReady", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_coordinators_loading{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_coordinators_loading{instance="well"}', values: 50 0x59}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogNotReady", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_shard_up{instance="ill"}', values: 0x60}
+      - {series: 'uringlog_shard_up{instance="well"}', values: 1 0 1x58}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogShardHangs", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_partitions{instance="ill", state="offline"}', values: 0x9 1x50}
+      - {series: 'uringlog_partitions{instance="well", state="offline"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogPartitionsOffline", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_partitions{instance="ill", state="read_only"}', values: 0 1 0 1 0}
+      - {series: 'uringlog_partitions{instance="well", state="read_only"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogPartitionsReadOnly", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_disk_free_bytes{instance="ill"}', values: 9x60}
+      - {series: 'uringlog_disk_size_bytes{instance="ill"}', values: 100x60}
+      - {series: 'uringlog_disk_free_bytes{instance="well"}', values: 11x60}
+      - {series: 'uringlog_disk_size_bytes{instance="well"}', values: 100x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogDiskAlmostFull", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_disk_free_bytes{instance="ill"}', values: 390-2x60}
+      - {series: 'uringlog_disk_size_bytes{instance="ill"}', values: 1000x60}
+      - {series: 'uringlog_disk_free_bytes{instance="well"}', values: 390-1x60}
+      - {series: 'uringlog_disk_size_bytes{instance="well"}', values: 1000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogDiskFillsUp", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_group_lag_records{instance="ill", group="g"}', values: 0+1000x60}
+      - {series: 'uringlog_max_group_lag_records{instance="ill"}', values: 0+1000x60}
+      - {series: 'uringlog_group_lag_records{instance="well", group="g"}', values: 90000-1000x60}
+      - {series: 'uringlog_max_group_lag_records{instance="well"}', values: 90000-1000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogGroupFallsBehind", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_max_group_lag_records{instance="ill"}', values: 20000x60}
+      - {series: 'uringlog_max_group_lag_records{instance="well"}', values: 9000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogGroupFallsBehind", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_group_lag_unknown_partitions{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_group_members{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_group_lag_unknown_partitions{instance="well"}', values: 1x5 0x55}
+      - {series: 'uringlog_group_members{instance="well"}', values: 1x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogGroupLagUnknown", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="ill", le="0.5"}', values: 0+900x60}
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="ill", le="1.0"}', values: 0+1000x60}
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="ill", le="+Inf"}', values: 0+1000x60}
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="well", le="0.5"}', values: 0+999x60}
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="well", le="1.0"}', values: 0+1000x60}
+      - {series: 'uringlog_stage_sync_seconds_bucket{instance="well", le="+Inf"}', values: 0+1000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogSyncsSlow", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_last_loss_timestamp_seconds{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_last_loss_timestamp_seconds{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogRecordsLost", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cleaner_uncleanable_partitions{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_cleaner_uncleanable_partitions{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogCompactionStopped", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{instance="ill"}', values: 95x60}
+      - {series: 'process_max_fds{instance="ill"}', values: 100x60}
+      - {series: 'uringlog_ready{instance="ill"}', values: 1x60}
+      - {series: 'process_open_fds{instance="well"}', values: 85x60}
+      - {series: 'process_max_fds{instance="well"}', values: 100x60}
+      - {series: 'uringlog_ready{instance="well"}', values: 1x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogOpenFilesNearLimit", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_certificate_expiry_timestamp_seconds{instance="ill"}', values: 1100000x60}
+      - {series: 'uringlog_certificate_expiry_timestamp_seconds{instance="well"}', values: 1300000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogCertificateExpires", instance="ill"}', value: 1}]

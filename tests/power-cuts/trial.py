@@ -1,0 +1,146 @@
+"""One seed: records a workload and judges cuts of it, then does both again from one of the cuts."""
+
+import pickle
+import random
+import shutil
+import subprocess
+import tempfile
+import time
+from collections import Counter, namedtuple
+from pathlib import Path
+
+import cuts
+import images
+import judge
+from history import History
+from process import BUSY, STILL, Server
+from protocol import Wrong
+from workload import Workload
+
+FAILURES = (Wrong, images.ToolFailed, ConnectionError, TimeoutError, subprocess.TimeoutExpired)
+# Ways to break a promise on purpose, which the judge has to notice; each with its tier.
+CONTROLS = {"ignored-flushes": "device", "page-cache-as-device": "page-cache"}
+IGNORED_FLUSHES = 40
+FAILURES_MAX = 3
+
+# `batches` has the length of each server's run within a recording.
+Plan = namedtuple("Plan", "setup seed images batches control keep")
+# The history holds from `since`. Until then the server recovers from the cut of the case `before`.
+Recording = namedtuple("Recording", "intervals history since before")
+
+
+class Trial:
+    def __init__(self, plan, work):
+        self.plan = plan
+        self.work = work
+        self.rng = random.Random(plan.seed)
+        # The disk as it is when a recording begins.
+        self.origin = work / "origin"
+        self.counts = Counter()
+        self.failures = []
+        self.noticed = None
+
+    def run(self):
+        images.make(self.origin, self.plan.setup.file_system)
+        try:
+            first = self.record(judge.Case(self.plan.setup, History(), 0))
+            if self.plan.control:
+                self.expect_loss(first)
+                return
+            self.judge_cuts(first, self.plan.images // 2)
+            if not self.failures:
+                second = self.record(self.cut_origin(first))
+                self.judge_cuts(second, self.plan.images - self.counts["images"])
+        except FAILURES as error:
+            self.fail(f"while recording: {error}")
+
+    def record(self, before):
+        setup, work = self.plan.setup, self.work
+        images.copy(self.origin, work / "live")
+        with (
+            images.recorded(work / "live", work / "trace", work / "fuse") as disk,
+            images.mounted(disk, setup.file_system, work / "mount") as top,
+        ):
+            history = self.recover(before, top / "data") if before.moment else History()
+            since = time.monotonic()
+            self.serve(history, top / "data")
+        intervals = cuts.intervals((work / "trace").read_bytes())
+        self.counts["flushes recorded"] += len(intervals)
+        self.counts["writes recorded"] += sum(len(it.writes) for it in intervals)
+        return Recording(intervals, history, since, before)
+
+    def start(self, data, settings):
+        return Server(self.plan.setup, data, self.work / "recording.log", settings)
+
+    def recover(self, case, data):
+        with self.start(data, STILL) as server, server.client() as client:
+            served = judge.read(client)
+        gaps = judge.reported_gaps(data, self.work / "recording.log")
+        judge.compare(served, case, judge.Claims({}, gaps))
+        return case.history.reduced_to(served, case.moment)
+
+    def serve(self, history, data):
+        acks_are_promises = self.plan.setup.tier == "device" or bool(self.plan.control)
+        workload = Workload(history, data, acks_are_promises, self.rng)
+        for number, batches in enumerate(self.plan.batches):
+            with self.start(data, BUSY) as server:
+                if number % 2 == 0:
+                    workload.run(server, batches, server.kill)
+                else:
+                    workload.run(server, batches, server.stop)
+                    history.promise_everything()
+
+    def case(self, recording, cut):
+        moment = recording.intervals[cut.interval].end
+        if moment < recording.since:
+            return recording.before
+        return judge.Case(self.plan.setup, recording.history, moment)
+
+    def cut_origin(self, recording):
+        count = len(recording.intervals)
+        cut = cuts.cut(recording.intervals, self.rng.randrange(count // 3, count), self.rng)
+        images.apply(self.origin, cuts.flatten(recording.intervals[: cut.interval]) + cut.survivors)
+        return self.case(recording, cut)
+
+    def judge_cuts(self, recording, count):
+        flushed, image, applied = self.work / "flushed", self.work / "image", 0
+        images.copy(self.origin, flushed)
+        for cut in cuts.choose(recording.intervals, count, self.rng):
+            images.apply(flushed, cuts.flatten(recording.intervals[applied : cut.interval]))
+            applied = cut.interval
+            images.copy(flushed, image, cut.survivors)
+            case = self.case(recording, cut)
+            self.counts["images"] += 1
+            if case is recording.before and case.moment:
+                self.counts["with a second cut during recovery"] += 1
+            try:
+                self.counts.update(f"with {it}" for it in judge.judge(image, case, self.work))
+            except FAILURES as error:
+                kept = self.fail(f"flush {cut.interval}, {cut.kind}: {error}")
+                images.copy(flushed, kept / "image", cut.survivors)
+                (kept / "case").write_bytes(pickle.dumps(case))
+                if len(self.failures) == FAILURES_MAX:
+                    return
+
+    def expect_loss(self, recording):
+        """A control ends at its first loss. A disk that ignores flushes keeps the order of writes
+        here, or the file system would break before the judge has its say."""
+        lag = IGNORED_FLUSHES if self.plan.control == "ignored-flushes" else 0
+        image = self.work / "image"
+        for number in reversed(range(lag, len(recording.intervals))):
+            images.copy(self.origin, image, cuts.flatten(recording.intervals[: number - lag]))
+            try:
+                judge.judge(image, self.case(recording, cuts.Cut(number, "none", [])), self.work)
+            except judge.Lost as loss:
+                self.noticed = str(loss)
+                return
+        self.fail("no image has lost anything")
+
+    def fail(self, message):
+        self.plan.keep.mkdir(parents=True, exist_ok=True)
+        prefix = f"{self.plan.setup.file_system}-{self.plan.seed}-"
+        kept = Path(tempfile.mkdtemp(prefix=prefix, dir=self.plan.keep))
+        for log in self.work.glob("*.log"):
+            shutil.copy(log, kept)
+        self.failures.append(f"{message}\n    kept in {kept}")
+        return kept

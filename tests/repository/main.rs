@@ -1,0 +1,8 @@
+//! The repository itself: the style of its code, the truth of its documents.
+
+mod examples;
+mod mutants;
+mod pages;
+mod readme;
+mod results;
+mod tidy;

@@ -1,0 +1,226 @@
+//! Data directories as people keep them: linked, copied, restored, read-only, with strangers in
+//! them. Either every record is served, or the cause is named and nothing is touched.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::places::{assert_says, by_nobody, public_binary};
+use crate::support::batch::{consume, of};
+use crate::support::files::{contents, names};
+use crate::support::process::{Broker, Launch, SharedDirectory, directory};
+use crate::support::{ENGINES, wait};
+
+const RECORDS: usize = 30;
+const SEGMENTS: &[(&str, &str)] = &[("internal.segment.bytes", "1024")];
+const STORAGE_ERROR: i16 = 56;
+
+/// `data` with the topic `t` in several segments, and `disk` beside it.
+struct Kept {
+    top: SharedDirectory,
+    launch: Launch,
+}
+
+impl Kept {
+    fn new(engine: &str, is_killed: bool) -> Kept {
+        let top = directory();
+        let launch = Launch::at(engine, &top.path().join("data")).journal(true);
+        let broker = launch.start();
+        broker.connect().create("t", 1, SEGMENTS);
+        let broker = broker.stop().1.start();
+        let mut client = broker.connect();
+        for number in 0..RECORDS {
+            client.accepted("t", 0, of(&[format!("record {number}")]));
+        }
+        drop(client);
+        let launch = if is_killed { broker.kill() } else { broker.stop().1 };
+        std::fs::create_dir(top.path().join("disk")).expect("it is ours");
+        Kept { top, launch }
+    }
+
+    /// What its keeper does in `data`; `$first` and `$last` are segments.
+    fn shell(&self, script: &str) {
+        let named = "first=$(ls t-0/*.log | head -1); last=$(ls t-0/*.log | tail -1)";
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", &format!("{named}; {script}")])
+            .env("disk", self.top.path().join("disk"));
+        let ran = shell.current_dir(self.launch.place()).output().expect("a shell");
+        assert!(ran.status.success(), "{script}: {ran:?}");
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.launch.place().join(name)
+    }
+
+    /// All records are there, one more is taken, and a stop is in order. Returns the log.
+    fn assert_serves(&self, broker: Broker) -> String {
+        let mut client = broker.connect();
+        assert_eq!(client.produce("t", 0, of(&["more"])).error_code, 0, "{}", broker.output());
+        assert_eq!(consume(&mut client, "t", 0, 0).len(), RECORDS + 1, "{}", broker.output());
+        drop(client);
+        let (stopped, _) = broker.stop();
+        assert!(stopped.status.success(), "{}", stopped.output);
+        assert!(!stopped.output.contains("ERROR"), "{}", stopped.output);
+        stopped.output
+    }
+
+    /// Exit status and output of an offline tool, run in `data`.
+    fn tool(&self, arguments: &[&str]) -> (Option<i32>, String) {
+        let ran = self.launch.command(arguments).current_dir(self.launch.place()).output();
+        let ran = ran.expect("it runs");
+        (ran.status.code(), String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into())
+    }
+}
+
+/// Each engine, one after a stop and one after a kill.
+fn both() -> impl Iterator<Item = Kept> {
+    ENGINES.into_iter().zip([false, true]).map(|(engine, is_killed)| Kept::new(engine, is_killed))
+}
+
+#[test]
+fn links_copies_and_edited_text_are_served_whole() {
+    let scripts = [
+        "mv t-0/* $disk; ln -s $disk/* t-0",
+        "mv * $disk; ln -s $disk/* .",
+        "cd ..; mv data $disk; ln -s disk/data",
+        "cd ..; mv data $disk; cp -r --sparse=never $disk/data .; touch -d 1999-01-01 data/*/*",
+        r"sed -i '1s/^/\xef\xbb\xbf/; s/$/\r\n\r/' meta.properties *-checkpoint t-0/[lp]*",
+    ];
+    for script in scripts {
+        for kept in both() {
+            kept.shell(script);
+            let output = kept.assert_serves(kept.launch.start());
+            let is_complaint = |line: &str| line.contains("WARN") && !line.contains(" recover");
+            assert!(!output.lines().any(is_complaint), "{script}: {output}");
+            let (status, output) = kept.tool(&["verify", "."]);
+            assert_eq!(status, Some(0), "{script}: {output}");
+        }
+    }
+}
+
+#[test]
+fn strangers_and_copies_are_named_and_stay_as_they_are() {
+    for kept in both() {
+        kept.shell(
+            "cp -r t-0 T-0; truncate -s 0 T-0/*.log; mkdir lost+found t-0/old; mkfifo t-0/pipe; \
+             ln -s /nowhere gone-7; echo mine | tee t-0/notes.tmp $first.bak server.log",
+        );
+        let copy = contents(&kept.path("T-0"));
+        let output = kept.assert_serves(kept.launch.start());
+        assert_says(&output, &["T-0", "gone-7", ".log.bak", "left alone: 4"]);
+        assert!(contents(&kept.path("T-0")) == copy, "the journal is not replayed into a copy");
+        kept.shell("test -s t-0/notes.tmp -a -s $first.bak -a -p t-0/pipe -a -L gone-7");
+        let (status, output) = kept.tool(&["verify", "."]);
+        assert_eq!(status, Some(2), "{output}");
+        assert_says(&output, &["gone-7", "notes.tmp"]);
+    }
+}
+
+#[test]
+fn what_hides_records_is_named_and_all_is_there_when_it_is_put_right() {
+    let cases = [
+        ("mv t-0 $disk; ln -s /nowhere t-0", "rm t-0; mv $disk/t-0 .", "t-0"),
+        ("mv t-0 $disk; mkdir t-0", "rmdir t-0; mv $disk/t-0 .", "is empty"),
+        ("mv $last $disk; ln -s /nowhere $last", "test -L $last; mv $disk/* t-0", "leads nowhere"),
+        ("mv $last ${last%log}LOG", "x=$(ls t-0/*.LOG); mv $x ${x%LOG}log", "another case"),
+    ];
+    for (change, undo, words) in cases {
+        assert_offline(change, undo, words);
+        // The newest records are in the journal only, and must wait there.
+        let killed = Kept::new("plain-file", true);
+        killed.shell(&format!("truncate -s -100 $last; {change}"));
+        assert_says(&killed.launch.refusal(), &[words, "shard-0.journal"]);
+        killed.shell(undo);
+        killed.assert_serves(killed.launch.start());
+    }
+    assert_offline("mv t-0 T-0", "mv -T T-0 t-0", "rename that");
+    assert_offline(
+        "gzip $last; mv $last.gz $last",
+        "mv $last $last.gz; gunzip $last",
+        "compressed",
+    );
+    let misnamed = "cp $first t-0/00000000000000000099.log";
+    assert_offline(misnamed, "cmp $first $last; rm $last", "its name says");
+    assert_offline("echo text > $first.swap", "rm $first.swap", "is to replace");
+}
+
+fn assert_offline(change: &str, undo: &str, words: &str) {
+    let kept = Kept::new("uring", false);
+    kept.shell(change);
+    let broker = kept.launch.start();
+    assert_eq!(
+        broker.connect().produce("t", 0, of(&["more"])).error_code,
+        STORAGE_ERROR,
+        "{change}"
+    );
+    assert_says(&broker.stop().0.output, &["t-0 is offline", words]);
+    kept.shell(undo);
+    kept.assert_serves(kept.launch.start());
+}
+
+#[test]
+fn read_only_files_are_served_and_a_new_segment_follows() {
+    for (engine, marker) in ENGINES.into_iter().zip(["rm .kafka_cleanshutdown", ":"]) {
+        let kept = Kept::new(engine, false);
+        kept.shell(&format!("{marker}; cp t-0/*.log $disk; chown 65534 . .lock *-0"));
+        kept.shell("mkdir -m 700 lost+found closed-0");
+        let launch = kept.launch.clone().binary(public_binary(&kept.top)).wrapped(by_nobody());
+        let broker = launch.start();
+        assert_eq!(broker.gauge("journal_serving"), 1);
+        assert_says(&kept.assert_serves(broker), &["closed-0"]);
+        kept.shell("for log in $(ls $disk); do cmp $disk/$log t-0/$log; done");
+    }
+}
+
+#[test]
+fn a_deleted_topic_that_was_restored_is_kept_and_can_be_taken_over() {
+    let kept = Kept::new("uring", false);
+    kept.shell(r"printf '0\n2\n0 0\n7 29\n' > t-0/leader-epoch-checkpoint; cp -a t-0 $disk");
+    let broker = kept.launch.start();
+    broker.connect().delete("t");
+    broker.kill();
+    kept.shell(r"cp -a $disk/t-0 .; printf '0\n1\nt 0 99\n' > log-start-offset-checkpoint");
+    let broker = kept.launch.start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[]);
+    assert_eq!(client.end("t", 0), 0);
+    let strays = names(kept.launch.place(), |name| name.ends_with("-stray"));
+    wait::until("the log names it", || broker.output().contains(&strays[0]));
+    assert_says(&broker.output(), &["no topic of this broker", "remove its partition.metadata"]);
+    client.delete("t");
+    kept.shell("diff -r $disk/t-0 *-stray; mv *-stray t-0; rm t-0/partition.metadata");
+    client.create("t", 1, &[]);
+    let told = client.try_metadata(Some("t")).expect("an answer");
+    assert_eq!(told.topics[0].partitions[0].leader_epoch, 7);
+    drop(client);
+    kept.assert_serves(broker);
+}
+
+#[test]
+fn a_topic_that_cannot_be_made_costs_no_records_and_fills_no_log() {
+    let kept = Kept::new("plain-file", false);
+    kept.shell(
+        "touch file-0; cp -r t-0 u-0; rm u-0/p*; cp -r u-0 u-1; echo x > u-1/partition.metadata",
+    );
+    let broker = kept.launch.start();
+    let mut client = broker.connect();
+    assert_eq!(client.try_create("file", 1, &[]), STORAGE_ERROR);
+    client.create("u", 2, &[]);
+    assert_eq!(consume(&mut client, "u", 0, 0).len(), RECORDS);
+    let output = broker.stop().0.output;
+    assert!(output.contains("u-1 is offline") && !output.contains("file-0"), "{output}");
+}
+
+#[test]
+fn repair_follows_links_keeps_times_and_makes_up_no_topic_id() {
+    let kept = Kept::new("plain-file", false);
+    kept.shell("rm t-0/partition.metadata; mv t-0/* $disk; ln -s $disk/* t-0; mkfifo pipe");
+    kept.shell("touch -d 1999-01-01 $first $disk/then");
+    let place = kept.launch.place().to_str().expect("ASCII");
+    for how in [&["--to", "../copy"][..], &["--in-place"]] {
+        let (status, output) = kept.tool(&[&["repair", place], how].concat());
+        assert_eq!(status, Some(0), "{output}");
+    }
+    kept.shell("test ! -e t-0/partition.metadata; test ! ../copy/$first -nt $disk/then");
+    kept.assert_serves(kept.launch.start());
+}

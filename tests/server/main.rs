@@ -1,0 +1,43 @@
+//! The real binary, driven over raw sockets: what clients and hosts do wrong, what a kill leaves
+//! behind, what the counters say. Below it: `broker` runs in this process, `wire` has no server.
+
+mod acls;
+mod admin;
+mod amplified;
+mod batches;
+mod broker;
+mod clock_jumps;
+mod commits;
+mod compaction;
+mod counts;
+mod faults;
+mod frames;
+mod full_disk;
+mod groups;
+mod in_place;
+mod journal;
+mod journal_files;
+mod kept_files;
+mod kills;
+mod large;
+mod losses;
+mod monitoring;
+mod no_io_uring;
+mod old_formats;
+mod one_broker;
+mod pitfalls;
+mod places;
+mod producer_ids;
+mod proofs;
+mod quotas;
+mod readers;
+mod requests;
+mod restarts;
+mod scarce;
+mod sessions;
+mod starts;
+mod support;
+mod topic_ids;
+mod transactions;
+mod watching;
+mod wire;

@@ -18,7 +18,6 @@ mod listeners;
 mod markdown;
 mod notes;
 mod prefixed;
-mod properties;
 mod providers;
 mod refusals;
 mod security;

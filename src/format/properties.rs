@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::format::id::{self, IdError};
+use crate::format::java_properties::{self, Property, escaped};
 use crate::format::text;
 use crate::units::{BrokerId, Timestamp};
 
@@ -47,6 +48,9 @@ pub enum MetaPropertiesError {
     /// Not UTF-8.
     #[error("meta.properties is not text")]
     NotText,
+    /// A `\u` that stands for no character, in this line.
+    #[error("line {0} of meta.properties has a \\u that stands for no character")]
+    Escape(usize),
     /// A version other than 1. Version 0 belongs to ZooKeeper's times.
     #[error("meta.properties has version {0:?}, only 1 is supported (0 is a ZooKeeper broker's)")]
     Version(String),
@@ -70,7 +74,7 @@ pub enum MetaPropertiesError {
 /// [`MetaPropertiesError`].
 pub fn parse(bytes: &[u8]) -> Result<MetaProperties, MetaPropertiesError> {
     let text = text::of(bytes).ok_or(MetaPropertiesError::NotText)?;
-    let mut pairs = pairs(text);
+    let mut pairs = pairs(text)?;
     let version = pairs.remove("version").ok_or(MetaPropertiesError::Missing("version"))?;
     if version != "1" {
         return Err(MetaPropertiesError::Version(version));
@@ -103,48 +107,10 @@ pub fn print(properties: &MetaProperties, now: Timestamp) -> String {
     text
 }
 
-/// Java's properties, as far as such a file uses them: comments, `=`, `:` or blanks between key and
-/// value, a backslash before a character that would mean something else. The last value of a key
-/// counts.
-fn pairs(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().map(str::trim_start);
-    lines.filter(|line| !line.is_empty() && !line.starts_with(['#', '!'])).map(pair).collect()
-}
-
-fn pair(line: &str) -> (String, String) {
-    let mut is_escaped = false;
-    let end = line.find(|character: char| {
-        let ends = !is_escaped && matches!(character, '=' | ':' | ' ' | '\t');
-        is_escaped = !is_escaped && character == '\\';
-        ends
-    });
-    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start_matches([' ', '\t']);
-    let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches([' ', '\t']);
-    (unescaped(key), unescaped(value))
-}
-
-fn unescaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => out.extend(characters.next()),
-            other => out.push(other),
-        }
-    }
-    out
-}
-
-fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        if matches!(character, '=' | ':' | '#' | '!' | '\\' | ' ') {
-            out.push('\\');
-        }
-        out.push(character);
-    }
-    out
+/// The last value of a name counts.
+fn pairs(text: &str) -> Result<BTreeMap<String, String>, MetaPropertiesError> {
+    let pair = |Property { line, pair, .. }| pair.ok_or(MetaPropertiesError::Escape(line));
+    java_properties::parse(text).into_iter().map(pair).collect()
 }
 
 /// A moment as Java's `Date` prints it, in UTC: `Mon Nov 30 00:31:23 UTC 2026`.
@@ -232,6 +198,14 @@ mod tests {
     }
 
     #[test]
+    fn no_line_end_becomes_part_of_a_value() {
+        let text = print(&sample(), Timestamp(0));
+        for end in ["\r", "\r\n", "\r\r\n"] {
+            assert_eq!(parse(text.replace('\n', end).as_bytes()), Ok(sample()), "{end:?}");
+        }
+    }
+
+    #[test]
     fn each_fault_is_told_apart() {
         use MetaPropertiesError::*;
         let text = print(&sample(), Timestamp(0));
@@ -246,12 +220,13 @@ mod tests {
         check("4L6g3nShT-eMCtK--X86sw", "", Missing("cluster.id"));
         check("CQkJCQkJCQkJCQkJCQkJCQ", "x", DirectoryId(IdError::Length(1)));
         check("CQkJCQkJCQkJCQkJCQkJCQ", "AAAAAAAAAAAAAAAAAAAAAQ", Reserved);
+        check("node.id=1", "node.id=\\u1", Escape(3));
         assert_eq!(parse(&[0xfe]), Err(NotText));
     }
 
     proptest! {
         #[test]
-        fn any_cluster_id_survives(cluster_id in "[!-~]{1,40}", node in 0..=i32::MAX) {
+        fn any_cluster_id_survives(cluster_id in "[\t-~]{1,40}", node in 0..=i32::MAX) {
             let written =
                 MetaProperties { cluster_id, node_id: BrokerId(node), directory_id: None };
             let text = print(&written, Timestamp(0));

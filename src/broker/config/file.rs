@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::properties::{self, Property};
 use super::source::{self, Given, Origin, SyntaxError};
 use super::{ConfigFault, FILE_BYTES_MAX, is_secret, table};
+use crate::format::java_properties::{self, Property};
 use crate::units::u64_of;
 
 /// Most lines with settings; Kafka knows some 350 names.
@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 255;
 pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), ConfigFault> {
     let unreadable = |why| ConfigFault::Unreadable { path: path.display().to_string(), why };
     let text = text(path).map_err(|error| unreadable(error.to_string()))?;
-    let properties = properties::parse(&text);
+    let properties = java_properties::parse(&text);
     if properties.len() > SETTINGS_MAX {
         return Err(unreadable(format!("it has more than {SETTINGS_MAX} settings")));
     }
@@ -60,7 +60,7 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
 /// # Errors
 /// Why it can't be read, or which line is no setting.
 pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
-    let properties = properties::parse(&text(path).map_err(|error| error.to_string())?);
+    let properties = java_properties::parse(&text(path).map_err(|error| error.to_string())?);
     let pair = |Property { line, pair, .. }| match pair {
         Some((name, value)) if is_name(&name) => Ok((name.to_lowercase(), value.trim().to_owned())),
         _ => Err(format!("line {line} is not NAME=VALUE")),

@@ -11,6 +11,7 @@ use regex::Regex;
 use super::source::Given;
 use super::value::items;
 use super::{file, is_secret};
+use crate::format::java_properties;
 
 const DECLARED: &str = "config.providers";
 
@@ -79,7 +80,7 @@ impl<'a> Providers<'a> {
                 self.variable(place, own("param.allowlist.pattern").unwrap_or(".*"))
             }
             ("FileConfigProvider", Some((path, key))) => {
-                let properties = super::properties::parse(&read(Path::new(path))?);
+                let properties = java_properties::parse(&read(Path::new(path))?);
                 let found = properties.into_iter().filter_map(|it| it.pair).rfind(|it| it.0 == key);
                 found.map(|it| it.1).ok_or_else(|| "the file has no such key".to_owned())
             }

@@ -385,7 +385,9 @@ fn key_of(error: &MetaPropertiesError) -> &'static str {
         MetaPropertiesError::Version(_) => "version",
         MetaPropertiesError::NodeId(_) => "node.id",
         MetaPropertiesError::DirectoryId(_) | MetaPropertiesError::Reserved => "directory.id",
-        MetaPropertiesError::NotText | MetaPropertiesError::Missing(_) => "",
+        MetaPropertiesError::NotText
+        | MetaPropertiesError::Escape(_)
+        | MetaPropertiesError::Missing(_) => "",
     }
 }
 

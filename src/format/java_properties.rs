@@ -4,7 +4,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 /// A name and its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Property {
+pub struct Property {
     /// Where it begins, from 1.
     pub line: usize,
     /// `None` when a `\u` lacks its four hex digits.
@@ -13,10 +13,11 @@ pub(super) struct Property {
     pub inner_names: Vec<String>,
 }
 
-/// All properties in their order, repeated ones too. Lines end in `\n`.
-pub(super) fn parse(text: &str) -> Vec<Property> {
+/// All properties in their order, repeated ones too.
+pub fn parse(text: &str) -> Vec<Property> {
+    let text = text.replace("\r\n", "\n");
     // `cat` leaves the byte order marks of all files in its output.
-    let lines = text.split('\n').map(|it| it.trim_start_matches('\u{feff}'));
+    let lines = text.split(['\n', '\r']).map(|it| it.trim_start_matches('\u{feff}'));
     let mut lines = (1..).zip(lines.map(|it| it.trim_start_matches(BLANKS)));
     let mut properties = Vec::new();
     while let Some((line, mut part)) = lines.next() {
@@ -38,6 +39,22 @@ pub(super) fn parse(text: &str) -> Vec<Property> {
         });
     }
     properties
+}
+
+/// A value as it is written so that [`parse`] reads it back.
+pub fn escaped(value: &str) -> String {
+    let mut out = String::with_capacity(value.len());
+    for character in value.chars() {
+        match character {
+            '=' | ':' | '#' | '!' | '\\' | ' ' => out.extend(['\\', character]),
+            '\t' => out.push_str("\\t"),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\x0c' => out.push_str("\\f"),
+            _ => out.push(character),
+        }
+    }
+    out
 }
 
 fn split(line: &str) -> (&str, &str) {
@@ -97,6 +114,11 @@ mod tests {
     fn an_odd_number_of_backslashes_continues_a_line() {
         check("a=1,\\\n   #2\nb=\\\\\nc=3\\", &["1 a|1,#2", "3 b|\\", "4 c|3"]);
         check("a=1\\\n\nb=2\\ \nc", &["1 a|1", "3 b|2 ", "4 c|"]);
+    }
+
+    #[test]
+    fn lines_end_in_any_of_the_three_ways() {
+        check("a=1\r\nb=2\rc=3,\\\r\n 4\nd=5\r", &["1 a|1", "2 b|2", "3 c|3,4", "5 d|5"]);
     }
 
     #[test]

@@ -285,8 +285,7 @@ fn lz4_word(rest: &mut &[u8]) -> Result<u32, Fault> {
     Ok(u32::from_le_bytes(*word))
 }
 
-/// Appends a block of at most `room` bytes. Where less than a block's largest size is allowed, one
-/// that doesn't fit is unpacked once more to tell whether it is too large or damaged.
+/// Appends a block of at most `room` bytes. One that outgrows the frame's own bound is damaged.
 fn unpack_lz4_block(
     (packed, is_plain): (&[u8], bool),
     (room, block_bytes_max): (usize, usize),
@@ -307,12 +306,8 @@ fn unpack_lz4_block(
             out.truncate(filled + written);
             Ok(())
         }
-        Err(_) if room < block_bytes_max => {
-            let mut whole = vec![0; block_bytes_max.min(growth)];
-            match block::decompress_into(packed, &mut whole) {
-                Ok(_) => Err(Fault::TooLarge),
-                Err(error) => Err(Fault::Corrupt(error.to_string())),
-            }
+        Err(block::DecompressError::OutputTooSmall { .. }) if room < block_bytes_max => {
+            Err(Fault::TooLarge)
         }
         Err(error) => Err(Fault::Corrupt(error.to_string())),
     }

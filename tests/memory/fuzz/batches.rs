@@ -1,7 +1,11 @@
 //! The validator of what producers send, and the reader of what old logs hold.
 
+use std::io::Write;
+
 use bytes::BytesMut;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use uringlog::format::batch::{self, BatchHeader};
+use uringlog::format::codec::{CodecError, decompress};
 use uringlog::format::stored;
 use uringlog::log::validate::validate;
 use uringlog::log::{CleanupPolicy, TimestampType};
@@ -36,6 +40,18 @@ fn packed_batches() {
             produce(case, codec, stored_as);
         },
     );
+}
+
+#[test]
+fn an_lz4_block_beyond_the_limit_is_not_unpacked() {
+    let _alone = counting::alone();
+    let info = FrameInfo::new().block_size(BlockSize::Max4MB);
+    let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+    encoder.write_all(&vec![0; BOMB_BYTES]).expect("it is memory");
+    let bomb = encoder.finish().expect("it is memory");
+    let (refusal, grown) = counting::growth(|| decompress(Codec::Lz4, &bomb, UNPACKED_MAX).err());
+    assert_eq!(refusal, Some(CodecError::TooLarge { limit: UNPACKED_MAX }));
+    assert!(grown <= UNPACKED_MAX.0 + PARSER_HEAP, "{grown}");
 }
 
 #[test]

@@ -9,6 +9,9 @@ use crate::units::{ByteCount, u64_of};
 /// Bytes of a frame's size prefix.
 pub const SIZE_BYTES: usize = size_of::<i32>();
 
+/// Its length is an `i16`.
+const CLASSIC_TEXT_BYTES_MAX: usize = 0x7fff;
+
 /// A message being written, in a classic or a flexible version.
 #[derive(Debug)]
 pub struct Writer {
@@ -92,16 +95,15 @@ impl Writer {
         self.bytes.put_u8(u8::try_from(rest).expect("below 0x80"));
     }
 
-    /// A text, or null.
-    ///
-    /// # Panics
-    /// When a classic version's text is longer than 32,767 bytes.
+    /// A text, or null. It may quote a client, so it is cut to what a classic version can hold.
     pub fn text(&mut self, text: Option<&str>) {
+        let bytes_max = if self.flexible { usize::MAX } else { CLASSIC_TEXT_BYTES_MAX };
+        let text = text.map(|it| &it[..it.floor_char_boundary(bytes_max)]);
         match (self.flexible, text) {
             (true, Some(text)) => self.uvarint(u64_of(text.len()) + 1),
             (true, None) => self.uvarint(0),
             (false, Some(text)) => {
-                self.i16(i16::try_from(text.len()).expect("texts that we send are short"));
+                self.i16(i16::try_from(text.len()).expect("it was cut"));
             }
             (false, None) => self.i16(-1),
         }
@@ -189,6 +191,15 @@ mod tests {
             assert_eq!(writer.len(), uvarint_bytes(u64::from(value)));
             assert_eq!(Reader::new(&writer.into_bytes()[..], true).uvarint("n"), Ok(value));
         }
+    }
+
+    #[test]
+    fn a_text_too_long_for_a_classic_version_is_cut_between_characters() {
+        let mut writer = Writer::new(false, 0);
+        writer.text(Some(&"ä".repeat(20_000)));
+        let bytes = writer.into_bytes();
+        assert_eq!(bytes[..2], 32_766_i16.to_be_bytes());
+        assert_eq!(&bytes[2..], "ä".repeat(16_383).as_bytes());
     }
 
     #[test]

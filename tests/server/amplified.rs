@@ -27,6 +27,7 @@ const LOAD_IN_PROGRESS: i16 = 14;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const INVALID_TOPIC: i16 = 17;
 const INVALID_PARTITIONS: i16 = 37;
+const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
 const INVALID_REQUEST: i16 = 42;
 const POLICY_VIOLATION: i16 = 44;
 /// Types of resources.
@@ -117,10 +118,13 @@ fn a_long_name_with_many_partitions_is_looked_at_once() {
     let refused = told.iter().filter(|it| it.error_code == INVALID_REQUEST);
     let repeated: Vec<i32> = refused.map(|it| it.partition_index).collect();
     assert_eq!((told.len(), repeated), (900_000, vec![7, 7]));
-    // A session of them, of which a fetch tells again that they aren't there.
     let mut fetch = fetch_request(&long, 0, 0, 1 << 20).with_session_epoch(0);
     let one = fetch.topics[0].partitions.remove(0);
     fetch.topics[0].partitions = (0..MANY).map(|it| one.clone().with_partition(it)).collect();
+    let told = client.call(&fetch, FETCH);
+    assert_eq!((told.session_id, told.responses[0].partitions.len()), (0, 90_000));
+    // A session of them, of which a fetch tells again that they aren't there.
+    fetch.topics[0].topic = topic_name(&long[..249]);
     let began = client.call(&fetch, FETCH);
     assert_eq!(began.responses[0].partitions.len(), 90_000);
     fetch.topics.clear();
@@ -136,6 +140,18 @@ fn a_long_name_with_many_partitions_is_looked_at_once() {
     let producers = DescribeProducersRequest::default().with_topics(vec![topic]);
     let told = client.call(&producers, 0).topics.remove(0).partitions;
     assert_eq!((told.len(), told[7].error_code), (90_000, INVALID_TOPIC));
+}
+
+/// Version 11 cannot spell the name, and a session would have had to.
+#[test]
+fn a_name_of_a_flexible_fetch_never_reaches_a_classic_answer() {
+    let (_broker, mut client) = started(&Launch::new("uring"));
+    let mut fetch = fetch_request(&"n".repeat(40_000), 0, 0, 1 << 20).with_session_epoch(0);
+    let began = client.call(&fetch, 12);
+    assert_eq!(began.responses[0].partitions[0].error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    fetch.topics.clear();
+    let next = fetch.with_session_id(began.session_id).with_session_epoch(1);
+    assert_eq!(client.call(&next, 11).error_code, FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]

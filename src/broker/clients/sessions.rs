@@ -7,18 +7,21 @@
 //! - The room is `max.incremental.fetch.session.cache.slots` sessions for each shard, and
 //!   [`PARTITIONS_MAX`] partitions of all sessions together. A new session takes the place of one
 //!   that nobody has used for [`STALE_MS`], or of a smaller one that is that old.
+//! - No session keeps a name that is longer than a topic's can be, so their bytes are bounded, too.
 //! - A partition that gave records goes to the end, so that none starves where limits are small.
 
 use std::collections::{BTreeMap, HashMap};
 
 use smallvec::SmallVec;
 
+use crate::format::names::TOPIC_NAME_BYTES_MAX;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionAnswer, Records};
 use crate::wire::topics::{TopicGroup, TopicGroups, TopicKey};
 
-/// Partitions that all sessions of a shard may have together: some 60 MB.
+/// Partitions that all sessions of a shard may have together: some 60 MB, and 300 MB if each
+/// has a topic of its own with the longest name.
 pub const PARTITIONS_MAX: usize = 400_000;
 
 /// How long a session has to be unused, or old, to make room
@@ -115,9 +118,15 @@ impl Sessions {
         now_ms: u64,
     ) -> Result<Context, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
+        let can_keep = request.topics.iter().all(|group| is_keepable(&group.key));
         if [INITIAL, FINAL].contains(&epoch) {
             self.remove(id);
-            return Ok(if epoch == FINAL { Context::Sessionless } else { Context::Full });
+            let is_wanted = epoch == INITIAL && can_keep;
+            return Ok(if is_wanted { Context::Full } else { Context::Sessionless });
+        }
+        if !can_keep {
+            // The client starts anew, and is served without a session.
+            self.remove(id);
         }
         let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
@@ -259,6 +268,13 @@ impl Sessions {
 /// The epoch after this one; it never becomes that of a full request again.
 fn next(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
+}
+
+fn is_keepable(key: &TopicKey) -> bool {
+    match key {
+        TopicKey::Name(name) => name.len() <= TOPIC_NAME_BYTES_MAX,
+        TopicKey::Id(_) => true,
+    }
 }
 
 /// A key that keeps no frame in memory.
@@ -462,6 +478,19 @@ mod tests {
         let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
         let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
         Ok((id, named.map(|(_, answer)| answer.index).collect()))
+    }
+
+    #[test]
+    fn no_session_keeps_a_name_that_no_topic_can_have() {
+        let mut sessions = Sessions::new(10);
+        let mut ask = |id, epoch, bytes| {
+            let request = request(id, epoch, &[(&"n".repeat(bytes), 0)]);
+            exchange(&mut sessions, (request, 7), (0, 0), 0).map(|(id, _)| id)
+        };
+        assert_eq!(ask(NONE, 0, 250), Ok(NONE));
+        assert_eq!(ask(NONE, 0, 249), Ok(7));
+        assert_eq!(ask(7, 1, 250), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!((sessions.count(), sessions.partitions), (0, 0));
     }
 
     #[test]

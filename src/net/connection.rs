@@ -29,7 +29,7 @@ use crate::shard::edge;
 use crate::units::byte_count;
 
 /// Logins with frames up to this size never wait for strangers who send larger ones.
-const USUAL_TOKEN_BYTES: usize = 4 << 10;
+const USUAL_TOKEN_BYTES: usize = 16 << 10;
 
 /// Bytes of requests of one connection whose answers haven't left, or that left early; beyond
 /// that, too, the shard stops reading. Enough to keep a disk busy while the next plan is received;

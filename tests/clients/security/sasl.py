@@ -170,6 +170,8 @@ def check_refusals_hold_up_nobody(world):
         for peer in waiting[100:]:
             peer.socket.sendall(i32(500_000) + bytes(50_000))
         peer = world.tcp("slow")
+        as_large_as_a_token = b"\0" + raw.compact("x" * 9000) + raw.compact("1") + b"\0"
+        world.expect("9 KB before the login", peer.ask(18, 3, as_large_as_a_token).i16(), 0)
         world.expect("a login meanwhile", peer.plain(), "ada")
         world.expect("a large request", raw.produce(peer, "t", 0, record(bytes(9000)))[0], 3)
     before = world.metric("login_failures")

@@ -326,6 +326,10 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
     client.accepted(TOPIC, own, batch::of(&["goes on"]));
     wait::until("it is back", || client.list_offset(TOPIC, other, -1) == (0, 1));
     assert_eq!(client.accepted(TOPIC, other, batch::of(&["again"])), 1);
+    // The first may have been refused a moment ago, with the second on its way.
+    let [first, second] = [0, 1].map(|at| batch::sequenced((0, 0), at, &[at.to_string()]));
+    assert_eq!(client.produce(TOPIC, other, second.clone()).error_code, TIMED_OUT);
+    assert_eq!([first, second].map(|it| client.accepted(TOPIC, other, it)), [2, 3]);
     assert!([0, TIMED_OUT].contains(&creation.join().expect("it is answered")));
     client.create("late", 1, &[]);
     server.stop().expect("in order");
@@ -344,6 +348,29 @@ fn more_batches_than_a_mailbox_holds_arrive_in_order() {
     let partitions = answers.flat_map(|mut answer| answer.responses.remove(0).partition_responses);
     assert!(partitions.map(|it| it.base_offset).eq((0..20_000).map(|it| it / 2)));
     assert_eq!(broker.count("handovers"), 2 * (10_000 + 2), "each request has waited for room");
+}
+
+#[test]
+fn one_connection_asks_for_ten_thousand_partitions_of_sixteen_shards() {
+    const PARTITIONS: i32 = 10_000;
+    // Making them takes 50,000 syncs, which are not what is tried here.
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let directory = directory.expect("a directory");
+    let launch = Launch::at("uring", directory.path()).shards(16).journal(false);
+    let broker = launch.with(&["--durability", "page-cache"]).start();
+    let mut client = broker.connect();
+    client.create(TOPIC, PARTITIONS, &[]);
+    client
+        .post(&produce_all(PARTITIONS, |it| batch::of(&[it.to_string()])), PRODUCE)
+        .expect("sent");
+    assert_eq!(produced(&mut client), vec![(0, 0); 10_000]);
+    client.post(&fetch_all((0..PARTITIONS).map(|it| (it, 0)), 1 << 20), FETCH).expect("sent");
+    let partitions = fetched(&mut client);
+    assert_eq!(partitions.len(), 10_000);
+    for (number, partition) in partitions.iter().enumerate() {
+        let records = batch::records(partition.records.as_deref().unwrap_or_default());
+        assert_eq!(records, [(0, number.to_string().into_bytes())]);
+    }
 }
 
 #[test]

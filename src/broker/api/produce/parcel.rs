@@ -7,7 +7,7 @@ use crate::broker::homes::Home;
 use crate::broker::metadata::errors;
 use crate::broker::node::Node;
 use crate::broker::peers::{Asked, Away};
-use crate::format::batch::RecordBatch;
+use crate::format::batch::{BatchHeader, RecordBatch};
 use crate::log::producers::Standing;
 use crate::log::{AppendError, Appended, Guard};
 use crate::shard::{Partition, Reached};
@@ -64,6 +64,9 @@ impl Parcel {
             Ok(partition) => partition,
             Err(code) => return PartitionAnswer::refused(index, code).into(),
         };
+        if batch.as_ref().is_ok_and(|it| may_overtake(node, &partition, it.header())) {
+            return timed_out(index).into();
+        }
         let appended = batch.and_then(|batch| {
             let holds =
                 stood.is_some_and(|it| it == partition.standing(batch.header().producer_id));
@@ -124,6 +127,14 @@ impl Future for Pending {
         *due = None;
         Poll::Ready(())
     }
+}
+
+/// A producer that the log doesn't know may begin at any sequence. If its first batch was refused
+/// while this shard was away, taking the second would put the first out of order for good.
+fn may_overtake(node: &Node, partition: &Partition, header: &BatchHeader) -> bool {
+    0 < header.base_sequence.0
+        && partition.standing(header.producer_id).is_none()
+        && node.peers.was_away_lately()
 }
 
 fn timed_out(index: i32) -> PartitionAnswer {

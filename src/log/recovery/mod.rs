@@ -342,6 +342,7 @@ impl Recovery<'_> {
             proven,
             clean: self.how.clean,
             recovery_point: self.how.recovery_point.unwrap_or(Offset(0)),
+            log_start: self.how.log_start.unwrap_or(Offset(0)),
             limit: self.start.limit,
             quarantines,
             walks_all,

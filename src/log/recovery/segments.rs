@@ -35,6 +35,7 @@ pub(super) struct Examination<'a, 'b> {
     pub proven: Option<&'a Proven>,
     pub clean: bool,
     pub recovery_point: Offset,
+    pub log_start: Offset,
     /// Nothing at or behind it is kept.
     pub limit: Offset,
     /// Names of the files that former recoveries have set aside.
@@ -159,8 +160,8 @@ impl Examination<'_, '_> {
             && next_base < self.limit
             && has_whole_entries(segment)
             && !is_full(segment.index_bytes)
-// A read loads it whole. Its entries are half as long again.
-&& !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
+            // A read loads it whole. Its entries are half as long again.
+            && !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
     }
 
     /// After a kill also the indexes of segments that aren't walked are looked at, which is little
@@ -312,6 +313,11 @@ impl Examination<'_, '_> {
         let is_durable = next_base.is_some_and(|it| self.clean || it <= self.recovery_point);
         if is_durable {
             return Position(u64::MAX);
+        }
+        // The recovery point follows the log start whether or not anything was flushed, and a power
+        // cut may have torn what lies before it in this segment.
+        if !self.clean && self.recovery_point <= self.log_start {
+            return Position(0);
         }
         let known = if self.clean { Offset::MAX } else { self.recovery_point };
         let Some(distance) = known.0.checked_sub(base.0 + 1) else { return Position(0) };

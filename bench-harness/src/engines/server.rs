@@ -16,6 +16,9 @@ use super::{EngineName, Tier};
 use crate::experiments::{Doing, DoingTo, Failure};
 use crate::run::{Context, Endings};
 
+/// The setting for more shards than one.
+pub const SHARDS: &str = "uringlog.shards";
+
 /// Where the project has it.
 const KAFKA_SCRIPT: &str = "scripts/kafka";
 /// How long an orderly stop may take before the process is killed.
@@ -246,7 +249,10 @@ fn start_uringlog(
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
     let mut command = Command::new(program);
-    command.args(["serve", "--listen", listen, "--shards", "1"]);
+    command.args(["serve", "--listen", listen]);
+    if settings.iter().all(|(name, _)| *name != SHARDS) {
+        command.args(["--shards", "1"]);
+    }
     command.args(["--engine", engine.name(), "--durability", tier.name(), "--dir"]).arg(&data);
     for (name, value) in settings {
         command.arg("--set").arg(format!("{name}={value}"));

@@ -13,6 +13,7 @@ pub mod restart;
 pub mod retention;
 pub mod roll_by_size;
 pub mod roll_by_time;
+pub mod scale;
 pub mod self_test;
 pub mod soak;
 pub mod sparse_index;

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
+use rustix::process::Pid;
 
 use super::{DoingTo, Failure};
 
@@ -25,9 +26,26 @@ pub fn sync_file(path: &Path) -> Result<(), Failure> {
     File::open(path).and_then(|it| it.sync_all()).doing_to("sync", path)
 }
 
+/// Syncs and drops every file below a folder.
+///
+/// # Errors
+/// A file or folder that can't be opened.
+pub fn drop_folder(path: &Path) -> Result<(), Failure> {
+    if path.is_file() {
+        return sync_file(path).and_then(|()| drop_file(path));
+    }
+    let mut entries = fs::read_dir(path).doing_to("list", path)?;
+    entries.try_for_each(|entry| drop_folder(&entry.doing_to("list", path)?.path()))
+}
+
 /// Bytes that this process had devices read so far, its kernel workers included.
 pub fn device_bytes() -> u64 {
-    let text = fs::read_to_string("/proc/self/io").unwrap_or_default();
+    device_bytes_of(rustix::process::getpid())
+}
+
+/// The same of another process.
+pub fn device_bytes_of(pid: Pid) -> u64 {
+    let text = fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap_or_default();
     text.lines()
         .find_map(|it| it.strip_prefix("read_bytes:")?.trim().parse().ok())
         .unwrap_or_default()

@@ -289,6 +289,21 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
 }
 
 #[test]
+fn scale_offers_every_case_the_same_load() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["rate=1000", "point_ms=150", "shards=3", "partitions=20", "connections=40"];
+    let output = command(&out, &[&["scale"], ONE].concat(), &set).output().expect("it starts");
+    assert!(output.status.success(), "{}", said(&output));
+    for case in ["base", "3 shards", "20 partitions", "40 connections", "cold readers"] {
+        let counted = values(&out, "produce_latency_count", &[("case", Value::from(case))]);
+        assert_eq!(counted, [Value::from(150)], "{case}");
+    }
+    assert_eq!(numbers(&out, "p99_to_base", &[("case", Value::from("base"))]), [1.0]);
+    assert_eq!(values(&out, "cold_fetch_latency_count", &[]), [Value::from(30)]);
+}
+
+#[test]
 fn a_soak_shows_slices_and_what_retention_left() {
     let folder = folder();
     let out = folder.path().join("out");

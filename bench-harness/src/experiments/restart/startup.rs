@@ -188,11 +188,7 @@ fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
         rustix::fs::sync();
         return fs::write(switch, "3").doing_to("write", switch);
     }
-    if path.is_file() {
-        return page_cache::sync_file(path).and_then(|()| page_cache::drop_file(path));
-    }
-    let mut entries = fs::read_dir(path).doing_to("list", path)?;
-    entries.try_for_each(|entry| drop_cache(context, &entry.doing_to("list", path)?.path()))
+    page_cache::drop_folder(path)
 }
 
 /// A producer and a bystander knock from before the process is there.

@@ -331,7 +331,7 @@ def main():
     parser.add_argument("--stock", action="store_true")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--shards", type=int, default=4)
     arguments = parser.parse_args()
     report = lib.Report("chaos")
     with tempfile.TemporaryDirectory() as work:

@@ -31,7 +31,7 @@ RESULTS = lib.ROOT / "results" / "differ.md"
 HEAD = """# The same requests to Kafka and to uringlog
 
 Made by `scripts/differ`: {count} requests, every key and version of the table that Kafka 4.3.1 advertises (but for
-what is not offered here), the same bytes to a stock broker and to uringlog (four shards by default, page-cache tier); Kafka's own
+what is not offered here), the same bytes to a stock broker and to uringlog (page-cache tier); Kafka's own
 classes decode both answers. "A version too many" is asked as well. What differs between any two clusters (ids,
 addresses, times, sizes of disks) is compared only for being there. Reasons stand in `tests/differ/explained.json`,
 each with the fields that it is for.
@@ -99,12 +99,12 @@ def row(*cells):
     return "| " + " | ".join(map(str, cells)) + " |"
 
 
-def write_table(lines, acls):
+def write_table(lines, acls, about):
     rows, reasons, unexplained = compared(lines)
     versions = defaultdict(set)
     for line in lines:
         versions[line["key"]].add(line["version"])
-    out = [(HEAD_OF_ACLS if acls else HEAD).format(count=f"{len(lines):,}")]
+    out = [(HEAD_OF_ACLS if acls else HEAD).format(count=f"{len(lines):,}"), about + "\n"]
     out += [row("key", "API", "versions", "answers", "same", "differ as explained", "differ")]
     out += ["|---|---|---|---|---|---|---|"]
     kinds = ("same", "explained", "unexplained")
@@ -158,8 +158,11 @@ def main():
         if not arguments.table:
             out.parent.mkdir(parents=True, exist_ok=True)
             run(Path(work), arguments.binary, out, arguments.shards, arguments.acls)
+            version = subprocess.check_output([arguments.binary, "--version"], text=True).strip()
+            out.with_suffix(".txt").write_text(f"Run with {version} and `--shards {arguments.shards}`.")
+        about = out.with_suffix(".txt").read_text()
         lines = [json.loads(it) for it in out.read_text().splitlines()]
-    unexplained = write_table(lines, arguments.acls)
+    unexplained = write_table(lines, arguments.acls, about)
     for it in unexplained:
         print(f"unexplained: {told(*it)}", file=sys.stderr)
     failed = len({id(line) for line, _ in unexplained})

@@ -81,8 +81,15 @@ impl Examination<'_, '_> {
                 examined.sealed.push(sealed);
                 continue;
             }
-            let repaired = self.walk(base, next_base, segment, &mut seen)?;
-            let Some(Kept { found, next, segment }) = repaired else { continue };
+            let Kept { found, next, segment } =
+                match self.walk(base, next_base, segment, &mut seen)? {
+                    Left::Batches(kept) => kept,
+                    Left::Replaced => continue,
+                    Left::Nothing => {
+                        self.remove_lost(base, segment, &mut examined.sealed)?;
+                        continue;
+                    }
+                };
             end = Some(next);
             match seen.keys().next().copied().filter(|next| *next < self.limit) {
                 Some(next_base) => {
@@ -229,14 +236,14 @@ impl Examination<'_, '_> {
         }))
     }
 
-    /// Walks a segment and repairs it. `None` when nothing of it is left.
+    /// Walks a segment and repairs it.
     fn walk(
         &mut self,
         base: Offset,
         next_base: Option<Offset>,
         segment: Segment,
         seen: &mut BTreeMap<Offset, Seen>,
-    ) -> Result<Option<Kept>, OpenError> {
+    ) -> Result<Left<Kept>, OpenError> {
         let name = SegmentFile::new(base, FileKind::Log).to_string();
         let is_durable = next_base.is_some_and(|it| it <= self.recovery_point);
         let from = self.proven.filter(|it| it.point.segment == base);
@@ -273,13 +280,13 @@ impl Examination<'_, '_> {
         }
         self.files.close(file)?;
         match left {
-            Left::Replaced => Ok(None),
-            Left::Nothing => self.remove_segment(base, segment).map(|()| None),
-            Left::Batches => {
+            Left::Replaced => Ok(Left::Replaced),
+            Left::Nothing => Ok(Left::Nothing),
+            Left::Batches(()) => {
                 let next = walked.next;
                 let kept = (from.is_none() && (self.clean || is_durable)).then_some(existing);
                 let found = self.reindex(base, segment, walked, kept);
-                Ok(Some(Kept { found, next, segment }))
+                Ok(Left::Batches(Kept { found, next, segment }))
             }
         }
     }
@@ -410,7 +417,7 @@ impl Examination<'_, '_> {
         let Broken { base, limit, segment, walked, .. } = *broken;
         let (from, end) = (walked.end, Position(segment.log_bytes.0));
         if from == end {
-            return Ok(Left::Batches);
+            return Ok(Left::Batches(()));
         }
         let name = SegmentFile::new(base, FileKind::Log).to_string();
         if !self.files.are_writable(std::slice::from_ref(&name))? {
@@ -467,19 +474,19 @@ impl Examination<'_, '_> {
                 Some(lost_to) if walked.next < lost_to => {
                     self.quarantine(broken, window, end, Some(lost_to))?;
                     self.files.truncate(window.file, ByteCount(from.0))?;
-                    Ok(Left::Batches)
+                    Ok(Left::Batches(()))
                 }
                 Some(_) | None => self.cut_tail(broken, window, behind.has_misfit),
             },
             (None, Some(next_base)) => {
                 self.quarantine(broken, window, end, Some(next_base))?;
                 self.files.truncate(window.file, ByteCount(from.0))?;
-                Ok(if from > Position(0) { Left::Batches } else { Left::Nothing })
+                Ok(if from > Position(0) { Left::Batches(()) } else { Left::Nothing })
             }
             (Some((to, _)), None) if self.is_unsynced(broken, window, to)? => {
                 self.quarantine(broken, window, end, None)?;
                 self.files.truncate(window.file, ByteCount(from.0))?;
-                Ok(Left::Batches)
+                Ok(Left::Batches(()))
             }
             (Some((to, new_base)), _) => {
                 self.quarantine(broken, window, to, Some(new_base))?;
@@ -558,11 +565,11 @@ impl Examination<'_, '_> {
         let is_room = self.config.preallocate && window.is_empty_from(self.files, at)?;
         self.files.truncate(window.file, ByteCount(at.0))?;
         if is_room {
-            return Ok(Left::Batches);
+            return Ok(Left::Batches(()));
         }
         let bytes = window.length - at;
         self.report.truncated.push(Truncated { segment, at, bytes });
-        Ok(Left::Batches)
+        Ok(Left::Batches(()))
     }
 
     /// In the device tier, what was acknowledged was synced, and a sync leaves no hole: behind one
@@ -628,7 +635,23 @@ impl Examination<'_, '_> {
             return Ok(Left::Replaced);
         }
         self.files.truncate(window.file, ByteCount(broken.walked.end.0))?;
-        Ok(if broken.walked.end > Position(0) { Left::Batches } else { Left::Nothing })
+        Ok(if broken.walked.end > Position(0) { Left::Batches(()) } else { Left::Nothing })
+    }
+
+    /// Removes a segment of which nothing is left. If the log starts there, those before it go
+    /// first: they would take its place, and they were deleted, so maybe never flushed.
+    fn remove_lost(
+        &mut self,
+        base: Offset,
+        segment: Segment,
+        before: &mut Vec<SealedSegment>,
+    ) -> Result<(), OpenError> {
+        if base <= self.log_start && !before.is_empty() {
+            let bases: Vec<Offset> = before.drain(..).map(|it| it.base).collect();
+            super::remove_segments(self.files, self.report, &bases)?;
+            self.files.sync_directory()?;
+        }
+        self.remove_segment(base, segment)
     }
 
     fn remove_segment(&mut self, base: Offset, segment: Segment) -> Result<(), OpenError> {
@@ -678,8 +701,8 @@ fn quarantine_name(lost_from: Offset) -> String {
 }
 
 /// What a repair leaves of a segment.
-enum Left {
-    Batches,
+enum Left<T = ()> {
+    Batches(T),
     Nothing,
     /// Other bytes under the same name, to be walked anew.
     Replaced,

@@ -188,7 +188,7 @@ impl Launch {
 pub fn free_ports(count: u16) -> u16 {
     const FIRST: u16 = 20_000;
     const RANGE: u16 = 10_000;
-    const STEP: u16 = 8;
+    const STEP: u16 = 20;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     assert!(count <= STEP);
     let own = u16::try_from(std::process::id() % u32::from(RANGE / STEP)).expect("a small rest");

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
 use crate::broker::authorization::audit::Denials;
@@ -133,6 +134,8 @@ pub struct Node {
     pub(crate) denials: RefCell<Denials>,
     /// What clients fetch.
     pub(crate) sessions: RefCell<Sessions>,
+    /// Memory for the next answers to Produce.
+    pub(crate) spare: RefCell<BytesMut>,
     /// The turn of large requests.
     pub(crate) large_requests: Semaphore,
     /// Partitions that have yet to be opened.
@@ -171,6 +174,7 @@ impl Node {
             decisions: RefCell::new(Cache::new(&TopicId::random().0)),
             denials: RefCell::default(),
             sessions: RefCell::new(Sessions::new(slots)),
+            spare: RefCell::default(),
             large_requests: Semaphore::new(1),
             openings: Openings::default(),
             point_writes: Mutex::default(),

@@ -35,6 +35,9 @@ const TOPIC_BYTES_MIN: usize = 3;
 /// Fewest bytes of a partition: index, length of records, tagged fields.
 const PARTITION_BYTES_MIN: usize = 6;
 
+/// What small answers share. One that waits for a slow reader keeps all of it.
+const SPARE_BYTES: usize = 4 << 10;
+
 /// A Produce request. Its batches are slices of the frame that it arrived in.
 #[derive(Debug)]
 pub struct ProduceFrame {
@@ -178,9 +181,30 @@ impl ProduceAnswer<'_> {
     /// # Panics
     /// When the topics' counts don't add up to the number of partitions.
     pub fn encode(&self) -> Result<BytesMut, WireError> {
+        self.encode_in(BytesMut::with_capacity(self.bytes_max()))
+    }
+
+    /// The same in a piece of `spare`, which is renewed when it is used up: many small answers
+    /// share one allocation.
+    ///
+    /// # Errors
+    /// As [`ProduceAnswer::encode`].
+    pub fn encode_sharing(&self, spare: &mut BytesMut) -> Result<BytesMut, WireError> {
+        let bytes = self.bytes_max();
+        if SPARE_BYTES < bytes {
+            return self.encode();
+        }
+        if spare.capacity() < bytes && !spare.try_reclaim(bytes) {
+            *spare = BytesMut::with_capacity(SPARE_BYTES);
+        }
+        let rest = spare.split_off(bytes);
+        self.encode_in(std::mem::replace(spare, rest))
+    }
+
+    fn encode_in(&self, buffer: BytesMut) -> Result<BytesMut, WireError> {
         let range = versions::check(api::PRODUCE, self.version)?;
         let flexible = range.is_flexible(self.version);
-        let mut writer = Writer::answer(self.correlation_id, flexible, self.bytes_max());
+        let mut writer = Writer::answer_in(buffer, self.correlation_id, flexible);
         writer.array(Some(self.topics.len()));
         let mut rest = self.partitions;
         for topic in self.topics {

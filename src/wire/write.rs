@@ -22,7 +22,11 @@ pub struct Writer {
 impl Writer {
     /// Starts a frame: room for the size, then the answer's correlation id and header tags.
     pub fn answer(correlation_id: i32, flexible: bool, capacity: usize) -> Writer {
-        let mut bytes = BytesMut::with_capacity(capacity);
+        Writer::answer_in(BytesMut::with_capacity(capacity), correlation_id, flexible)
+    }
+
+    /// The same in an empty buffer of the caller's.
+    pub fn answer_in(mut bytes: BytesMut, correlation_id: i32, flexible: bool) -> Writer {
         bytes.put_i32(0);
         bytes.put_i32(correlation_id);
         let mut writer = Writer { bytes, flexible };

@@ -17,7 +17,7 @@ use crate::counting;
 const REQUESTS: u64 = 2_000;
 /// Allocations that one Produce request may cost in steady state, from its first byte to the last
 /// of its answer.
-const PER_REQUEST_MAX: u64 = 8;
+const PER_REQUEST_MAX: u64 = 4;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 const LARGEST_BYTES_MAX: u64 = 16 << 10;
 

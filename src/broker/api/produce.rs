@@ -214,7 +214,7 @@ impl Request {
             nodes: &[],
             throttle_ms: self.throttle_ms,
         };
-        match answer.encode() {
+        match answer.encode_sharing(&mut self.node.spare.borrow_mut()) {
             Ok(frame) => Answer::bytes(frame.freeze()),
             Err(error) => Answer::Close(format!("Produce: {error}")),
         }

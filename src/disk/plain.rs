@@ -7,11 +7,11 @@
 //! thread ([`PlainDisk::work_in_background`]).
 
 mod background;
+mod listing;
 
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
+pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
@@ -435,34 +436,6 @@ pub fn parts_bytes(parts: &Parts) -> u64 {
     parts.iter().map(|part| u64_of(part.len())).sum()
 }
 
-/// The entries of a directory, sorted by name: blocks. Shared with the ring disk.
-///
-/// # Errors
-/// As [`Disk::list`].
-pub fn list_directory(directory: &Path) -> Result<Vec<Listed>, DiskError> {
-    let mut entries = Vec::new();
-    for entry in std::fs::read_dir(directory).map_err(|error| of_std(&error))? {
-        let entry = entry.map_err(|error| of_std(&error))?;
-        let metadata = match entry.metadata() {
-            Ok(link) if link.is_symlink() => std::fs::metadata(entry.path()).unwrap_or(link),
-            Ok(metadata) => metadata,
-            // Somebody else's file, gone since its name was read.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(of_std(&error)),
-        };
-        let whole_seconds_ms = metadata.mtime().saturating_mul(1000);
-        entries.push(Listed {
-            name: entry.file_name().to_string_lossy().into_owned(),
-            length: ByteCount(if metadata.is_file() { metadata.len() } else { 0 }),
-            is_directory: metadata.is_dir(),
-            is_file: metadata.is_file(),
-            modified_ms: whole_seconds_ms.saturating_add(metadata.mtime_nsec() / 1_000_000),
-        });
-    }
-    entries.sort();
-    Ok(entries)
-}
-
 /// No later than where the folio of a position begins: none is larger than what a page of the page
 /// table maps.
 fn folio_start(at: Position) -> u64 {
@@ -497,10 +470,6 @@ fn outcome(step: &Step, result: rustix::io::Result<()>) -> Result<(), DiskError>
         }
         _ => Ok(()),
     }
-}
-
-fn of_std(error: &std::io::Error) -> DiskError {
-    error.raw_os_error().map_or(errors::input_output(), errors::classify)
 }
 
 /// The next `bytes` bytes of `parts` after the first `done`, in pieces that one call takes.

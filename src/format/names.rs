@@ -205,11 +205,9 @@ impl SegmentFile {
         let (digits, rest) = name.split_at_checked(OFFSET_DIGITS)?;
         let base = Offset(decimal(digits)?);
         let rest = rest.strip_prefix('.')?;
-        let kind = FileKind::ALL.into_iter().find(|kind| {
-            let tail = rest.strip_prefix(kind.extension());
-            tail.is_some_and(|tail| tail.is_empty() || tail.starts_with('.'))
-        })?;
-        let tail = &rest[kind.extension().len()..];
+        let dot = rest.bytes().position(|byte| byte == b'.');
+        let (extension, tail) = rest.split_at(dot.unwrap_or(rest.len()));
+        let kind = FileKind::ALL.into_iter().find(|kind| kind.extension() == extension)?;
         let suffix = Suffix::ALL.into_iter().find(|suffix| suffix.as_str() == tail)?;
         (base <= Offset::MAX).then_some(SegmentFile { base, kind, suffix })
     }
@@ -335,7 +333,12 @@ fn parse_unique(digits: &str) -> Option<Unique> {
 
 /// Digits only; the standard parser would take a plus sign.
 fn decimal(digits: &str) -> Option<u64> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+    // A start reads every file's name several times, and most of its digits are zeros.
+    let mut significant = digits.bytes().skip_while(|byte| *byte == b'0');
+    let number = significant.try_fold(0_u64, |sum, byte| {
+        sum.checked_mul(10)?.checked_add(char::from(byte).to_digit(10)?.into())
+    });
+    number.filter(|_| !digits.is_empty())
 }
 
 #[cfg(test)]

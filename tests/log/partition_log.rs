@@ -491,6 +491,31 @@ fn a_full_disk_makes_the_log_read_only_until_it_is_resumed() {
     }
 }
 
+/// The segment that the failed roll made is then the only one that can go on.
+#[test]
+fn resuming_behind_a_segment_that_is_all_damaged_keeps_those_before_it() {
+    let mut fixture = fixture(config(Durability::Device));
+    let store = &mut fixture.store;
+    for _ in 0..2 {
+        store.append(batch(1, 3_000, START));
+        store.settle();
+    }
+    fixture.faults.short_write(1, 0, ENOSPC);
+    store.append(batch(1, 3_000, START));
+    let finished = store.step().expect("staged");
+    store.log.complete(finished, START);
+    let segment = |base: u64| fixture.directory.path().join(format!("topic-0/{base:020}.log"));
+    let mut damaged = std::fs::read(segment(1)).expect("it was rolled");
+    damaged[1_000] ^= 1;
+    std::fs::write(segment(1), damaged).expect("it is ours");
+    std::fs::write(segment(2), "").expect("it is ours");
+    let report = store.log.resume(&mut store.disk, START).expect("there is room again");
+    assert_eq!(report.damages.len(), 1, "{report}");
+    assert_eq!(store.append(batch(1, 10, START)).base_offset, Offset(2));
+    store.settle();
+    assert_eq!(store.read_from(Offset(0)), [(0, 0), (2, 2)]);
+}
+
 #[test]
 fn the_log_start_bounds_reads_and_deletes_whole_segments() {
     let mut fixture = page_cache();

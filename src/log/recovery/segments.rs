@@ -67,7 +67,7 @@ impl Examination<'_, '_> {
                 return Err(OpenError::SegmentTooLong { segment: base, bytes });
             }
             let next_base = seen.keys().next().copied();
-            if base == self.limit && end.is_some() {
+            if base == self.limit && examined.last.is_some() {
                 self.remove_segment(base, segment)?;
                 continue;
             }

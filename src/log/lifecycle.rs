@@ -79,8 +79,11 @@ impl PartitionLog {
         let metadata = partition_metadata::print(self.topic_id).into_bytes();
         steps.extend(self.replace_steps(partition_metadata::FILE_NAME, metadata));
         steps.extend(self.epochs_steps());
-        // One sync, further down, does for all names.
-        steps.retain(|step| !matches!(step, Step::SyncDirectory { .. }));
+        // One sync, further down, does for all names. But a preallocated `.log` that outlived the
+        // topic's id in a power cut would pass for somebody's records.
+        if !self.config.preallocate {
+            steps.retain(|step| !matches!(step, Step::SyncDirectory { .. }));
+        }
         let mut planner = Planner {
             directory: &self.directory,
             steps,

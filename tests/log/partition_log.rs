@@ -505,9 +505,8 @@ fn resuming_behind_a_segment_that_is_all_damaged_keeps_those_before_it() {
     let finished = store.step().expect("staged");
     store.log.complete(finished, START);
     let segment = |base: u64| fixture.directory.path().join(format!("topic-0/{base:020}.log"));
-    let mut damaged = std::fs::read(segment(1)).expect("it was rolled");
-    damaged[1_000] ^= 1;
-    std::fs::write(segment(1), damaged).expect("it is ours");
+    let whole = std::fs::read(segment(1)).expect("it was rolled");
+    std::fs::write(segment(1), &whole[..1_000]).expect("it is ours");
     std::fs::write(segment(2), "").expect("it is ours");
     let report = store.log.resume(&mut store.disk, START).expect("there is room again");
     assert_eq!(report.damages.len(), 1, "{report}");

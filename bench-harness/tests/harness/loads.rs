@@ -320,7 +320,9 @@ fn a_soak_shows_slices_and_what_retention_left() {
     assert!(9_000 < start && start < 17_000, "{start}");
     assert!(numbers(&out, "kept_bytes_at_end", &[])[0] <= 7.0 * 1_048_576.0);
     let slices = numbers(&out, "slices", &[])[0];
-    assert!((1.0..=7.0).contains(&slices), "{slices}");
+    // Slices of 0.2 s go on until the last answer, which is late on a busy machine.
+    let took = json(&out.join("run.json"))["cells"][0]["seconds"].as_f64().expect("a time");
+    assert!((1.0..=took / 0.2).contains(&slices), "{slices} in {took} s");
     for list in ["memory_by_slice", "descriptors_by_slice", "latency_p50_by_slice"] {
         let list = values(&out, list, &[]);
         let list = list[0].as_array().expect("a list");

@@ -161,15 +161,15 @@ impl Request {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
         let name = || TopicPartition { topic: topic.name.clone(), partition: home.partition };
-        let stood = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
+        let word = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
             Err(zstd_refused(version))
         } else if header.is_ok_and(BatchHeader::is_transactional) {
             vouched.ok_or_else(no_transactional_id).and_then(|vouched| vouched.of(&name()))
         } else {
             Ok(None)
         };
-        let refusal = match stood {
-            Ok(stood) => return Parcel { index, home, batch, stood }.deliver(&self.node),
+        let refusal = match word {
+            Ok(word) => return Parcel { index, home, batch, word }.deliver(&self.node),
             Err(refusal) => refusal,
         };
         // That one comes again and again while transactions follow one another.

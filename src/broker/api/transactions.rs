@@ -9,6 +9,7 @@ use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
 use crate::format::names::TopicName;
+use crate::log::producers::Standing;
 use crate::units::{PartitionId, ProducerEpoch, ProducerId};
 use crate::wire::error::ErrorCode;
 
@@ -52,6 +53,28 @@ pub enum Joining {
     Writing,
     /// By AddPartitionsToTxn and AddOffsetsToTxn, before.
     Asking,
+}
+
+/// For how long the coordinator's yes counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Word {
+    /// Transaction version 2: this transaction's marker raises the epoch, which fences the batch.
+    /// A marker that comes meanwhile with the batch's own epoch ends the transaction before it.
+    ForTheEpoch,
+    /// While the producer stands where it did when the coordinator was asked.
+    WhileAt(Option<Standing>),
+}
+
+impl Word {
+    /// Of a question that was put when the producer stood there.
+    pub fn of(joining: Joining, stood: Option<Standing>) -> Word {
+        if joining == Joining::Writing { Word::ForTheEpoch } else { Word::WhileAt(stood) }
+    }
+
+    /// Whether it counts for a producer that stands there.
+    pub fn holds(self, standing: Option<Standing>) -> bool {
+        self == Word::ForTheEpoch || self == Word::WhileAt(standing)
+    }
 }
 
 impl Joining {
@@ -100,5 +123,24 @@ pub async fn members(
             };
         }
         tokio::time::sleep(Duration::from_millis(config.add_again_after_ms)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::units::{Offset, ProducerEpoch};
+
+    /// EndTxn is answered before its markers are written, so the next batch may overtake them.
+    #[test]
+    fn the_marker_of_the_transaction_before_voids_no_word_that_added_the_partition() {
+        let at = |epoch, is_open, last| {
+            Some(Standing { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
+        };
+        for stood in [None, at(4, true, 10)] {
+            assert!(Word::of(Joining::Writing, stood).holds(at(5, false, 11)));
+            assert!(!Word::of(Joining::Asking, stood).holds(at(5, false, 11)));
+            assert!(Word::of(Joining::Asking, stood).holds(stood));
+        }
     }
 }

@@ -18,7 +18,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 
 use crate::broker::api::groups;
-use crate::broker::api::transactions::{Joining, existing, members, producer};
+use crate::broker::api::transactions::{Joining, Word, existing, members, producer};
 use crate::broker::authorization::{Caller, Resource};
 use crate::broker::coordinators::{Kind, find, internal_topic, store};
 use crate::broker::node::Node;
@@ -180,7 +180,7 @@ async fn join(
         return Err(ErrorCode::TransactionAbortable);
     }
     // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    match open.standing(producer.id) == before {
+    match Word::of(joining, before).holds(open.standing(producer.id)) {
         true => Ok(()),
         false => Err(ErrorCode::InvalidTxnState),
     }

@@ -3,12 +3,12 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use crate::broker::api::transactions::Word;
 use crate::broker::homes::Home;
 use crate::broker::metadata::errors;
 use crate::broker::node::Node;
 use crate::broker::peers::{Asked, Away};
 use crate::format::batch::{BatchHeader, RecordBatch};
-use crate::log::producers::Standing;
 use crate::log::{AppendError, Appended, Guard};
 use crate::shard::{Partition, Reached};
 use crate::wire::error::ErrorCode;
@@ -20,8 +20,8 @@ pub struct Parcel {
     pub home: Home,
     /// What is no batch goes along, too: its refusal tells where the log starts.
     pub batch: Result<RecordBatch, AppendError>,
-    /// If the transaction's coordinator has vouched for it: where its producer stood then.
-    pub stood: Option<Option<Standing>>,
+    /// If the transaction's coordinator has vouched for it.
+    pub word: Option<Word>,
 }
 
 /// A partition's part of the answer; as a future, the wait until that may be told.
@@ -59,7 +59,7 @@ impl Parcel {
     }
 
     fn append_now(self, node: &Node) -> Pending {
-        let Parcel { index, home, batch, stood } = self;
+        let Parcel { index, home, batch, word } = self;
         let partition = match node.partition(home) {
             Ok(partition) => partition,
             Err(code) => return PartitionAnswer::refused(index, code).into(),
@@ -69,7 +69,7 @@ impl Parcel {
         }
         let appended = batch.and_then(|batch| {
             let holds =
-                stood.is_some_and(|it| it == partition.standing(batch.header().producer_id));
+                word.is_some_and(|it| it.holds(partition.standing(batch.header().producer_id)));
             partition.append_guarded(batch, if holds { Guard::Verified } else { Guard::Unverified })
         });
         match appended {

@@ -7,11 +7,11 @@
 //! - While the transaction before is still being ended the question is put again for a while
 //!   (`add.partitions.to.txn.retry.backoff.max.ms`).
 //! - Between the answer and the append the transaction may be ended, by its timeout: then the
-//!   partition has a marker that it hadn't before, and the answer counts no longer.
+//!   partition has a marker that it hadn't before, and the answer counts no longer ([`Word`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::broker::api::transactions::{Joining, members};
+use crate::broker::api::transactions::{Joining, Word, members};
 use crate::broker::authorization::{Caller, Resource};
 use crate::broker::homes::Home;
 use crate::broker::metadata::errors::Refusal;
@@ -31,7 +31,7 @@ const ADDS_FROM: i16 = 12;
 
 /// What the coordinator says of the partitions that asked; nobody else is in here.
 #[derive(Default, Debug)]
-pub struct Vouched(BTreeMap<TopicPartition, Result<Option<Standing>, Refusal>>);
+pub struct Vouched(BTreeMap<TopicPartition, Result<Word, Refusal>>);
 
 /// What the coordinator is asked.
 pub struct Question {
@@ -42,11 +42,11 @@ pub struct Question {
 }
 
 impl Vouched {
-    /// Where the producer stood on a partition when the coordinator was asked, if it was.
+    /// The coordinator's yes for a partition, if it was asked.
     ///
     /// # Errors
     /// Why the partition may not take its batch.
-    pub fn of(&self, partition: &TopicPartition) -> Result<Option<Option<Standing>>, Refusal> {
+    pub fn of(&self, partition: &TopicPartition) -> Result<Option<Word>, Refusal> {
         self.0.get(partition).cloned().transpose()
     }
 }
@@ -106,15 +106,16 @@ impl Question {
         let standings = node.visit(homes, async |_, it, id| Ok(it.standing(id))).await;
         let asking = partitions.into_keys().zip(standings);
         let asking = asking.filter(|(_, stood)| !stood.is_ok_and(|it| goes_on(it, producer)));
+        let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
         let refused = |code: ErrorCode| Refusal::new(code, code.name());
-        let mut words: BTreeMap<_, _> =
-            asking.map(|(it, stood)| (it, stood.map_err(refused))).collect();
+        let mut words: BTreeMap<_, _> = asking
+            .map(|(it, stood)| (it, stood.map(|it| Word::of(joining, it)).map_err(refused)))
+            .collect();
         let names = words.iter().filter(|(_, stood)| stood.is_ok()).map(|(name, _)| name.clone());
         let names: BTreeSet<_> = names.collect();
         if names.is_empty() {
             return Vouched(words);
         }
-        let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
         let answer = members(node, (&id, producer), &names, joining).await;
         for name in names {
             let code = match &answer {

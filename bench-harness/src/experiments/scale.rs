@@ -9,7 +9,7 @@
 //! | figure | holds |
 //! |---|---|
 //! | `produce_latency_p50` ... `_max` | from the intended send time |
-//! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes produced, the consumers' share included |
+//! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes produced, with the consumers' share |
 //! | `server_memory` | the most that was resident |
 //! | `cpu_to_base`, `p99_to_base` | over those of the base in the same cell |
 //! | `generator_late_p99` | how late one request in a hundred was sent |

@@ -159,7 +159,9 @@ def check_sessions(world):
 @ours
 def check_refusals_hold_up_nobody(world):
     lines = [ALONE, "sasl.enabled.mechanisms=PLAIN", "shards=1"]
-    lines += [f"listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN}"]
+    large = "x" * 9000
+    users = PLAIN.removesuffix(";") + f' user_big="{large}";'
+    lines += [f"listener.name.sasl_plaintext.plain.sasl.jaas.config={users}"]
     lines += ["connection.failed.authentication.delay.ms=99000", "uringlog.login.timeout.ms=99000"]
     lines += ["socket.request.max.bytes=1048576", "uringlog.frames.bytes.max=1048576"]
     with world.serving("slow", *lines):
@@ -170,9 +172,8 @@ def check_refusals_hold_up_nobody(world):
         for peer in waiting[100:]:
             peer.socket.sendall(i32(500_000) + bytes(50_000))
         peer = world.tcp("slow")
-        as_large_as_a_token = b"\0" + raw.compact("x" * 9000) + raw.compact("1") + b"\0"
-        world.expect("9 KB before the login", peer.ask(18, 3, as_large_as_a_token).i16(), 0)
         world.expect("a login meanwhile", peer.plain(), "ada")
+        world.expect("a login as large as a token", world.tcp("slow").plain("big", large), "big")
         world.expect("a large request", raw.produce(peer, "t", 0, record(bytes(9000)))[0], 3)
     before = world.metric("login_failures")
     with ThreadPoolExecutor(100) as pool:

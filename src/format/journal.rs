@@ -137,9 +137,11 @@ impl Superblock {
         if block[..8] != SUPERBLOCK_MAGIC {
             return Err(SuperblockError::Magic);
         }
-        let version = u32_at(block, 8);
-        if version != VERSION {
-            return Err(SuperblockError::Version(version));
+        match u32_at(block, 8) {
+            VERSION => {}
+            // No program writes it: a block's first write was torn just behind the magic.
+            0 => return Err(SuperblockError::Checksum),
+            version => return Err(SuperblockError::Version(version)),
         }
         if crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..]) != u32_at(block, 12)
             || NUMBER_MAX < u64_at(block, 16)

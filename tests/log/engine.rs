@@ -40,6 +40,11 @@ async fn within<F: Future>(what: &str, wait: F) -> F::Output {
     }
 }
 
+/// Waits in a task of its own: the main one is polled whenever any task is woken.
+async fn woken<F: Future<Output: 'static> + 'static>(what: &str, wait: F) -> F::Output {
+    within(what, tokio::task::spawn_local(wait)).await.expect("it doesn't panic")
+}
+
 async fn partitions(engine: &Engine) -> Vec<Partition> {
     let mut partitions = Vec::new();
     for number in 0..PARTITIONS {
@@ -73,7 +78,7 @@ fn every_outcome_arrives() {
                 // Several segments, so that housekeeping is under way when the stop comes.
                 for _ in 0..3 {
                     let appended = partition.append(batch(3_000)).expect("serving");
-                    within("an append", partition.reached(appended.due)).await.expect("serving");
+                    woken("an append", partition.reached(appended.due)).await.expect("serving");
                 }
             }
             let failed = within("the stop", engine.close()).await;
@@ -97,7 +102,7 @@ fn whoever_waits_for_a_sync_that_fails_is_refused() {
             let partition = partitions(&engine).await.remove(0);
             faults.fail_sync(1, EIO);
             let appended = partition.append(batch(10)).expect("serving");
-            assert!(within("the refusal", partition.reached(appended.due)).await.is_err());
+            assert!(woken("the refusal", partition.reached(appended.due)).await.is_err());
         });
         run.expect("a runtime");
     }

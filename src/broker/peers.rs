@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -20,9 +20,6 @@ use crate::shard::{Post, Pulse, edge};
 
 /// Longer than any pause of a sound shard, and well within the 30 s that clients wait.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
-
-/// How long a request may have been on its way: clients give up on it after that.
-const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
 /// What a shard is sent: something to do on its thread.
 pub type Letter = Box<dyn FnOnce(&Rc<Node>) + Send>;
@@ -38,8 +35,6 @@ pub struct Peers {
     pub(crate) post: Rc<Post<Letter>>,
     peers: Vec<Peer>,
     tickets: Cell<u64>,
-    /// When this shard last ended a silence for which the others may have taken it to be away.
-    returned: Cell<Option<Instant>>,
 }
 
 struct Peer {
@@ -56,6 +51,8 @@ pub enum Asked<T> {
     Here(Pin<Box<dyn Future<Output = T>>>),
     /// Of another.
     There(oneshot::Receiver<T>),
+    /// Of one that is away: the errand was not sent, and never runs.
+    Unsent,
 }
 
 impl Peers {
@@ -63,7 +60,7 @@ impl Peers {
     pub fn new(shard: usize, node: Weak<Node>, post: Rc<Post<Letter>>, pulses: &[Pulse]) -> Peers {
         let peer = |pulse| Peer { pulse, silent_looks: Cell::new(0), waiting: RefCell::default() };
         let peers = pulses.iter().cloned().map(peer).collect();
-        Peers { shard, node, post, peers, tickets: Cell::new(0), returned: Cell::new(None) }
+        Peers { shard, node, post, peers, tickets: Cell::new(0) }
     }
 
     /// Has a shard, this one or another, run an errand. The call of `errand` is what keeps its
@@ -80,10 +77,10 @@ impl Peers {
         if shard == self.shard {
             return Asked::Here(Box::pin(errand(self.node.upgrade().expect("it owns its peers"))));
         }
-        let (sender, receiver) = oneshot::channel::<T>();
         if self.peers[shard].is_away() {
-            return Asked::There(receiver);
+            return Asked::Unsent;
         }
+        let (sender, receiver) = oneshot::channel::<T>();
         let (asker, ticket) = (self.shard, self.tickets.replace(self.tickets.get() + 1));
         self.peers[shard].waiting.borrow_mut().insert(ticket, Box::new(sender));
         self.tell(shard, move |node| {
@@ -134,17 +131,6 @@ impl Peers {
         self.peers[shard].is_away()
     }
 
-    /// Whether requests that are still under way may follow others that were refused in this
-    /// shard's place.
-    pub fn was_away_lately(&self) -> bool {
-        self.is_back_just_now()
-            || self.returned.get().is_some_and(|it| it.elapsed() < IN_FLIGHT_MAX)
-    }
-
-    fn is_back_just_now(&self) -> bool {
-        1 < self.peers.len() && SILENCE_MAX < self.peers[self.shard].pulse.silence()
-    }
-
     /// Waits until these shards have opened all that this one has sent them, or are away.
     pub async fn caught_up(&self, shards: impl Iterator<Item = usize>) {
         for asked in Vec::from_iter(shards.map(|shard| self.ask(shard, |_| async {}))) {
@@ -189,6 +175,7 @@ impl<T> Future for Asked<T> {
         match self.get_mut() {
             Asked::Here(running) => running.as_mut().poll(context).map(Ok),
             Asked::There(receiver) => Pin::new(receiver).poll(context).map_err(|_| Away),
+            Asked::Unsent => Poll::Ready(Err(Away)),
         }
     }
 }
@@ -204,9 +191,6 @@ pub async fn obey(node: Rc<Node>) {
 pub async fn watch(node: Rc<Node>) {
     let Peers { shard: own, peers, .. } = &node.peers;
     loop {
-        if node.is_serving() && node.peers.is_back_just_now() {
-            node.peers.returned.set(Some(Instant::now()));
-        }
         peers[*own].pulse.beat();
         for (shard, peer) in peers.iter().enumerate() {
             let is_silent = node.is_serving() && SILENCE_MAX < peer.pulse.silence();

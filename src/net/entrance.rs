@@ -64,18 +64,21 @@ pub(super) struct Guest {
     pub admission: Admission,
     /// The service's state of the login.
     pub login: Option<Box<dyn Any + Send>>,
+    /// What the service remembers of its requests.
+    pub notes: Option<Box<dyn Any + Send>>,
 }
 
 impl Guest {
     pub fn new(entrance: Arc<Entrance>) -> Guest {
         let pending = |_| Admission::Pending(Instant::now() + entrance.timeout);
         let admission = entrance.login_bytes_max.map_or(Admission::Granted, pending);
-        Guest { entrance, principal: ANONYMOUS.into(), admission, login: None }
+        Guest { entrance, principal: ANONYMOUS.into(), admission, login: None, notes: None }
     }
 
     /// For the next shard.
     pub fn depart(&mut self) -> Guest {
         let (entrance, principal) = (self.entrance.clone(), self.principal.clone());
-        Guest { entrance, principal, admission: self.admission, login: self.login.take() }
+        let (login, notes) = (self.login.take(), self.notes.take());
+        Guest { entrance, principal, admission: self.admission, login, notes }
     }
 }

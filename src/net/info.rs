@@ -63,10 +63,12 @@ impl ConnectionInfo {
 
     /// The service's state of the login; nothing else here may be called while it is held.
     pub fn login<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
-        RefMut::map(self.state.guest.borrow_mut(), |guest| {
-            let login = guest.login.get_or_insert_with(|| Box::new(T::default()));
-            login.downcast_mut().expect("a service has one kind of login")
-        })
+        RefMut::map(self.state.guest.borrow_mut(), |guest| kept(&mut guest.login))
+    }
+
+    /// What the service remembers of its requests; held as [`ConnectionInfo::login`] is.
+    pub fn notes<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
+        RefMut::map(self.state.guest.borrow_mut(), |guest| kept(&mut guest.notes))
     }
 
     /// No further request is read from this connection before then (KIP-219): its client has used
@@ -95,4 +97,9 @@ impl ConnectionInfo {
             tokio::time::sleep_until(until.into()).await;
         }
     }
+}
+
+fn kept<T: Any + Send + Default>(place: &mut Option<Box<dyn Any + Send>>) -> &mut T {
+    let value = place.get_or_insert_with(|| Box::new(T::default()));
+    value.downcast_mut().expect("a service keeps one type in each place")
 }

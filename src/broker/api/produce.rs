@@ -16,6 +16,8 @@ mod vouch;
 
 mod parcel;
 
+mod gaps;
+
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};
@@ -26,6 +28,7 @@ use smallvec::SmallVec;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
+use self::gaps::Turn;
 use self::parcel::{Parcel, Pending};
 use self::vouch::{Question, Vouched};
 use crate::broker::authorization::Caller;
@@ -129,7 +132,7 @@ impl Request {
                         if !shards.contains(&home.shard) {
                             shards.push(home.shard);
                         }
-                        self.deliver_one(sent, (topic, home), vouched)
+                        self.deliver_one(sent, (topic, home), vouched, connection)
                     }
                     (&Err(code), _) | (_, Err(code)) => {
                         PartitionAnswer::refused(sent.index, code).into()
@@ -157,6 +160,7 @@ impl Request {
         ProducePartition { index, batch }: ProducePartition,
         (topic, home): (&Topic, Home),
         vouched: Option<&Vouched>,
+        connection: &ConnectionInfo,
     ) -> Pending {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
@@ -168,16 +172,18 @@ impl Request {
         } else {
             Ok(None)
         };
-        let refusal = match word {
-            Ok(word) => return Parcel { index, home, batch, word }.deliver(&self.node),
-            Err(refusal) => refusal,
-        };
-        // That one comes again and again while transactions follow one another.
-        if refusal.code != ErrorCode::ConcurrentTransactions {
-            self.node.complain(|| format!("{}: {refusal}", name()));
-        }
-        let answer = PartitionAnswer::refused(index, refusal.code);
-        PartitionAnswer { message: Some(refusal.message), ..answer }.into()
+        let turn = header.ok().and_then(|it| Turn::of(home, it));
+        gaps::in_order(connection, turn, |follows_gap| match word {
+            Ok(word) => Parcel { index, home, batch, word, follows_gap }.deliver(&self.node),
+            Err(refusal) => {
+                // That one comes again and again while transactions follow one another.
+                if refusal.code != ErrorCode::ConcurrentTransactions {
+                    self.node.complain(|| format!("{}: {refusal}", name()));
+                }
+                let answer = PartitionAnswer::refused(index, refusal.code);
+                PartitionAnswer { message: Some(refusal.message), ..answer }.into()
+            }
+        })
     }
 
     /// Waits until every batch is due, or the client's patience ends. The frame counts against the

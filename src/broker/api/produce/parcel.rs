@@ -3,12 +3,13 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use super::gaps::may_begin_anywhere;
 use crate::broker::api::transactions::Word;
-use crate::broker::homes::Home;
+use crate::broker::homes::{AWAY, Home};
 use crate::broker::metadata::errors;
 use crate::broker::node::Node;
 use crate::broker::peers::{Asked, Away};
-use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::batch::RecordBatch;
 use crate::log::{AppendError, Appended, Guard};
 use crate::shard::{Partition, Reached};
 use crate::wire::error::ErrorCode;
@@ -22,6 +23,8 @@ pub struct Parcel {
     pub batch: Result<RecordBatch, AppendError>,
     /// If the transaction's coordinator has vouched for it.
     pub word: Option<Word>,
+    /// Whether an earlier batch of its producer was refused, and has yet to come again.
+    pub follows_gap: bool,
 }
 
 /// A partition's part of the answer; as a future, the wait until that may be told.
@@ -59,12 +62,13 @@ impl Parcel {
     }
 
     fn append_now(self, node: &Node) -> Pending {
-        let Parcel { index, home, batch, word } = self;
+        let Parcel { index, home, batch, word, follows_gap } = self;
         let partition = match node.partition(home) {
             Ok(partition) => partition,
             Err(code) => return PartitionAnswer::refused(index, code).into(),
         };
-        if batch.as_ref().is_ok_and(|it| may_overtake(node, &partition, it.header())) {
+        if follows_gap && batch.as_ref().is_ok_and(|it| may_begin_anywhere(&partition, it.header()))
+        {
             return timed_out(index).into();
         }
         let appended = batch.and_then(|batch| {
@@ -99,6 +103,14 @@ impl Pending {
     pub fn is_due(&self) -> bool {
         self.due.is_none()
     }
+
+    /// Whether the batch was refused in the place of a shard that is away.
+    pub fn is_unsent(&self) -> bool {
+        match &self.due {
+            Some(due) => matches!(due, Due::There(Asked::Unsent)),
+            None => matches!(self.answer.error, AWAY | ErrorCode::NotEnoughReplicas),
+        }
+    }
 }
 
 impl From<PartitionAnswer> for Pending {
@@ -127,14 +139,6 @@ impl Future for Pending {
         *due = None;
         Poll::Ready(())
     }
-}
-
-/// A producer that the log doesn't know may begin at any sequence. If its first batch was refused
-/// while this shard was away, taking the second would put the first out of order for good.
-fn may_overtake(node: &Node, partition: &Partition, header: &BatchHeader) -> bool {
-    0 < header.base_sequence.0
-        && partition.standing(header.producer_id).is_none()
-        && node.peers.was_away_lately()
 }
 
 fn timed_out(index: i32) -> PartitionAnswer {

@@ -96,6 +96,11 @@ impl PlainDisk {
         duplicate.map_err(|errno| errors::classify(errno.raw_os_error()))
     }
 
+    /// The descriptor of an open file itself, which costs no further one.
+    pub fn share(&self, file: FileId) -> Option<Arc<OwnedFd>> {
+        self.files.get(&file).cloned()
+    }
+
     /// How many files are open.
     pub fn files_open(&self) -> usize {
         self.files.len()

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use crate::net::sendfile;
 use crate::net::transport::Transport;
 use crate::ring::SendError;
 use crate::shard::edge::Socket;
@@ -150,7 +151,7 @@ pub async fn send(
                 if slice.is_spliced() && !transport.is_encrypted() {
                     send_gathered(transport, std::mem::take(&mut gathered), true).await?;
                     bytes = 0;
-                    if splice(&transport.socket, &slice).await? {
+                    if splice(&transport.socket, &slice, &progress).await? {
                         progress();
                         continue;
                     }
@@ -181,9 +182,16 @@ pub async fn send(
 }
 
 /// `false` when the engine can't splice now, and nothing was sent.
-async fn splice(socket: &Socket, slice: &ReadSlice) -> Result<bool, AnswerError> {
-    let Some(sent) = slice.core.send_slice(slice, socket.descriptor()) else { return Ok(false) };
-    sent.await.expect("the engine answers every splice")?;
+async fn splice(
+    socket: &Socket,
+    slice: &ReadSlice,
+    progress: impl Fn(),
+) -> Result<bool, AnswerError> {
+    match slice.core.send_slice(slice, socket.descriptor()) {
+        Some(sent) => sent.await.expect("the engine answers every splice")?,
+        None if sendfile::send(socket, slice, progress).await? => {}
+        None => return Ok(false),
+    }
     slice.core.stats.slices_spliced.add(1);
     slice.count_sent();
     Ok(true)

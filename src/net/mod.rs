@@ -20,6 +20,8 @@ mod frames;
 
 mod answer;
 
+mod sendfile;
+
 mod info;
 
 mod connection;

@@ -37,7 +37,7 @@ const EDGE_CQ_ENTRIES: u32 = 8 * EDGE_ENTRIES;
 
 /// Answers up to this size leave at once: an entry of the ring would wait until the thread has
 /// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
-const SEND_NOW_BYTES_MAX: usize = 32 << 10;
+const SEND_NOW_BYTES_MAX: usize = 160 << 10;
 
 thread_local! {
     /// The face of the runtime that this thread is in.
@@ -265,20 +265,21 @@ impl Socket {
         };
     }
 
-    async fn writable(&self) -> io::Result<()> {
-        wait(&self.descriptor, Interest::WRITABLE).await
+    /// Waits until the socket has room again.
+    pub(crate) async fn writable(&self) -> io::Result<()> {
+        wait(self.descriptor.clone(), Interest::WRITABLE).await
     }
 }
 
 /// Waits by epoll for the rare cases that no ring waits for.
-async fn wait(descriptor: &OwnedFd, interest: Interest) -> io::Result<()> {
-    let watched = watch(descriptor.try_clone()?)?;
+async fn wait(descriptor: impl AsRawFd, interest: Interest) -> io::Result<()> {
+    let watched = watch(descriptor)?;
     let mut guard = watched.ready(interest).await?;
     guard.clear_ready_matching(Ready::ALL);
     Ok(())
 }
 
-/// Has the runtime's epoll watch a descriptor.
+/// Has the runtime's epoll watch a descriptor that is owned, alone or shared.
 ///
 /// # Errors
 /// As `epoll_ctl(2)`.
@@ -286,7 +287,7 @@ async fn wait(descriptor: &OwnedFd, interest: Interest) -> io::Result<()> {
     deprecated,
     reason = "its successor is for types that may lend a closed descriptor; OwnedFd never does"
 )]
-pub fn watch(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
     AsyncFd::new(descriptor)
 }
 
@@ -314,7 +315,7 @@ async fn receive_by_ring(
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if is_would_block(&error) => {
                 let waited = match crate::ring::duplicate(stream.as_raw_fd()) {
-                    Ok(descriptor) => wait(&descriptor, Interest::READABLE).await,
+                    Ok(descriptor) => wait(descriptor, Interest::READABLE).await,
                     Err(error) => Err(error),
                 };
                 if let Err(error) = waited {

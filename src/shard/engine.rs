@@ -45,7 +45,7 @@ pub struct EngineOptions {
     pub kind: EngineKind,
     /// How the ring is set up; unused by plain files.
     pub ring: RingOptions,
-    /// Slices of at least this many bytes travel by splice (ring engine only).
+    /// Slices of at least this many bytes travel by splice; with plain files, by `sendfile`.
     pub splice_bytes_min: ByteCount,
     /// How often retention looks (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
@@ -126,7 +126,7 @@ pub struct Engine {
 
 pub(crate) struct Core {
     pub options: EngineOptions,
-    storage: RefCell<Reopening<Storage>>,
+    pub(super) storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
     partitions: RefCell<HashMap<u32, Rc<PartitionCell>>>,
     numbers: Cell<u32>,

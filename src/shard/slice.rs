@@ -18,7 +18,7 @@ use crate::shard::engine::{Core, Engine};
 use crate::shard::lent;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::ReadError;
-use crate::shard::storage::EngineKind;
+use crate::shard::storage::{EngineKind, Storage};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
@@ -43,6 +43,12 @@ pub(crate) struct LentSlice {
     sent: Arc<AtomicU64>,
     at: Position,
     length: ByteCount,
+}
+
+/// A slice's file, which is not parked meanwhile.
+pub(crate) struct HeldFile<'a> {
+    slice: &'a ReadSlice,
+    pub descriptor: Arc<OwnedFd>,
 }
 
 /// The files that a shard has lent: all who read one share its descriptor.
@@ -121,9 +127,22 @@ impl ReadSlice {
         self.length < self.core.options.splice_bytes_min
     }
 
-    /// Whether it goes to a socket by splice. A lent one does at any size: a read may be slow.
+    /// Whether it goes to a socket by splice. On a ring a lent one does at any size: a read may be
+    /// slow.
     pub(crate) fn is_spliced(&self) -> bool {
-        self.core.options.kind == EngineKind::Ring && (self.pin().is_none() || !self.is_small())
+        !self.is_small() || (self.core.options.kind == EngineKind::Ring && self.pin().is_none())
+    }
+
+    /// Its file, for system calls that may wait for the device: `None` on a ring, and for want of
+    /// room for open files.
+    pub(crate) fn hold(&self) -> Option<HeldFile<'_>> {
+        let mut storage = self.core.storage.borrow_mut();
+        let Storage::Plain(plain) = storage.below() else { return None };
+        let descriptor = match &self.origin {
+            Origin::Own(pin) => plain.share(pin.file).filter(|_| storage.hold(pin.file))?,
+            Origin::Lent(file, _) => file.clone(),
+        };
+        Some(HeldFile { slice: self, descriptor })
     }
 
     /// The file as a splice names it.
@@ -158,6 +177,14 @@ impl ReadSlice {
         let file = self.core.loan_of(self.pin()?.file, files_max)?;
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
         Some(LentSlice { file, sent, at: self.at, length: self.length })
+    }
+}
+
+impl Drop for HeldFile<'_> {
+    fn drop(&mut self) {
+        if let Some(pin) = self.slice.pin() {
+            self.slice.core.storage.borrow_mut().release(pin.file);
+        }
     }
 }
 

@@ -165,7 +165,7 @@ fn four_shards_answer_a_fetch_as_one_does() {
             let [one, other] = [&found, &expected].map(|it| counts(&it.responses[0].partitions));
             assert!(found == expected, "{engine}: {one:?}, not {other:?}, for {request:?}");
         }
-        assert_eq!(broker.count("slices_spliced") != 0, engine == "uring");
+        assert!(0 < broker.count("slices_spliced"));
     }
 }
 
@@ -323,13 +323,15 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
         client.post(&fetch_all([(other, 0), (own, 0)], 1000), FETCH).expect("sent");
         assert_eq!(Vec::from_iter(fetched(client).iter().map(|it| it.error_code)), [NOT_LEADER, 0]);
     }
+    let [first, second] = [0, 1].map(|at| batch::sequenced((0, 0), at, &[at.to_string()]));
+    assert_eq!(client.produce(TOPIC, other, first.clone()).error_code, TIMED_OUT);
     client.accepted(TOPIC, own, batch::of(&["goes on"]));
     wait::until("it is back", || client.list_offset(TOPIC, other, -1) == (0, 1));
     assert_eq!(client.accepted(TOPIC, other, batch::of(&["again"])), 1);
-    // The first may have been refused a moment ago, with the second on its way.
-    let [first, second] = [0, 1].map(|at| batch::sequenced((0, 0), at, &[at.to_string()]));
+    // The second was on its way when the first was refused. Other producers may begin anywhere.
+    assert_eq!(client.accepted(TOPIC, other, batch::sequenced((1, 0), 7, &["resumes".into()])), 2);
     assert_eq!(client.produce(TOPIC, other, second.clone()).error_code, TIMED_OUT);
-    assert_eq!([first, second].map(|it| client.accepted(TOPIC, other, it)), [2, 3]);
+    assert_eq!([first, second].map(|it| client.accepted(TOPIC, other, it)), [3, 4]);
     assert!([0, TIMED_OUT].contains(&creation.join().expect("it is answered")));
     client.create("late", 1, &[]);
     server.stop().expect("in order");

@@ -1,0 +1,39 @@
+//! Large slices of the plain-file engine, from file to socket without a copy.
+
+use std::io;
+
+use rustix::io::Errno;
+
+use crate::net::answer::AnswerError;
+use crate::shard::ReadSlice;
+use crate::shard::edge::{self, Socket};
+use crate::units::usize_of;
+
+/// Other connections get their turn before each call: a cold file holds the shard while it is read.
+const CALL_BYTES_MAX: u64 = 2 << 20;
+
+/// `false` when the slice has to be copied, and nothing was sent.
+pub(super) async fn send(
+    socket: &Socket,
+    slice: &ReadSlice,
+    progress: impl Fn(),
+) -> Result<bool, AnswerError> {
+    let Some(file) = slice.hold() else { return Ok(false) };
+    let (mut at, end) = (slice.at.0, (slice.at + slice.length).0);
+    while at < end {
+        edge::give_way().await;
+        let count = usize_of((end - at).min(CALL_BYTES_MAX));
+        match rustix::fs::sendfile(socket, &file.descriptor, Some(&mut at), count) {
+            Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(Errno::AGAIN) => {
+                progress();
+                socket.writable().await?;
+            }
+            // The file system can't splice, or a filter forbids the call.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::PERM) if at == slice.at.0 => return Ok(false),
+            Err(errno) => return Err(io::Error::from(errno).into()),
+        }
+    }
+    Ok(true)
+}

@@ -430,9 +430,9 @@ impl RingDisk {
 }
 
 impl Disk for RingDisk {
-    fn submit(&mut self, plan: Plan) {
+    fn submit(&mut self, mut plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        if self.prepare_inline(&plan) {
+        if self.read_inline(&mut plan) || self.prepare_inline(&plan) {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {
             let index = self.slots.insert(plan);

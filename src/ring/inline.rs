@@ -1,13 +1,19 @@
-//! Appends that the ring's own thread writes.
+//! Appends and warm reads that the ring's own thread carries out.
 //!
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
-//! worker: two switches of threads, for a copy of a few microseconds. There, a plan that only
-//! appends is written by system call. A plan with a sync stays a chain, since it needs a worker
-//! anyway. The price: while the kernel holds writers back, the whole shard waits.
+//! worker: two switches of threads, for a copy of a few microseconds. XFS does so whenever a file's
+//! time changes, which with many partitions is nearly always. There, a plan that only appends is
+//! written by system call. A plan with a sync stays a chain, since it needs a worker anyway. The
+//! price: while the kernel holds writers back, the whole shard waits.
+//!
+//! The same descriptors serve reads that the page cache can answer; only the others enter the ring.
 
 use std::collections::{HashMap, VecDeque};
+use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+
+use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
@@ -15,9 +21,9 @@ use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, er
 use crate::ring::disk::RingDisk;
 use crate::ring::probe;
 
-/// ext2 to ext4, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine or
-/// process, as it may on NFS and FUSE.
-const LOCAL_FILE_SYSTEMS: [u32; 4] = [0xef53, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
+/// ext2 to ext4, XFS, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine
+/// or process, as it may on NFS and FUSE.
+const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
 
 /// Who carries out appends that need no sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,8 +49,7 @@ impl Writes {
         let is_local =
             file_system_type(directory).is_some_and(|it| LOCAL_FILE_SYSTEMS.contains(&it));
         // A full disk refuses the probe, and is no reason to be slow until the next start.
-        let is_punted =
-            || probe::punting(directory).ok().is_none_or(|it| it == probe::Punting::Always);
+        let is_punted = || probe::punting(directory) != Ok(probe::Punting::Never);
         if is_local && is_punted() { Writes::Inline } else { Writes::Chains }
     }
 }
@@ -81,7 +86,12 @@ impl RingDisk {
             _ => None,
         };
         if plan.tag.lane == Lane::Append && plan.steps.iter().all(|it| written(it).is_some()) {
-            return plan.steps.iter().filter_map(written).all(|it| self.obtain_descriptor(it));
+            let most = self.inline.descriptors_max;
+            return plan
+                .steps
+                .iter()
+                .filter_map(written)
+                .all(|it| self.obtain_descriptor(it, most));
         }
         for step in &plan.steps {
             if let Step::Close { file } = step {
@@ -93,11 +103,29 @@ impl RingDisk {
         false
     }
 
-    fn obtain_descriptor(&mut self, file: FileId) -> bool {
+    /// Whether the plan is a fetch's read and has been carried out, without waiting. Its outcome is
+    /// left to [`RingDisk::run_inline`]: one that is there before costs an entry to wake the ring.
+    pub(super) fn read_inline(&mut self, plan: &mut Plan) -> bool {
+        let (Lane::Read, [Step::Read { file, at, bytes }]) = (plan.tag.lane, &mut plan.steps[..])
+        else {
+            return false;
+        };
+        // Sealed segments must leave descriptors for appends.
+        let most = self.inline.descriptors_max / 2;
+        if most == 0 || !self.obtain_descriptor(*file, most) {
+            return false;
+        }
+        let (descriptor, length) = (self.descriptor_of(*file).expect("obtained"), bytes.len());
+        // A real error comes again in the ring.
+        preadv2(descriptor, &mut [IoSliceMut::new(bytes)], at.0, ReadWriteFlags::NOWAIT)
+            == Ok(length)
+    }
+
+    fn obtain_descriptor(&mut self, file: FileId, most: usize) -> bool {
         if self.descriptor_of(file).is_some() {
             return true;
         }
-        self.inline.descriptors.len() < self.inline.descriptors_max
+        self.inline.descriptors.len() < most
             && self.lend(file).map(|it| self.inline.descriptors.insert(file, it)).is_ok()
     }
 
@@ -108,8 +136,12 @@ impl RingDisk {
     /// Runs the plans that wait for it, each to its end.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
-            let result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
-            self.counters.inline_plans += 1;
+            // A read was carried out when it came.
+            let mut result = Ok(());
+            if plan.tag.lane == Lane::Append {
+                result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
+                self.counters.inline_plans += 1;
+            }
             self.finished.push_back(Finished { plan, result });
         }
     }

@@ -137,8 +137,23 @@ fn pipelined_batches_share_plans_syncs_and_system_calls() {
 }
 
 #[test]
+fn a_small_warm_fetch_does_not_enter_the_ring() {
+    let (broker, mut client) = started_with("uring", &["--set", "uringlog.ring.writes=inline"]);
+    let mut fetch = || assert_eq!(batch::consume(&mut client, "topic", 0, 0).len(), 1);
+    // The first read of a file asks the ring for a descriptor.
+    fetch();
+    assert_eq!(Costs::of(&broker, &mut fetch).get("ring_sqes"), 0);
+}
+
+#[test]
 fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
-    let broker = Launch::new("uring").start();
+    check_spliced("uring", 2);
+    check_spliced("plain-file", 0);
+}
+
+/// `hops` are the entries of the ring that one answer takes at the least.
+fn check_spliced(engine: &str, hops: u64) {
+    let broker = Launch::new(engine).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     let sent = batch::large(1, 1 << 20);
@@ -161,5 +176,5 @@ fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
     let [spliced, copied, splices] = counts();
     assert_eq!(spliced - before[0], 10, "every answer's records are one slice, spliced");
     assert_eq!(copied, before[1], "nothing was read and sent");
-    assert!(20 <= splices - before[2], "two hops each at the least");
+    assert!(10 * hops <= splices - before[2]);
 }

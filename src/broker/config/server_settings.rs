@@ -506,8 +506,8 @@ const BROKER: &[Setting] = &[
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
         "Who writes appends that need no sync: the shard's thread (inline) or its ring (chains). \
-         auto: inline on local file systems that hand every ring write to a kernel worker, as ext4 \
-         does. With chains a shard goes on answering while the kernel holds writers back.",
+         auto: inline on local file systems that hand ring writes to kernel workers, as ext4 and \
+         XFS do. With chains a shard goes on answering while the kernel holds writers back.",
     ),
     of(
         "uringlog.pipes.max",

@@ -21,6 +21,7 @@ mod kept_files;
 mod kills;
 mod large;
 mod losses;
+mod many_partitions;
 mod monitoring;
 mod no_io_uring;
 mod old_formats;

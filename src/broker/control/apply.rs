@@ -1,5 +1,5 @@
-//! How a shard follows the image: new partitions are made before clients see a topic, and
-//! retired after they no longer do.
+//! How a shard follows the image: new partitions are made before clients see a topic, up to
+//! [`MADE_FIRST_MAX`], and retired after they no longer do.
 
 use std::cell::LazyCell;
 use std::collections::{HashSet, VecDeque};
@@ -19,6 +19,10 @@ use crate::disk::Place;
 use crate::log::LogConfig;
 use crate::shard::{Inbox, Partition, edge};
 use crate::units::{Offset, PartitionId, TopicId};
+
+/// New partitions of one change that its answer waits for. Each takes five syncs; the others are
+/// made behind the answer, as Kafka makes all, and whoever asks for one has it made next.
+const MADE_FIRST_MAX: usize = 256;
 
 /// Carries out the orders of a shard until its senders are gone; `stop` ends its network side.
 pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>) {
@@ -99,17 +103,24 @@ impl Node {
 
     /// Makes the partitions that are new in the image. Those of the first image are only noted.
     async fn prepare(&self, image: Arc<Image>) -> Applied {
-        let (before, mut new) = (self.image(), HashSet::new());
+        let (before, mut first, mut others) = (self.image(), HashSet::new(), HashSet::new());
+        // Of all shards, so that they agree.
+        let mut new_count = 0;
         self.openings.follow(&image);
         self.follow_settings(&before, &image);
         self.tell_listeners(&before, &image).await;
         for topic in image.topics() {
             // A topic that didn't change has nothing to open.
-            if before.topic_by_id(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+            let known = before.topic_by_id(topic.id);
+            if known.is_some_and(|known| Arc::ptr_eq(known, topic)) {
                 continue;
             }
             let config = LazyCell::new(|| self.config_of(topic));
-            for partition in topic.partitions().filter(|number| self.owns(topic.id, *number)) {
+            for partition in topic.partitions() {
+                new_count += usize::from(known.and_then(|it| it.leader_epoch(partition)).is_none());
+                if !self.owns(topic.id, partition) {
+                    continue;
+                }
                 match self.open_partition(topic.id, partition) {
                     Some(open) => {
                         if open.config() != *config {
@@ -124,7 +135,10 @@ impl Node {
                     }
                     None if !self.is_pending(topic.id, partition) => {
                         self.expect(topic, partition);
-                        new.insert((topic.id, partition));
+                        let is_first =
+                            new_count <= MADE_FIRST_MAX || self.is_urgent(topic, partition);
+                        if is_first { &mut first } else { &mut others }
+                            .insert((topic.id, partition));
                     }
                     None => {}
                 }
@@ -135,9 +149,17 @@ impl Node {
             // have to hear of a deletion.
             let deletes = before.topics().any(|topic| image.topic_by_id(topic.id).is_none());
             let is_concerned = |id| image.topic_by_id(id).is_none_or(|it| it.name.is_internal());
-            self.openings.finish(|id| new.contains(&id) || (deletes && is_concerned(id.0))).await;
+            self.openings.finish(|id| deletes && is_concerned(id.0)).await;
+            self.openings.make(first, others).await;
         }
         self.openings.applied.take()
+    }
+
+    /// Whether a new partition is waited for wherever it stands. Records that lie in its place keep
+    /// the controller from taking the topic back, if it hears of them.
+    fn is_urgent(&self, topic: &Topic, partition: PartitionId) -> bool {
+        let place = || self.shared.directory.join(format!("{}-{partition}", topic.name));
+        !self.is_serving() || topic.name.is_internal() || place().symlink_metadata().is_ok()
     }
 
     /// Shows the image, and retires the partitions that it lacks.

@@ -4,7 +4,7 @@
 //! stop they lie dormant until retention or the cleaner would first look at them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,7 +56,7 @@ pub struct Openings {
     images: RefCell<Option<(Arc<Image>, Arc<Image>)>>,
     /// What became of new partitions, for the controller.
     pub(super) applied: RefCell<Applied>,
-    /// Old partitions whose leader epoch the metadata has yet to learn.
+    /// Unattended partitions whose leader epoch the metadata has yet to learn.
     raised: RefCell<Vec<Raised>>,
     has_raised: Notify,
 }
@@ -66,6 +66,9 @@ struct Pending {
     is_begun: bool,
     /// Whether the broker is not ready without it.
     is_awaited: bool,
+    /// The topic of a new partition that the controller no longer waits for; it may be deleted
+    /// before the partition is made.
+    unattended: Option<Arc<Topic>>,
     asked: Option<Instant>,
     waiters: Vec<Waiter>,
 }
@@ -144,10 +147,24 @@ impl Openings {
         self.finish_if(|id, _| is_wanted(id)).await;
     }
 
-    /// At a stop: waits for those that have begun, and counts the others.
+    /// Has new partitions made, and waits for the `first`. The others follow unattended, unless one
+    /// has failed by then: the controller takes back only what it hears of.
+    pub(super) async fn make(&self, first: HashSet<Id>, others: HashSet<Id>) {
+        self.finish(|id| first.contains(&id)).await;
+        if !self.applied.borrow().failed.is_empty() {
+            return self.finish(|id| others.contains(&id)).await;
+        }
+        let (_, image) = self.images();
+        for (id, it) in self.pending.borrow_mut().iter_mut().filter(|it| others.contains(it.0)) {
+            it.unattended = image.topic_by_id(id.0).cloned();
+            self.enqueue(Urge::Due, *id);
+        }
+    }
+
+    /// At a stop: waits for those that have begun or have no folder yet, and counts the others.
     pub(super) async fn drain(&self) -> usize {
         self.queues.take();
-        self.finish_if(|_, pending| pending.is_begun).await;
+        self.finish_if(|_, it| it.is_begun || it.unattended.is_some()).await;
         self.pending.borrow().len()
     }
 
@@ -279,9 +296,12 @@ impl Node {
 async fn open(node: Rc<Node>, id @ (topic_id, number): Id) {
     let (openings, (first, newest)) = (&node.openings, node.openings.images());
     let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
-    let topic = newest.topic_by_id(topic_id).or(old).expect("a new one is waited for");
+    let unattended = openings.pending.borrow()[&id].unattended.clone();
+    let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
+    let topic = topic.expect("the controller waits for the others");
     let brought = node.bring((topic, number), old.is_some()).await;
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
+    let is_attended = old.is_none() && pending.unattended.is_none();
     let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
     match brought {
         Ok((partition, report)) => {
@@ -292,15 +312,15 @@ async fn open(node: Rc<Node>, id @ (topic_id, number): Id) {
         Err(Missed::Stopped) => drop(openings.pending.borrow_mut().insert(id, Pending::default())),
         Err(Missed::Failed(reason)) => {
             node.note_opening(&key, Some(&reason));
-            match old {
-                Some(_) => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
-                None => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
+            match is_attended {
+                false => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
+                true => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
             }
         }
     }
-    match (raised, old) {
-        (Some(epoch), None) => openings.applied.borrow_mut().epochs.push((topic_id, number, epoch)),
-        (Some(epoch), Some(_)) => {
+    match (raised, is_attended) {
+        (Some(epoch), true) => openings.applied.borrow_mut().epochs.push((topic_id, number, epoch)),
+        (Some(epoch), false) => {
             let opened = pending.is_awaited.then_some(opened);
             openings.raised.borrow_mut().push(Raised { id, epoch, opened });
             openings.has_raised.notify_one();

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use super::report::OpenError;
 use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
-use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Place, Plan, PlanTag, Step};
+use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, PlanTag, Step};
 use crate::log::housekeeping::replace_steps;
 use crate::units::{ByteCount, Position, usize_of};
 
@@ -23,13 +23,23 @@ pub(in crate::log) struct Files<'a> {
     pub open: Vec<FileId>,
     /// Whether a sync has failed: what the page cache holds may never reach the device.
     pub has_failed_sync: bool,
+    /// How many plans of [`Files::start`] are under way, and those that are over.
+    started: (usize, Vec<Finished>),
 }
 
 impl<'a> Files<'a> {
     /// No file is open yet. `owner` is a number that nobody else has on this disk.
     pub fn new(disk: &'a mut dyn Disk, directory: Arc<Path>, owner: u32) -> Files<'a> {
         let open = Vec::new();
-        Files { disk, directory, owner, count: 0, open, has_failed_sync: false }
+        Files {
+            disk,
+            directory,
+            owner,
+            count: 0,
+            open,
+            has_failed_sync: false,
+            started: (0, Vec::new()),
+        }
     }
 }
 
@@ -47,7 +57,7 @@ impl Files<'_> {
     /// Runs steps to their end.
     pub fn run(&mut self, steps: Steps) -> Result<Plan, OpenError> {
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number: 0 };
-        let finished = self.disk.run(Plan { tag, steps });
+        let finished = self.run_beside_started(Plan { tag, steps });
         let done = finished.result.map_or_else(|it| it.step, |()| finished.plan.steps.len());
         for step in &finished.plan.steps[..done] {
             match step {
@@ -64,6 +74,40 @@ impl Files<'_> {
                 let what = describe(step);
                 Err(OpenError::Disk { what, error: failure.error })
             }
+        }
+    }
+
+    /// Begins a step that opens and closes nothing, and that others need not wait for. `number` is
+    /// not 0.
+    pub fn start(&mut self, number: u64, step: Step) {
+        assert!(number != 0, "that is the number of the plans that are waited for");
+        let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number };
+        self.disk.submit(Plan { tag, steps: Steps::from_iter([step]) });
+        self.started.0 += 1;
+    }
+
+    /// The outcomes of all that were started.
+    pub fn finish_started(&mut self) -> Vec<Finished> {
+        let (under_way, mut over) = std::mem::take(&mut self.started);
+        self.disk.enter();
+        over.extend((0..under_way).map(|_| self.disk.reap(true).expect("each has a plan")));
+        over
+    }
+
+    fn run_beside_started(&mut self, plan: Plan) -> Finished {
+        if self.started.0 == 0 {
+            return self.disk.run(plan);
+        }
+        let tag = plan.tag;
+        self.disk.submit(plan);
+        self.disk.enter();
+        loop {
+            let finished = self.disk.reap(true).expect("a plan was just submitted");
+            if finished.plan.tag == tag {
+                return finished;
+            }
+            self.started.0 -= 1;
+            self.started.1.push(finished);
         }
     }
 
@@ -180,6 +224,7 @@ impl Files<'_> {
 
     /// Closes everything; for when recovery fails. A disk that is gone can't do that either.
     pub fn abandon(&mut self) {
+        self.finish_started();
         for file in std::mem::take(&mut self.open) {
             let _ = self.close(file);
         }

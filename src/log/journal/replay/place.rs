@@ -7,8 +7,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::Replayed;
-use crate::disk::plan::Steps;
-use crate::disk::{FileId, Finished, Lane, Plan, PlanTag, Step};
+use crate::disk::{FileId, Finished, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::journal::Data;
 use crate::format::names::{FileKind, SegmentFile};
@@ -20,8 +19,8 @@ use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Longest piece that is read and written at a time, but for a single entry.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
-/// How many files are written before they are synced.
-const OPEN_LOGS_MAX: usize = 256;
+/// How many files are written before they are synced; as many again are being synced meanwhile.
+const OPEN_LOGS_MAX: usize = 128;
 
 /// A partition's directory.
 pub(super) struct Partition {
@@ -41,26 +40,34 @@ pub(super) struct Written {
     /// Whose entries they have.
     journal: PathBuf,
     logs: Vec<OpenLog>,
+    syncing: Vec<OpenLog>,
 }
 
 impl Written {
     pub fn new(journal: PathBuf) -> Written {
-        Written { journal, logs: Vec::new() }
+        Written { journal, logs: Vec::new(), syncing: Vec::new() }
     }
 
+    /// Everything is durable afterwards.
     pub fn sync(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
+        self.start_syncs(files)?;
+        self.finish_syncs(files)
+    }
+
+    fn start_syncs(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
+        self.finish_syncs(files)?;
         // All at once: a disk that runs them side by side shares the device's flushes.
-        let logs = std::mem::take(&mut self.logs);
-        for (number, log) in (0..).zip(&logs) {
-            let tag = PlanTag { owner: files.owner, lane: Lane::Housekeeping, number };
-            files
-                .disk
-                .submit(Plan { tag, steps: Steps::from_iter([Step::Sync { file: log.file }]) });
+        self.syncing = std::mem::take(&mut self.logs);
+        for (number, log) in (1..).zip(&self.syncing) {
+            files.start(number, Step::Sync { file: log.file });
         }
-        files.disk.enter();
-        let over = logs.iter().map(|_| files.disk.reap(true).expect("each has a plan"));
-        for Finished { plan, result } in Vec::from_iter(over) {
-            let log = &logs[usize_of(plan.tag.number)];
+        Ok(())
+    }
+
+    fn finish_syncs(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
+        let logs = std::mem::take(&mut self.syncing);
+        for Finished { plan, result } in files.finish_started() {
+            let log = &logs[usize_of(plan.tag.number - 1)];
             let synced = result
                 .map_err(|it| OpenError::Disk { what: "sync a file".to_owned(), error: it.error });
             let closed = synced.and_then(|()| files.close(log.file));
@@ -110,7 +117,7 @@ impl Partition {
         let put = self.put_all(files, entries, (report, &written.journal));
         files.directory = root;
         written.logs.extend(put?);
-        if written.logs.len() < OPEN_LOGS_MAX { Ok(()) } else { written.sync(files) }
+        if written.logs.len() < OPEN_LOGS_MAX { Ok(()) } else { written.start_syncs(files) }
     }
 
     fn put_all(

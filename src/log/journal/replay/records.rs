@@ -2,17 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
-
 use crate::format::journal::{
     BLOCK_BYTES, Data, Entry, PartitionName, RECORDS_START, Record, Superblock, Void, file_name,
 };
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
-use crate::units::{ByteCount, Position, u64_of, usize_of};
-
-/// How much of a journal is read at a time.
-const READ_BYTES: u64 = 1 << 20;
+use crate::units::{ByteCount, u64_of, usize_of};
 
 /// A journal in memory.
 pub(super) struct Loaded {
@@ -42,16 +37,7 @@ pub(super) fn load(
 ) -> Result<Loaded, OpenError> {
     let name = file_name(superblock.shard);
     let wanted = superblock.length.0.min(length.0);
-    let file = files.open(&name)?;
-    let mut bytes = Vec::with_capacity(usize_of(wanted));
-    let mut part = BytesMut::new();
-    while u64_of(bytes.len()) < wanted {
-        let at = u64_of(bytes.len());
-        part.resize(usize_of((wanted - at).min(READ_BYTES)), 0);
-        part = files.read(file, Position(at), part)?;
-        bytes.extend_from_slice(&part);
-    }
-    files.close(file)?;
+    let bytes = files.read_range(&name, 0, wanted)?.into();
     let is_cut = length < superblock.length;
     Ok(Loaded { name, superblock, bytes, is_cut })
 }
@@ -122,7 +108,7 @@ mod tests {
     use super::*;
     use crate::format::journal::{Generation, RecordBuilder, RecordHeader};
     use crate::format::properties::DirectoryId;
-    use crate::units::{LeaderEpoch, Offset, PartitionId, TopicId};
+    use crate::units::{LeaderEpoch, Offset, PartitionId, Position, TopicId};
 
     const GENERATION: Generation = Generation { number: 3, nonce: 7 };
     const FIRST_SEQUENCE: u64 = 20;

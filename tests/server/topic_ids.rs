@@ -87,3 +87,20 @@ fn the_id_of_a_deleted_topic_is_unknown_though_its_name_is_there_again() {
         assert_eq!(client.end("topic", 0), 1);
     }
 }
+
+#[test]
+fn a_request_that_names_a_topic_twice_is_invalid_whether_it_exists_or_not() {
+    const INVALID_REQUEST: i16 = 42;
+    let broker = Launch::new("uring").start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    let named = |name| {
+        let name = kafka_protocol::messages::TopicName(crate::support::client::text(name));
+        DeleteTopicState::default().with_name(Some(name))
+    };
+    let topics = ["topic", "missing", "topic", "missing"].map(named);
+    let request = DeleteTopicsRequest::default().with_topics(topics.into());
+    let answers = client.call(&request, DELETE_BY_ID).responses;
+    assert_eq!(Vec::from_iter(answers.iter().map(|it| it.error_code)), [INVALID_REQUEST; 4]);
+    assert_eq!(client.end("topic", 0), 0);
+}

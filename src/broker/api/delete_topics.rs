@@ -3,6 +3,10 @@
 //! The answer leaves when the topic is gone from the metadata log and its directories have their
 //! `-delete` names; the files follow after `file.delete.delay.ms`.
 
+use std::collections::HashMap;
+use std::hash::Hash;
+
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{
     DeletableTopicResult, DeleteTopicsResponse,
@@ -31,8 +35,12 @@ pub async fn answer(
     node.served().await;
     let mut wanted = wanted(request, version);
     let image = node.image();
-    let mut found: Vec<_> =
-        wanted.iter_mut().map(|state| deletable(&image, caller, state)).collect();
+    let times = times(wanted.iter().map(key_of));
+    let mut found = Vec::from_iter(wanted.iter_mut().map(|state| match times[&key_of(state)] {
+        1 => deletable(&image, caller, state),
+        // Whether it exists or not, and whoever asks.
+        _ => Err(repeated()),
+    }));
     refuse_repeated(&mut found);
     let ids = found.iter().filter_map(|found| found.as_ref().ok()).map(|topic| topic.id);
     let mut outcomes = node.delete_topics(ids.collect()).await.into_iter();
@@ -108,20 +116,28 @@ fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
 
 type Wanted = Result<std::sync::Arc<Topic>, Refusal>;
 
-/// A topic that a request names more than once is not deleted, as in Kafka.
+/// A topic that a request names by its name and by its id is not deleted, as in Kafka.
 fn refuse_repeated(found: &mut [Wanted]) {
-    let mut times = std::collections::HashMap::new();
-    for topic in found.iter().flatten() {
-        *times.entry(topic.id).or_insert(0) += 1;
-    }
+    let times = times(found.iter().flatten().map(|topic| topic.id));
     for wanted in found {
         if wanted.as_ref().is_ok_and(|topic| 1 < times[&topic.id]) {
-            *wanted = Err(Refusal::new(
-                ErrorCode::InvalidRequest,
-                "the request names the topic more than once",
-            ));
+            *wanted = Err(repeated());
         }
     }
+}
+
+fn key_of(state: &DeleteTopicState) -> (Option<TopicName>, Uuid) {
+    (state.name.clone(), state.topic_id)
+}
+
+fn times<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMap<K, usize> {
+    let mut times = HashMap::new();
+    keys.for_each(|key| *times.entry(key).or_default() += 1);
+    times
+}
+
+fn repeated() -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, "the request names the topic more than once")
 }
 
 #[cfg(test)]

@@ -83,6 +83,25 @@ fn the_ring_meets_the_best_alternative_of_each_file_system() {
 }
 
 #[test]
+fn every_point_of_the_grid_is_held_against_plain_files() {
+    let mut all = Vec::new();
+    for (records, ours) in [(1, 200), (10, 96), (100, 50)] {
+        for (engine, value) in [("uring", ours), ("plain-file", 100)] {
+            all.extend((0..5).map(|round| {
+                json!({"experiment": "end-to-end", "engine": engine, "tier": "device",
+                    "round": round, "file_system": "xfs", "figure": "maximum_throughput",
+                    "parameters": {"load": "produce", "varied": "batch_records",
+                        "batch_records": records},
+                    "unit": "bytes/s", "better": "higher", "value": value})
+            }));
+        }
+    }
+    let finding =
+        "below 0.97 in 2 of 3 cells; the verdict is against io_uring in 1, and for it in 1";
+    check(&all, &[finding, "produce, 1 record a batch | **2×** ▲", "10 records a batch | 0.96×"]);
+}
+
+#[test]
 fn what_was_not_measured_is_not_judged() {
     check(&[], &["There is no verdict"]);
     let mut all = figures("xfs", 5, 2.0);

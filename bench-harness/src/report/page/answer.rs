@@ -84,6 +84,12 @@ impl<'a> Answer<'a> {
         Some(answer)
     }
 
+    /// The same, judged at another point of its sweep.
+    pub fn at(&self, point: f64) -> Answer<'a> {
+        let (figures, file_systems) = (self.figures.clone(), self.file_systems.clone());
+        Answer { figures, file_systems, point, ..*self }
+    }
+
     /// Chosen for each file system: the best one on one may be far behind on the next.
     fn rival_on(&self, file_system: &str) -> Option<&'static str> {
         let merits = self.question.rivals.iter().filter_map(|rival| {
@@ -195,7 +201,8 @@ impl<'a> Answer<'a> {
     pub fn point_shown(&self, point: f64) -> String {
         let what = self.question.sweep.map_or("", |it| it.1);
         let is_one = point == 1.0 && !what.contains('/');
-        let what = if is_one { what.trim_end_matches('s') } else { what };
+        let what = if is_one { what.replacen("s ", " ", 1) } else { what.to_owned() };
+        let what = if is_one { what.trim_end_matches('s') } else { &what };
         format!("{} {what}", Scale::Plain.shown(point))
     }
 

@@ -2,6 +2,7 @@
 //! stays within 300 lines.
 
 mod answer;
+mod grid;
 mod pictures;
 mod questions;
 mod table;
@@ -65,6 +66,7 @@ pub(super) fn of(
     text += &table::summary(&answers);
     text += &machines(runs);
     text += &table::verdicts(&answers);
+    text += &grid::section(runs);
     if !shown.is_empty() {
         text += "## Pictures\n\n";
     }

@@ -73,6 +73,8 @@ const FETCH: Question = Question {
     conditions: "Over the wire: fetches of up to {fetch_bytes} bytes, {connections} connections.",
     ..DURABLE
 };
+const CACHED_FETCH: Question =
+    Question { work: "Warm fetch, page-cache tier", tier: "page-cache", ..FETCH };
 const JOURNAL: Question = Question {
     work: "Journalled appends",
     experiment: "uring",
@@ -94,7 +96,7 @@ const LINKED: Question = Question {
     ..JOURNAL
 };
 const UNSYNCED: Question = Question {
-    work: "Appends without a sync",
+    work: "Appends without a sync, as chains",
     only: &[("sweep", "sync"), ("sync", "none")],
     rivals: &["serial", "pwrite"],
     ..LINKED
@@ -144,10 +146,28 @@ pub const QUESTIONS: &[Question] = &[
     CACHED.at_rates(Measure::Cpu, "server_cpu_per_gb").drawn("page-cache-cpu"),
     CACHED.cost("maximum_server_cpu_per_gb"),
     FETCH.drawn("device-fetch"),
-    Question { work: "Warm fetch, page-cache tier", tier: "page-cache", ..FETCH }
-        .drawn("page-cache-fetch"),
+    CACHED_FETCH.drawn("page-cache-fetch"),
     ROLLS,
     Question { work: "Page-cache appends with rolls", tier: "page-cache", ..ROLLS },
+];
+
+const PRODUCE_SIZES: &[(&str, &str)] = &[("load", "produce"), ("varied", "batch_records")];
+const PRODUCE_WIDTHS: &[(&str, &str)] = &[("load", "produce"), ("varied", "partitions")];
+const FETCH_SIZES: &[(&str, &str)] = &[("load", "fetch"), ("varied", "batch_records")];
+const FETCH_WIDTHS: &[(&str, &str)] = &[("load", "fetch"), ("varied", "partitions")];
+const SIZES: Option<(&str, &str)> = Some(("batch_records", "records a batch"));
+const WIDTHS: Option<(&str, &str)> = Some(("partitions", "partitions"));
+
+/// Sweeps that are judged at each of their points.
+pub const GRID: &[Question] = &[
+    Question { only: PRODUCE_SIZES, sweep: SIZES, ..DURABLE },
+    Question { only: PRODUCE_WIDTHS, sweep: WIDTHS, ..DURABLE },
+    Question { only: PRODUCE_SIZES, sweep: SIZES, ..CACHED },
+    Question { only: PRODUCE_WIDTHS, sweep: WIDTHS, ..CACHED },
+    Question { only: FETCH_SIZES, sweep: SIZES, ..FETCH },
+    Question { only: FETCH_WIDTHS, sweep: WIDTHS, ..FETCH },
+    Question { only: FETCH_SIZES, sweep: SIZES, ..CACHED_FETCH },
+    Question { only: FETCH_WIDTHS, sweep: WIDTHS, ..CACHED_FETCH },
 ];
 
 impl Question {

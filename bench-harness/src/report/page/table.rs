@@ -109,7 +109,8 @@ fn row(answer: &Answer, all: &[Answer], file_systems: &[&str]) -> Vec<String> {
     cells.map(Option::unwrap_or_default).chain([answer.rounds().to_string()]).collect()
 }
 
-fn ratio(answer: &Answer, file_system: &str) -> Option<String> {
+/// One cell: the median with its verdict, and the range.
+pub fn ratio(answer: &Answer, file_system: &str) -> Option<String> {
     let ratios = answer.ratios(file_system);
     let of = spread(&ratios)?;
     let mut text = match (answer.verdict_on(file_system)?, Scale::Factor.shown(of.median)) {

@@ -1,8 +1,9 @@
 """Kafka's own command line against Kafka and against uringlog: the same commands in the same
 order, and what they print side by side.
 
-The tools are those of one version of Kafka after the other (--tools), each on a new pair of brokers;
-the broker beside ours is 4.3.1. Writes a table (command, outcome with Kafka, outcome with uringlog,
+The tools are those of one version of Kafka after the other (--tools), each on new brokers;
+the broker beside ours is 4.3.1. With several numbers of shards (--shards) each has a server of its own,
+and a command counts as with the one that is furthest from Kafka. Writes a table (command, outcome with Kafka, outcome with uringlog,
 whether they say the same, for each version) to results/cli-tools.md and everything that was printed
 to results/cli-tools/VERSION/; what an earlier run found of groups that --only leaves out stays there.
 What differs from run to run (ids, addresses, times, rates, directories) is replaced by its kind before
@@ -127,6 +128,11 @@ EXPLAINED = [
     ),
     (
         ALL_OF_A_BROKER,
+        r"^\+(?:allow\.everyone\.if\.no\.acl\.found|super\.users)=.*",
+        "Kafka leaves the settings of its authorizer out",
+    ),
+    (
+        ALL_OF_A_BROKER,
         r"^\+(?:journal|uringlog)\..*|^\+group\.consumer\.regex\.refresh\.interval\.ms=600000 .*|"
         r"^\+log\.initial\.task\.delay\.ms=30000 .*",
         "others are ours, or internal ones of Kafka's",
@@ -230,7 +236,7 @@ def normalised(command, text, server):
 
 
 class Side:
-    """One of the two brokers, and the directory of files that the commands name."""
+    """One of the brokers, and the directory of files that the commands name."""
 
     def __init__(self, name, server, files, tools):
         self.name = name
@@ -296,12 +302,16 @@ def line_of(command):
 def explanation(command, outcomes, texts):
     """Why the two differ, when every line that does is as it should be but for what the reasons
     leave out; None otherwise."""
-    line = line_of(command).replace("{broker}", "1")
     if outcomes[0].status != outcomes[1].status:
         return None
     counts = [Counter(text) for text in texts]
     left = [f"-{it}" for it in (counts[0] - counts[1]).elements()]
     right = [f"+{it}" for it in (counts[1] - counts[0]).elements()]
+    return reasons_for(line_of(command), left, right)
+
+
+def reasons_for(line, left, right):
+    line = line.replace("{broker}", "1")
     reasons = []
     for pattern, part, why in EXPLAINED:
         if not re.search(pattern, line):
@@ -345,16 +355,23 @@ def run_all(rows, sides, commands, options):
     pool = ThreadPoolExecutor(len(sides))
     for number, command in numbered(commands):
         outcomes = list(pool.map(lambda side: side.run(command, options.timeout), sides))
-        texts = [
-            normalised(command, outcome.text, side.server)
-            for side, outcome in zip(sides, outcomes)
-        ]
-        same = texts[0] == texts[1] and outcomes[0].status == outcomes[1].status
-        why = None if same else explanation(command, outcomes, texts)
-        rows.append(Row(number, command, outcomes, texts, same, why))
-        line = line_of(command)
-        shown = "same" if same else why or "DIFFERENT"
-        print(f"{number:4} {line[:100]:100} {shown}", flush=True)
+        kafka, *ours = zip(sides, outcomes)
+        row, side = min(
+            ((compared(number, command, kafka, it), it[0]) for it in ours),
+            key=lambda it: (it[0].same, bool(it[0].why)),
+        )
+        rows.append(row)
+        shown = "same" if row.same else row.why or f"DIFFERENT with {side.name}"
+        print(f"{number:4} {line_of(command)[:100]:100} {shown}", flush=True)
+
+
+def compared(number, command, *pair):
+    """Each of the pair is a side and its outcome, Kafka's first."""
+    outcomes = [it._replace(text=it.text.replace(str(side.server.work), "WORK")) for side, it in pair]
+    texts = [normalised(command, it.text, side.server) for side, it in pair]
+    same = texts[0] == texts[1] and outcomes[0].status == outcomes[1].status
+    why = None if same else explanation(command, outcomes, texts)
+    return Row(number, command, outcomes, texts, same, why)
 
 
 def numbered(commands):
@@ -378,16 +395,16 @@ def merge(path, sections, rows):
     path.write_text("".join(sections[head] for head in sorted(sections, key=heads.get)))
 
 
-def write_raw(rows, sides, tools):
+def write_raw(rows, shards, tools):
     directory = RESULTS / "cli-tools" / tools
     directory.mkdir(parents=True, exist_ok=True)
-    for index, side in enumerate(sides):
+    for index, name in enumerate(("kafka", "uringlog")):
         sections = {}
         for number, command, outcomes, *_ in rows:
-            text = outcomes[index].text.replace(str(side.server.work), "WORK").rstrip()
+            text = outcomes[index].text.rstrip()
             head, status = head_of(number, command), outcomes[index].status
             sections[head] = f"{head}\n{text}\n[exit {status}]\n\n"
-        merge(directory / f"{side.name}.txt", sections, rows)
+        merge(directory / f"{name}.txt", sections, rows)
     sections = {}
     for number, command, outcomes, texts, same, _ in rows:
         if same:
@@ -419,7 +436,7 @@ def write_raw(rows, sides, tools):
         ):
             kept.append(it)
     kept.sort(key=lambda it: it["number"])
-    found = {"date": time.strftime("%Y-%m-%d"), "commands": kept}
+    found = {"date": time.strftime("%Y-%m-%d"), "shards": shards, "commands": kept}
     (directory / "outcomes.json").write_text(json.dumps(found, indent=1) + "\n")
 
 
@@ -427,6 +444,20 @@ def kept_outcomes():
     """What was found with each version of the tools, by this run or an earlier one."""
     paths = sorted((RESULTS / "cli-tools").glob("*/outcomes.json"))
     return {path.parent.name: json.loads(path.read_text()) for path in paths}
+
+
+def explain_anew(tools):
+    """A reason that was named after a run needs no further run: the differences are kept."""
+    directory = RESULTS / "cli-tools" / tools
+    found = json.loads((directory / "outcomes.json").read_text())
+    parts = re.split(r"^### (\d+) .*\n", (directory / "differences.txt").read_text(), flags=re.M)
+    differences = dict(zip(map(int, parts[1::2]), parts[2::2]))
+    for it in found["commands"]:
+        text = differences.get(it["number"], "exit:")
+        if not it["same"] and not it["why"] and not text.startswith("exit:"):
+            sides = ([line for line in text.splitlines() if line[:1] == sign] for sign in "-+")
+            it["why"] = reasons_for(it["line"], *sides)
+    (directory / "outcomes.json").write_text(json.dumps(found, indent=1) + "\n")
 
 
 def counts(commands):
@@ -454,12 +485,13 @@ def write_table():
         "`differences.txt` of each version; a run leaves the full transcripts there, too."
     )
     out = ["# Kafka's command line", "", wrapped(head), ""]
-    out += ["| tools | date | commands | the same | differ for a named reason | differ |"]
-    out += ["|---|---|--:|--:|--:|--:|"]
+    out += ["| tools | shards | date | commands | the same | differ for a named reason | differ |"]
+    out += ["|---|---|---|--:|--:|--:|--:|"]
     for version, run in runs.items():
         same, named, different = counts(run["commands"])
         many = len(run["commands"])
-        out.append(f"| {version} | {run['date']} | {many} | {same} | {named} | {different} |")
+        shards = ", ".join(map(str, run["shards"]))
+        out.append(f"| {version} | {shards} | {run['date']} | {many} | {same} | {named} | {different} |")
     for group in dict.fromkeys(it["group"] for run in runs.values() for it in run["commands"]):
         out += ["", f"## {group}", "", *rows_of(group, runs)]
     (RESULTS / "cli-tools.md").write_text("\n".join(out) + "\n")
@@ -498,13 +530,11 @@ def wrapped(line):
 def run_version(tools, commands, options):
     with tempfile.TemporaryDirectory(prefix="cli-tools-") as work:
         files = write_files(work)
-        ours = Uringlog(
-            Path(work) / "uringlog", options.binary, options.engine, "page-cache", options.shards
-        )
-        sides = [
-            Side("kafka", StockKafka(Path(work) / "kafka", 1, DEFAULTS), files, tools),
-            Side("uringlog", ours, files, tools),
-        ]
+        sides = [Side("kafka", StockKafka(Path(work) / "kafka", 1, DEFAULTS), files, tools)]
+        for shards in options.shards:
+            folder = Path(work) / f"uringlog-{shards}"
+            ours = Uringlog(folder, options.binary, options.engine, "page-cache", shards)
+            sides.append(Side(f"{shards} shards", ours, files, tools))
         rows = []
         try:
             for side in sides:
@@ -515,14 +545,15 @@ def run_version(tools, commands, options):
         finally:
             for side in sides:
                 side.server.kill()
-        write_raw(rows, sides, tools)
+        write_raw(rows, options.shards, tools)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", type=Path, default=lib.ROOT / "target/release/uringlog")
     parser.add_argument("--engine", default="auto")
-    parser.add_argument("--shards", type=int, default=4)
+    parser.add_argument("--shards", metavar="N,...", default=[1, 2, 4], help="numbers of shards (1,2,4)",
+                        type=lambda text: [int(it) for it in text.split(",")])
     parser.add_argument("--tools", metavar="VERSION,...", default=",".join(TOOLS_VERSIONS),
                         help=f"versions of Kafka's tools ({','.join(TOOLS_VERSIONS)})")
     parser.add_argument("--only", metavar="GROUP,...", help="these groups of commands alone")
@@ -535,6 +566,8 @@ def main():
     _, commands = chosen(options)
     for tools in [] if options.table else options.tools.split(","):
         run_version(tools, commands, options)
+    for tools in kept_outcomes():
+        explain_anew(tools)
     different = write_table()
     print(f"cli-tools: {different} commands differ without a reason", flush=True)
     return 1 if different else 0

@@ -3,10 +3,10 @@
 side.
 
   scripts/more-clients [CLIENT ...]     runs them (all by default), writes results/more-clients.md
-  scripts/more-clients --only uringlog  against one of the two; the other's results are kept
+  scripts/more-clients --only uringlog  one column; the others' results are kept
   scripts/more-clients --table          only writes the table, from the results that are there
 
-Each client has a new server of its own (uringlog with two shards) and leaves
+Each client has a new server of its own (uringlog with 1, 2 and 4 shards) and leaves
 results/more-clients/CLIENT.json. The exit status is 1 when something passes against Kafka and not
 against uringlog.
 """
@@ -31,8 +31,9 @@ import server  # noqa: E402
 import tools  # noqa: E402
 
 RESULTS = lib.ROOT / "results" / "more-clients"
-BROKERS = ("kafka", "uringlog")
-SHARDS = 2
+SHARDS = {"uringlog": 1, "uringlog-2": 2, "uringlog-4": 4}
+BROKERS = ("kafka", *SHARDS)
+TITLES = "Kafka | uringlog | 2 shards | 4 shards"
 CELL_S = 900
 # As scripts/kafka starts Kafka.
 SETTINGS = (
@@ -60,7 +61,7 @@ CLIENTS = {
 def broker(name, work, binary):
     if name == "kafka":
         return server.StockKafka(work / "kafka", 1)
-    return server.Uringlog(work / "uringlog", binary, "auto", "page-cache", SHARDS, SETTINGS)
+    return server.Uringlog(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], SETTINGS)
 
 
 def run_program(command, log):
@@ -127,11 +128,12 @@ def run(client, command, name, arguments):
 
 def run_client(client, arguments):
     path = RESULTS / f"{client}.json"
-    kept = json.loads(path.read_text()) if path.exists() else {}
     command = CLIENTS[client][1]()
     for name in arguments.brokers:
-        kept[name] = run(client, command, name, arguments)
-        kept[name]["date"] = date.today().isoformat()
+        found = run(client, command, name, arguments)
+        # Read only now: a run for another column may have ended.
+        kept = json.loads(path.read_text()) if path.exists() else {}
+        kept[name] = {**found, "date": date.today().isoformat()}
         path.write_text(json.dumps(kept, indent=1) + "\n")
 
 
@@ -141,9 +143,10 @@ def passes(checks):
 
 def worse(found):
     """What passes with Kafka and not with uringlog."""
-    ours = found.get("uringlog", {}).get("checks", {})
+    ours = [found[name]["checks"] for name in SHARDS if name in found] or [{}]
     theirs = found.get("kafka", {}).get("checks", {})
-    return [it for it, outcome in theirs.items() if outcome == "pass" and ours.get(it) != "pass"]
+    passed = [it for it, outcome in theirs.items() if outcome == "pass"]
+    return [it for it in passed if any(checks.get(it) != "pass" for checks in ours)]
 
 
 def cell(outcome):
@@ -160,12 +163,12 @@ def table():
         "# More clients",
         "",
         "Made by `scripts/more-clients`: the same program against stock Apache Kafka 4.3.1 (one",
-        "node) and against uringlog (two shards). A cell holds the checks that passed, those that",
+        "node) and against uringlog. A cell holds the checks that passed, those that",
         "were made, the records that were moved and compared, and the seconds (on a machine that",
         "does other work: no measure of speed). `none` stands for what a client does not have.",
         "",
-        "| client | version | Kafka | uringlog | only Kafka passes | date |",
-        "|---|---|---|---|---|---|",
+        f"| client | version | {TITLES} | only Kafka passes | date |",
+        "|---" * (4 + len(BROKERS)) + "|",
     ]
     behind = 0
     for client, found in all_found.items():
@@ -181,14 +184,14 @@ def table():
         some = found.get("uringlog") or found.get("kafka")
         behind += len(worse(found))
         lines.append(
-            f"| {CLIENTS[client][0]} | {some['version']} | {cells[0]} | {cells[1]} | "
+            f"| {CLIENTS[client][0]} | {some['version']} | {' | '.join(cells)} | "
             f"{len(worse(found))} | {some['date']} |"
         )
     for client, found in all_found.items():
         lines += ["", f"## {CLIENTS[client][0]}", ""]
-        lines += ["| check | Kafka | uringlog |", "|---|---|---|"]
+        lines += [f"| check | {TITLES} |", "|---" * (1 + len(BROKERS)) + "|"]
         columns = [found.get(name, {}).get("checks", {}) for name in BROKERS]
-        for check in dict.fromkeys([*columns[0], *columns[1]]):
+        for check in dict.fromkeys(it for column in columns for it in column):
             row = " | ".join(cell(column.get(check)) for column in columns)
             lines.append(f"| {check} | {row} |")
     (lib.ROOT / "results" / "more-clients.md").write_text("\n".join(lines) + "\n")
@@ -204,7 +207,7 @@ def main():
     parser.add_argument("clients", nargs="*", metavar="CLIENT", help=", ".join(CLIENTS))
     parser.add_argument("--binary", required=True, type=Path)
     parser.add_argument("--table", action="store_true")
-    parser.add_argument("--only", choices=BROKERS, help="one of the two")
+    parser.add_argument("--only", choices=BROKERS, help="one column")
     parser.add_argument("--records", type=int, default=100_000, help="per client at least (100000)")
     parser.add_argument("--work", help="where directories are made")
     arguments = parser.parse_args()

@@ -245,3 +245,9 @@ fn a_lock_that_kafka_took_at_run_time_is_heeded_or_named() {
     let config = ServerConfig::load(&Sources::default()).expect("valid");
     assert_eq!(config.unheeded(names.iter()), unheeded);
 }
+
+#[test]
+fn every_way_to_write_a_share_is_read() {
+    let shares = ["-0", "-0.0", "-1e-400", "0", "+.5", "5e-1", "1."];
+    assert_eq!(shares.map(super::topic::millionths), [0, 0, 0, 0, 500_000, 500_000, 1_000_000]);
+}

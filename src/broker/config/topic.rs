@@ -211,7 +211,8 @@ impl Resolved<'_> {
 /// A share between 0 and 1, written with a point, an exponent or both.
 pub(super) fn millionths(share: &str) -> u64 {
     let share: f64 = parse(share);
-    let text = format!("{:.0}", share.clamp(0.0, 1.0) * 1e6);
+    // "-0" is within the range, and keeps its sign.
+    let text = format!("{:.0}", share.clamp(0.0, 1.0).abs() * 1e6);
     parse(&text)
 }
 

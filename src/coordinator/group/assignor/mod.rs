@@ -60,11 +60,33 @@ pub struct Subscribers<'a> {
 
 /// What each member is to have, in their order.
 pub fn assign(assignor: Assignor, subscribers: &Subscribers<'_>) -> Vec<Partitions> {
+    let had = possible(subscribers);
+    let members = subscribers.members.iter().zip(&had);
+    let members = members.map(|(it, has)| Subscriber { has: has.as_ref(), ..it.clone() }).collect();
+    let (partitions, are_same) = (subscribers.partitions.clone(), subscribers.are_same);
+    let subscribers = &Subscribers { members, partitions, are_same };
     match assignor {
         Assignor::Range => range::assign(subscribers),
         Assignor::Uniform if subscribers.are_same => uniform::assign(subscribers),
         Assignor::Uniform => mixed::assign(subscribers),
     }
+}
+
+/// What each member had, without partitions that don't exist or that one before it has: in a group
+/// that was classic, a client has chosen them.
+fn possible(subscribers: &Subscribers<'_>) -> Vec<Option<Partitions>> {
+    let mut taken = BTreeSet::new();
+    let mut keep = |member: &Subscriber<'_>| {
+        let mut has = member.has?.clone();
+        has.retain(|topic, numbers| {
+            let count = subscribers.partitions.get(topic).filter(|_| member.topics.contains(topic));
+            let exists = |number: i32| u32::try_from(number).is_ok_and(|it| Some(&it) < count);
+            numbers.retain(|number| exists(*number) && taken.insert((*topic, *number)));
+            !numbers.is_empty()
+        });
+        Some(has)
+    };
+    subscribers.members.iter().map(&mut keep).collect()
 }
 
 /// The numbers of a topic's partitions.

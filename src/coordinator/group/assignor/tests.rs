@@ -180,3 +180,19 @@ proptest! {
         prop_assert!(most.expect("one") - least.expect("one") <= 1, "{:?}", sizes);
     }
 }
+
+#[test]
+fn partitions_that_do_not_exist_or_have_two_owners_are_not_kept() {
+    for assignor in [Assignor::Uniform, Assignor::Range] {
+        for second in [&[0][..], &[0, 1]] {
+            let mut group = Group::new(&[&[0], second], &[2, 1]);
+            let had = [vec![-1, 0, 2, i32::MAX], vec![0, 7]];
+            group.has =
+                had.map(|it| Partitions::from([(topic(0), it.into_iter().collect())])).into();
+            let assigned = group.assign(assignor).iter().flat_map(|it| it.get(&topic(0)));
+            let mut numbers = Vec::from_iter(assigned.flatten().copied());
+            numbers.sort_unstable();
+            assert_eq!(numbers, [0, 1]);
+        }
+    }
+}

@@ -30,7 +30,7 @@ use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::slice::{Loans, ReadSlice};
+use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::turn;
@@ -141,6 +141,7 @@ pub(crate) struct Core {
     pub stats: Stats,
     pub sealed: RefCell<crate::shard::sealed::SealedFiles>,
     pub loans: RefCell<Loans>,
+    pub(super) spared: RefCell<Spared>,
     stopped: Cell<bool>,
     /// Whether it was said that the journal is out of use.
     pub is_journal_frozen: Cell<bool>,
@@ -185,6 +186,7 @@ impl Engine {
             stats: Stats::default(),
             sealed: RefCell::new(sealed),
             loans: RefCell::default(),
+            spared: RefCell::default(),
             stopped: Cell::new(false),
             is_journal_frozen: Cell::new(false),
             house: crate::shard::chores::House::default(),
@@ -456,6 +458,7 @@ impl Core {
 
     /// Brings an outcome to whoever waits for it, or else to the logs.
     fn finish(&self, finished: Finished) {
+        self.release_spared(finished.plan.tag);
         let waits = self.runs.borrow_mut().remove(&finished.plan.tag);
         match waits {
             // Whoever waited may have given up; the plan is over all the same.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::disk::{FileId, Plan, Step, plain};
+use crate::disk::{FileId, Plan, PlanTag, Step, plain};
 use crate::ring::Source;
 use crate::shard::engine::{Core, Engine};
 use crate::shard::lent;
@@ -53,6 +53,9 @@ pub(crate) struct HeldFile<'a> {
 
 /// The files that a shard has lent: all who read one share its descriptor.
 pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
+
+/// The pinned files that each plan under way was to close.
+pub(crate) type Spared = HashMap<PlanTag, (Rc<PartitionCell>, Vec<FileId>)>;
 
 /// Keeps a segment's file open and its index loaded.
 pub(crate) struct FilePin {
@@ -223,14 +226,46 @@ impl Core {
             return;
         }
         let Some(cell) = self.cell(plan.tag.owner) else { return };
-        plan.steps.retain(|step| !matches!(step, Step::Close { file } if cell.give_up(*file)));
+        let mut spared = Vec::new();
+        plan.steps.retain(|step| match step {
+            Step::Close { file } if cell.give_up(*file) => {
+                spared.push(*file);
+                false
+            }
+            _ => true,
+        });
+        if !spared.is_empty() {
+            self.spared.borrow_mut().insert(plan.tag, (cell, spared));
+        }
+    }
+
+    /// A plan is over, and no longer needs the files whose closing was taken out of it.
+    pub(super) fn release_spared(&self, tag: PlanTag) {
+        if self.spared.borrow().is_empty() {
+            return;
+        }
+        let Some((cell, files)) = self.spared.borrow_mut().remove(&tag) else { return };
+        files.into_iter().for_each(|file| self.unpin(&cell, file));
+    }
+
+    fn unpin(&self, cell: &PartitionCell, file: FileId) {
+        let mut pins = cell.pins.borrow_mut();
+        let pinned = pins.get_mut(&file).expect("it was pinned before");
+        pinned.count -= 1;
+        if pinned.count == 0 && pins.remove(&file).is_some_and(|it| it.is_given_up) {
+            self.submit(self.reader_plan(Step::Close { file }));
+        }
     }
 }
 
 impl PartitionCell {
-    /// Leaves the closing of a file to its pins; whether it has any.
+    /// Leaves the closing of a file to its pins; whether it has any. The plan becomes one of them:
+    /// it may still sync the file when the last reader is gone.
     fn give_up(&self, file: FileId) -> bool {
-        self.pins.borrow_mut().get_mut(&file).map(|pinned| pinned.is_given_up = true).is_some()
+        let mut pins = self.pins.borrow_mut();
+        let Some(pinned) = pins.get_mut(&file) else { return false };
+        (pinned.is_given_up, pinned.count) = (true, pinned.count + 1);
+        true
     }
 }
 
@@ -250,12 +285,6 @@ impl Clone for FilePin {
 
 impl Drop for FilePin {
     fn drop(&mut self) {
-        let Partition { core, cell } = &self.partition;
-        let mut pins = cell.pins.borrow_mut();
-        let pinned = pins.get_mut(&self.file).expect("pinned when it was made");
-        pinned.count -= 1;
-        if pinned.count == 0 && pins.remove(&self.file).is_some_and(|it| it.is_given_up) {
-            core.submit(core.reader_plan(Step::Close { file: self.file }));
-        }
+        self.partition.core.unpin(&self.partition.cell, self.file);
     }
 }

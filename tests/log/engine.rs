@@ -234,3 +234,30 @@ fn what_is_given_up_is_carried_out_and_the_engine_stops() {
         [false, true, true]
     );
 }
+
+/// The closing plan still has to sync the file that the reader had kept open.
+#[test]
+fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let hook = FaultHook::new();
+    let mut options = EngineOptions::new(directory.path(), EngineKind::Ring);
+    options.faults = Some(hook.clone());
+    let unclosed = edge::run(EdgeKind::Tokio, async {
+        let engine = Engine::start(options).expect("it starts");
+        let spec = PartitionSpec::new(TopicName::new("t").expect("legal"), Durability::Device);
+        let partition = engine.create(spec).await.expect("it is made");
+        partition.append_record(None, b"value").await.expect("it is stored");
+        let slice = partition.locate(Offset(0), ByteCount(1 << 20), true).await;
+        let slice = slice.expect("it is readable").expect("a record");
+        hook.hold_syncs();
+        let reader = async {
+            while hook.syncs_waiting() == 0 {
+                tokio::task::yield_now().await;
+            }
+            drop(slice);
+            hook.release_syncs();
+        };
+        tokio::join!(engine.close(), reader).0
+    });
+    assert_eq!(unclosed.expect("a runtime"), []);
+}

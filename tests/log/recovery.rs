@@ -238,6 +238,14 @@ fn damage_costs_only_itself() {
     }
 }
 
+/// Such an offset fits the segment: only the batch behind it shows that it is wrong.
+#[test]
+fn an_offset_that_is_a_little_too_high_costs_only_its_batch() {
+    for (segment, number) in [(1, 5), (2, 0), (2, 3)] {
+        check_damage(Durability::Device, segment, number, 6);
+    }
+}
+
 fn check_damage(tier: Durability, segment: usize, number: usize, byte: usize) {
     let case = Case::new(tier, false);
     assert_eq!(case.last(), 2);

@@ -55,7 +55,9 @@ impl Search {
                 at += byte_count(places);
                 continue;
             };
-            if window.is_crc_right(files, place, &header)? {
+            let is_displaced =
+                place == self.from && window.is_displaced(files, (place, &header), self.next)?;
+            if !is_displaced && window.is_crc_right(files, place, &header)? {
                 let header = self.with_first_offset(files, window, (place, header))?;
                 behind.batch = Some(place).zip(header.base()).filter(|_| self.fits(&header));
                 behind.has_misfit |= behind.batch.is_none();

@@ -96,6 +96,23 @@ impl Window {
         Ok(offsets.map(|(first, last)| (first, last, next)))
     }
 
+    /// Whether the batch at a position has a damaged offset, which no checksum covers: it jumps
+    /// ahead of `next`, and the one behind it goes on exactly as if it had not.
+    pub fn is_displaced(
+        &mut self,
+        files: &mut Files<'_>,
+        (at, header): (Position, &BatchHeader),
+        next: Offset,
+    ) -> Result<bool, OpenError> {
+        let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
+        let Some((first, last)) = offsets else { return Ok(false) };
+        let (at, end) = (at + header.size, self.length);
+        let bytes = self.get(files, at, u64_of(HEADER_BYTES), HEADER_WINDOW_BYTES)?;
+        let scan = scan::header_at(scan::Window { bytes, at }, at, end);
+        let Scan::Batch { header: behind, .. } = scan else { return Ok(false) };
+        Ok(behind.base() == Some(next + (last.0 - first.0 + 1)))
+    }
+
     /// Whether the batch's bytes have the CRC that its header says.
     pub fn is_crc_right(
         &mut self,
@@ -215,6 +232,9 @@ impl Walk<'_> {
             } else {
                 let is_large = header.size.0 > WINDOW_BYTES / 4;
                 ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+            }
+            if window.is_displaced(files, (at, &header), state.walked.next)? {
+                break;
             }
             state.take(&header, self.base, self.interval);
             rebuilt.take(&header);

@@ -127,6 +127,9 @@ EXPLAINED = {
         "a race of the test, which Kafka loses too: with no delay before a group's first "
         "generation the consumer that is closed may be alone in it, and commits while the other "
         "joins; with the delay (full mode) it passes",
+    **{("0113-cooperative_rebalance", name):
+       "its part t_max_poll_interval_exceeded times out; run alone (SUBTESTS=t_max_poll), it does "
+       "so against Kafka too, at the same step" for name in SHARDS},
 }
 
 
@@ -146,7 +149,6 @@ NOT_RUN = """
 - librdkafka's tests that talk to no broker (0000, 0009, 0062, 0066, 0078, and whatever the runner
   counts as local or a mock), the endless one (8000), and 2.15's of share groups (0170 to 0190),
   which uringlog does not serve.
-- librdkafka's full mode against two shards.
 - What librdkafka's runner skips by itself: 0028 and 0047 (known issues of the client), 0092
   (message versions that Kafka 4 has removed), 0097, 0126, 0135 and 0142 (TLS, SASL), 0101
   (followers), 1000 (by hand)."""

@@ -246,6 +246,18 @@ fn an_offset_that_is_a_little_too_high_costs_only_its_batch() {
     }
 }
 
+/// After a clean stop only the headers before the last index entry are read.
+#[test]
+fn a_damaged_last_offset_costs_only_its_batch_where_checksums_are_not_computed() {
+    let case = Case::new(Durability::Device, true);
+    case.edit(&case.segment(2, "log"), |bytes| bytes[size() + 25] ^= 0x41);
+    let (store, report) = case.open(CLEAN);
+    let [damage] = report.damages.as_slice() else { panic!("{report:?}") };
+    let lost = Offset(case.bases[2] + 1);
+    assert_eq!((damage.lost_from, damage.lost_to), (lost, lost + 1));
+    assert_eq!(store.log.cursors().log_end, Offset(COUNT));
+}
+
 fn check_damage(tier: Durability, segment: usize, number: usize, byte: usize) {
     let case = Case::new(tier, false);
     assert_eq!(case.last(), 2);

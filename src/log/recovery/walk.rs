@@ -106,11 +106,22 @@ impl Window {
     ) -> Result<bool, OpenError> {
         let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
         let Some((first, last)) = offsets else { return Ok(false) };
-        let (at, end) = (at + header.size, self.length);
-        let bytes = self.get(files, at, u64_of(HEADER_BYTES), HEADER_WINDOW_BYTES)?;
+        let behind = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
+        Ok(behind == Some(next + (last.0 - first.0 + 1)))
+    }
+
+    /// The first offset that a header at this position names.
+    fn base_at(
+        &mut self,
+        files: &mut Files<'_>,
+        at: Position,
+        ahead: u64,
+    ) -> Result<Option<Offset>, OpenError> {
+        let end = self.length;
+        let bytes = self.get(files, at, u64_of(HEADER_BYTES), ahead)?;
         let scan = scan::header_at(scan::Window { bytes, at }, at, end);
-        let Scan::Batch { header: behind, .. } = scan else { return Ok(false) };
-        Ok(behind.base() == Some(next + (last.0 - first.0 + 1)))
+        let Scan::Batch { header, .. } = scan else { return Ok(None) };
+        Ok(header.base())
     }
 
     /// Whether the batch's bytes have the CRC that its header says.
@@ -232,6 +243,12 @@ impl Walk<'_> {
             } else {
                 let is_large = header.size.0 > WINDOW_BYTES / 4;
                 ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+                // If it reaches into the batch behind it, the checksum tells which is damaged.
+                let behind = window.base_at(files, at + header.size, ahead)?;
+                let overlaps = behind.is_some() && behind <= header.last_offset();
+                if overlaps && !window.is_crc_right(files, at, &header)? {
+                    break;
+                }
             }
             if window.is_displaced(files, (at, &header), state.walked.next)? {
                 break;

@@ -51,7 +51,8 @@ fn partitions() {
             let mut tree = valid.clone();
             let told = damage::tree(&mut case.dice, &mut tree);
             case.execute(&told, |dice| {
-                recover(dice, &spec, &tree).map(|it| it.go_on(dice, &spec)).is_some()
+                let has_points = tree.contains_key(Path::new(durable_points::FILE_NAME));
+                recover(dice, &spec, &tree).map(|it| it.go_on(dice, &spec, has_points)).is_some()
             });
         }
     });
@@ -173,7 +174,7 @@ impl Running {
         Running { log, disk, now: THEN }
     }
 
-    fn go_on(mut self, dice: &mut Dice, spec: &LogSpec) {
+    fn go_on(mut self, dice: &mut Dice, spec: &LogSpec, has_points: bool) {
         self.read(dice);
         self.append(dice, 4);
         self.now.0 += dice.pick(&[10_000, 1 << 30]);
@@ -190,9 +191,20 @@ impl Running {
         self.read(dice);
         assert_eq!(self.log.state(), LogState::Serving, "the disk has not failed");
         self.close();
-        self.log.closing_point();
-        let again = Running::open(self.disk, spec, true);
-        assert_eq!(again.log.cursors().log_end, self.log.cursors().log_end);
+        // What a point has left unread may be forged with a right checksum: only the next point
+        // leaves it unread again.
+        let point = self.log.closing_point().and_then(|it| it.1).filter(|_| has_points);
+        let how = Opening {
+            clean: true,
+            recovery_point: None,
+            log_start: None,
+            leader_epoch_bump: false,
+        };
+        let again =
+            PartitionLog::open_at(&mut self.disk, spec.clone(), (how, point.as_slice()), THEN);
+        let (end, end_again) = (self.log.cursors().log_end, again.expect("it opens").0.cursors());
+        // The empty segment behind the very last offset is not kept.
+        assert!(end_again.log_end == end || end == Offset::MAX, "{end_again:?}, not {end}");
     }
 
     /// Plain batches, those of an idempotent and of two transactional producers, and markers.

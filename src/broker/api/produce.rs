@@ -28,7 +28,7 @@ use smallvec::SmallVec;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
-use self::gaps::Turn;
+use self::gaps::Sequenced;
 use self::parcel::{Parcel, Pending};
 use self::vouch::{Question, Vouched};
 use crate::broker::authorization::Caller;
@@ -172,8 +172,8 @@ impl Request {
         } else {
             Ok(None)
         };
-        let turn = header.ok().and_then(|it| Turn::of(home, it));
-        gaps::in_order(connection, turn, |follows_gap| match word {
+        let sequenced = header.ok().and_then(|it| Sequenced::of(home, it));
+        gaps::in_order(connection, sequenced, |follows_gap| match word {
             Ok(word) => Parcel { index, home, batch, word, follows_gap }.deliver(&self.node),
             Err(refusal) => {
                 // That one comes again and again while transactions follow one another.

@@ -22,7 +22,7 @@ struct Sender(TopicId, PartitionId, ProducerId);
 
 /// A batch's place among those of its sender.
 #[derive(Clone, Copy)]
-pub struct Turn {
+pub struct Sequenced {
     sender: Sender,
     at: (ProducerEpoch, Sequence),
 }
@@ -34,10 +34,10 @@ struct Gaps {
     has_overflowed: bool,
 }
 
-impl Turn {
+impl Sequenced {
     /// `None` for a producer that is not idempotent.
-    pub fn of(home: Home, header: &BatchHeader) -> Option<Turn> {
-        (ProducerId::NONE < header.producer_id).then_some(Turn {
+    pub fn of(home: Home, header: &BatchHeader) -> Option<Sequenced> {
+        (ProducerId::NONE < header.producer_id).then_some(Sequenced {
             sender: Sender(home.topic, home.partition, header.producer_id),
             at: (header.producer_epoch, header.base_sequence),
         })
@@ -46,7 +46,7 @@ impl Turn {
 
 impl Gaps {
     /// Whether a batch before this one is still missing.
-    fn arrive(&mut self, Turn { sender, at }: Turn) -> bool {
+    fn arrive(&mut self, Sequenced { sender, at }: Sequenced) -> bool {
         let (epoch, sequence) = at;
         if self.first.get(&sender).is_some_and(|it| it.0 != epoch || it.1 == sequence) {
             self.first.remove(&sender);
@@ -57,7 +57,7 @@ impl Gaps {
     }
 
     /// The batch that has just arrived won't reach its log.
-    fn refuse(&mut self, Turn { sender, at }: Turn) {
+    fn refuse(&mut self, Sequenced { sender, at }: Sequenced) {
         self.has_overflowed |= GAPS_MAX <= self.first.len();
         if !self.has_overflowed {
             let first = self.first.entry(sender).or_insert(at);
@@ -71,14 +71,14 @@ impl Gaps {
 /// Delivers a batch, told whether it follows a gap, and notes if it leaves one.
 pub fn in_order(
     connection: &ConnectionInfo,
-    turn: Option<Turn>,
+    sequenced: Option<Sequenced>,
     deliver: impl FnOnce(bool) -> Pending,
 ) -> Pending {
-    let Some(turn) = turn else { return deliver(false) };
-    let follows_gap = connection.notes::<Gaps>().arrive(turn);
+    let Some(sequenced) = sequenced else { return deliver(false) };
+    let follows_gap = connection.notes::<Gaps>().arrive(sequenced);
     let pending = deliver(follows_gap);
     if pending.is_unsent() {
-        connection.notes::<Gaps>().refuse(turn);
+        connection.notes::<Gaps>().refuse(sequenced);
     }
     pending
 }
@@ -98,15 +98,15 @@ fn is_before(one: Sequence, other: Sequence) -> bool {
 mod tests {
     use super::*;
 
-    fn turn(producer: i64, epoch: i16, sequence: i32) -> Turn {
+    fn sequenced(producer: i64, epoch: i16, sequence: i32) -> Sequenced {
         let sender = Sender(TopicId([1; 16]), PartitionId(0), ProducerId(producer));
-        Turn { sender, at: (ProducerEpoch(epoch), Sequence(sequence)) }
+        Sequenced { sender, at: (ProducerEpoch(epoch), Sequence(sequence)) }
     }
 
     /// Sequences 5 and 6 of producer 1 are refused; then these arrive.
-    fn check(later: &[Turn], expected: &[bool]) {
+    fn check(later: &[Sequenced], expected: &[bool]) {
         let mut gaps = Gaps::default();
-        for refused in [turn(1, 0, 5), turn(1, 0, 6)] {
+        for refused in [sequenced(1, 0, 5), sequenced(1, 0, 6)] {
             gaps.arrive(refused);
             gaps.refuse(refused);
         }
@@ -115,27 +115,27 @@ mod tests {
 
     #[test]
     fn a_gap_lasts_until_its_first_batch_or_a_new_epoch_comes() {
-        let [five, six, seven] = [5, 6, 7].map(|sequence| turn(1, 0, sequence));
+        let [five, six, seven] = [5, 6, 7].map(|sequence| sequenced(1, 0, sequence));
         check(&[seven, six, five, six, seven], &[true, true, false, false, false]);
-        check(&[turn(1, 0, 4), six], &[false, true]);
-        check(&[turn(2, 0, 7), seven], &[false, true]);
-        check(&[turn(1, 1, 0), turn(1, 1, 1)], &[false, false]);
+        check(&[sequenced(1, 0, 4), six], &[false, true]);
+        check(&[sequenced(2, 0, 7), seven], &[false, true]);
+        check(&[sequenced(1, 1, 0), sequenced(1, 1, 1)], &[false, false]);
     }
 
     #[test]
     fn the_earliest_refusal_counts_also_where_sequences_begin_anew() {
         let mut gaps = Gaps::default();
-        [1, i32::MAX].into_iter().for_each(|sequence| gaps.refuse(turn(1, 0, sequence)));
-        let later = [1, i32::MAX, 1].map(|sequence| gaps.arrive(turn(1, 0, sequence)));
+        [1, i32::MAX].into_iter().for_each(|sequence| gaps.refuse(sequenced(1, 0, sequence)));
+        let later = [1, i32::MAX, 1].map(|sequence| gaps.arrive(sequenced(1, 0, sequence)));
         assert_eq!(later, [true, false, false]);
     }
 
     #[test]
     fn a_gap_that_finds_no_room_is_not_forgotten() {
         let mut gaps = Gaps::default();
-        (0..).take(GAPS_MAX + 1).for_each(|producer| gaps.refuse(turn(producer, 0, 0)));
+        (0..).take(GAPS_MAX + 1).for_each(|producer| gaps.refuse(sequenced(producer, 0, 0)));
         assert_eq!(gaps.first.len(), GAPS_MAX);
         let last = i64::try_from(GAPS_MAX).expect("small");
-        assert_eq!([1, 0].map(|sequence| gaps.arrive(turn(last, 0, sequence))), [true, false]);
+        assert_eq!([1, 0].map(|sequence| gaps.arrive(sequenced(last, 0, sequence))), [true, false]);
     }
 }

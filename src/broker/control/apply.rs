@@ -1,5 +1,5 @@
 //! How a shard follows the image: new partitions are made before clients see a topic, up to
-//! [`MADE_FIRST_MAX`], and retired after they no longer do.
+//! `MADE_FIRST_MAX`, and retired after they no longer do.
 
 use std::cell::LazyCell;
 use std::collections::{HashSet, VecDeque};

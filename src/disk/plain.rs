@@ -383,6 +383,15 @@ impl Disk for PlainDisk {
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         list_directory(directory)
     }
+
+    fn sample(
+        &mut self,
+        directory: &Path,
+        places: &[(String, Position)],
+        length: usize,
+    ) -> Vec<Option<Box<[u8]>>> {
+        listing::sample(directory, places, length)
+    }
 }
 
 /// Opens a file as the steps do; without further flags as [`Step::Open`].

@@ -301,6 +301,18 @@ pub trait Disk {
     /// [`DiskError::NotFound`] when there is no such directory; others as the file system says.
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError>;
 
+    /// The `length` bytes at a position of each of these files, where a disk gets them faster than
+    /// by a plan each. What it leaves out, a plan will bring or explain. Blocks.
+    fn sample(
+        &mut self,
+        directory: &Path,
+        places: &[(String, Position)],
+        length: usize,
+    ) -> Vec<Option<Box<[u8]>>> {
+        let _ = (directory, length);
+        vec![None; places.len()]
+    }
+
     /// Runs one plan to its end while nothing else is under way. For start-up, tools and tests.
     fn run(&mut self, plan: Plan) -> Finished {
         self.submit(plan);

@@ -14,6 +14,7 @@ use crate::shard::create::left_open;
 use crate::shard::engine::{Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::Partition;
+use crate::units::Position;
 
 /// Partitions that one shard opens at a time. They mostly wait for the device.
 pub const OPENINGS_MAX: usize = 32;
@@ -83,6 +84,15 @@ impl Disk for Interruptible<'_> {
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         self.0.list(directory)
+    }
+
+    fn sample(
+        &mut self,
+        directory: &Path,
+        places: &[(String, Position)],
+        length: usize,
+    ) -> Vec<Option<Box<[u8]>>> {
+        self.0.sample(directory, places, length)
     }
 
     fn run(&mut self, plan: Plan) -> Finished {

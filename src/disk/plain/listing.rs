@@ -1,14 +1,18 @@
-//! Listing a directory, for both real disks. Each entry costs a system call, and a partition may
-//! have 400,000, so a large directory is looked at by several threads.
+//! Looking at all files of a directory. Each costs a system call or three, and a partition may have
+//! 400,000, so a large directory is looked at by several threads.
 
-use std::fs::{self, DirEntry};
-use std::os::unix::fs::{DirEntryExt, MetadataExt};
+use std::ffi::CString;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
-use std::{io, thread};
+use std::thread;
+
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, statat};
+use rustix::io::{Errno, Result as Outcome};
 
 use crate::disk::errors;
+use crate::disk::plain::read_at;
 use crate::disk::plan::{DiskError, Listed};
-use crate::units::ByteCount;
+use crate::units::{ByteCount, Position};
 
 /// Entries that are worth a thread.
 const SHARE_MIN: usize = 4096;
@@ -19,51 +23,99 @@ const THREADS_MAX: usize = 4;
 /// # Errors
 /// As [`Disk::list`](crate::disk::Disk::list).
 pub fn list_directory(directory: &Path) -> Result<Vec<Listed>, DiskError> {
-    let listed = fs::read_dir(directory).and_then(Iterator::collect).and_then(look_at_all);
-    listed.map_err(|error| error.raw_os_error().map_or(errors::input_output(), errors::classify))
+    list(directory).map_err(|errno| errors::classify(errno.raw_os_error()))
 }
 
-fn look_at_all(mut entries: Vec<DirEntry>) -> io::Result<Vec<Listed>> {
-    // Names come in the order of their hashes; this is the order of the device.
-    entries.sort_unstable_by_key(DirEntry::ino);
-    let mut shares = entries.chunks(entries.len().div_ceil(THREADS_MAX).max(SHARE_MIN));
-    let own = shares.next().unwrap_or_default();
-    let mut listed = thread::scope(|scope| {
-        let begin =
-            |share| (share, thread::Builder::new().spawn_scoped(scope, move || look_at(share)));
-        let others = Vec::from_iter(shares.map(begin));
-        let mut listed = look_at(own)?;
-        for (share, thread) in others {
-            listed.append(&mut match thread {
-                Ok(thread) => thread.join().expect("looking doesn't panic")?,
-                // The process may have no more threads.
-                Err(_) => look_at(share)?,
-            });
+/// As [`Disk::sample`](crate::disk::Disk::sample).
+pub(super) fn sample(
+    directory: &Path,
+    places: &[(String, Position)],
+    length: usize,
+) -> Vec<Option<Box<[u8]>>> {
+    let Ok(directory) = open(CWD, directory) else { return vec![None; places.len()] };
+    let shares = in_shares(directory.as_fd(), places, |directory, share| {
+        let read = |(name, at): &(String, Position)| {
+            let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
+            let file = openat(directory, name, flags, Mode::empty()).ok()?;
+            let mut bytes = vec![0; length].into_boxed_slice();
+            read_at(&file, *at, &mut bytes).ok().map(|()| bytes)
+        };
+        Vec::from_iter(share.iter().map(read))
+    });
+    shares.into_iter().flatten().collect()
+}
+
+fn list(directory: &Path) -> Outcome<Vec<Listed>> {
+    let (mut directory, mut entries) = (Dir::new(open(CWD, directory)?)?, Vec::new());
+    for entry in &mut directory {
+        let entry = entry?;
+        if ![c".", c".."].contains(&entry.file_name()) {
+            entries.push((entry.ino(), entry.file_name().to_owned()));
         }
-        io::Result::Ok(listed)
-    })?;
+    }
+    // Names come in the order of their hashes; this is the order of the device.
+    entries.sort_unstable_by_key(|(inode, _)| *inode);
+    let mut listed = Vec::new();
+    for share in in_shares(directory.fd()?, &entries, look_at) {
+        listed.append(&mut share?);
+    }
     // A merge sort: the shares are sorted already.
     listed.sort();
     Ok(listed)
 }
 
-fn look_at(entries: &[DirEntry]) -> io::Result<Vec<Listed>> {
+/// What `work` makes of each share, in their order.
+fn in_shares<T: Sync, U: Send>(
+    directory: BorrowedFd<'_>,
+    all: &[T],
+    work: impl Fn(BorrowedFd<'_>, &[T]) -> U + Sync,
+) -> Vec<U> {
+    let mut shares = all.chunks(all.len().div_ceil(THREADS_MAX).max(SHARE_MIN));
+    let Some(own) = shares.next() else { return Vec::new() };
+    // With a descriptor of its own, if one is left: threads would contend for a shared one.
+    let apart = |share| {
+        let own = open(directory, Path::new("."));
+        work(own.as_ref().map_or(directory, AsFd::as_fd), share)
+    };
+    thread::scope(|scope| {
+        let begin =
+            |share| (share, thread::Builder::new().spawn_scoped(scope, move || apart(share)));
+        let others = Vec::from_iter(shares.map(begin));
+        let own = work(directory, own);
+        let others = others.into_iter().map(|(share, thread)| match thread {
+            Ok(thread) => thread.join().expect("looking doesn't panic"),
+            // The process may have no more threads.
+            Err(_) => work(directory, share),
+        });
+        std::iter::once(own).chain(others).collect()
+    })
+}
+
+fn open(within: BorrowedFd<'_>, directory: &Path) -> Outcome<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    rustix::io::retry_on_intr(|| openat(within, directory, flags, Mode::empty()))
+}
+
+fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec<Listed>> {
     let mut listed = Vec::with_capacity(entries.len());
-    for entry in entries {
-        let metadata = match entry.metadata() {
-            Ok(link) if link.is_symlink() => fs::metadata(entry.path()).unwrap_or(link),
-            Ok(metadata) => metadata,
+    for (_, name) in entries {
+        let found = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(link) if FileType::from_raw_mode(link.st_mode).is_symlink() => {
+                statat(directory, name, AtFlags::empty()).unwrap_or(link)
+            }
             // Somebody else's file, gone since its name was read.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error),
+            Err(Errno::NOENT) => continue,
+            found => found?,
         };
-        let whole_seconds_ms = metadata.mtime().saturating_mul(1000);
+        let kind = FileType::from_raw_mode(found.st_mode);
+        let length = u64::try_from(found.st_size).ok().filter(|_| kind.is_file());
+        let ms = i64::try_from(found.st_mtime_nsec / 1_000_000).unwrap_or(0);
         listed.push(Listed {
-            name: entry.file_name().to_string_lossy().into_owned(),
-            length: ByteCount(if metadata.is_file() { metadata.len() } else { 0 }),
-            is_directory: metadata.is_dir(),
-            is_file: metadata.is_file(),
-            modified_ms: whole_seconds_ms.saturating_add(metadata.mtime_nsec() / 1_000_000),
+            name: name.to_string_lossy().into_owned(),
+            length: ByteCount(length.unwrap_or(0)),
+            is_directory: kind.is_dir(),
+            is_file: kind.is_file(),
+            modified_ms: found.st_mtime.saturating_mul(1000).saturating_add(ms),
         });
     }
     listed.sort_unstable();
@@ -72,16 +124,24 @@ fn look_at(entries: &[DirEntry]) -> io::Result<Vec<Listed>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
-    fn a_directory_of_several_shares_is_listed_whole_and_in_order() {
+    fn a_directory_of_several_shares_is_listed_and_sampled_whole_and_in_order() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let names = Vec::from_iter((0..2 * SHARE_MIN + 1).map(|number| format!("{number:05}")));
         for name in names.iter().rev() {
-            fs::write(directory.path().join(name), "").expect("it is ours");
+            fs::write(directory.path().join(name), name).expect("it is ours");
         }
         let listed = list_directory(directory.path()).expect("it exists");
         assert!(listed.iter().map(|it| &it.name).eq(&names));
+        let mut places = Vec::from_iter(names.iter().map(|name| (name.clone(), Position(1))));
+        let mut wanted = Vec::from_iter(names.iter().map(|it| Some(it.as_bytes()[1..].into())));
+        // Too short, and absent.
+        (places[7].1, places[SHARE_MIN].0) = (Position(2), "absent".to_owned());
+        (wanted[7], wanted[SHARE_MIN]) = (None, None);
+        assert_eq!(sample(directory.path(), &places, 4), wanted);
     }
 }

@@ -40,6 +40,13 @@ impl Cursors {
         cursors
     }
 
+    /// The same, of which the device has less.
+    pub(super) fn durable_only_to(self, durable_end: Offset) -> Cursors {
+        let cursors = Cursors { durable_end, ..self };
+        cursors.assert_order();
+        cursors
+    }
+
     pub(super) fn set_log_start(&mut self, to: Offset) {
         assert!(self.log_start <= to, "the log start never goes back");
         self.log_start = to;

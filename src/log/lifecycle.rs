@@ -108,7 +108,11 @@ impl PartitionLog {
         assert!(self.open_files().eq(files.map(|(file, _)| file)), "it has not been used yet");
         let place = |kind| self.place_of(SegmentFile::new(self.active.base, kind));
         let steps = files.map(|(file, kind)| Step::Open { file, place: place(kind) });
-        Plan { tag: self.tag(Lane::Append, 0), steps: Steps::from_iter(steps) }
+        // It writes nothing, but a disk that closes files to make room must sync this one first.
+        let is_unsynced = self.cursors.durable_end < self.cursors.log_end;
+        let dirty =
+            is_unsynced.then(|| Step::Write { file: log, at: self.end.at, parts: Parts::new() });
+        Plan { tag: self.tag(Lane::Append, 0), steps: steps.into_iter().chain(dirty).collect() }
     }
 
     /// The last plan of a clean stop: closing time entry, files cut to what is in them, everything

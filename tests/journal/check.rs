@@ -35,6 +35,7 @@ impl World {
             let (found, next) = view.walk(&logs);
             assert_eq!(next, cursors.log_end.0, "the files end where the log does");
             assert_eq!(cursors.high_watermark, cursors.log_end);
+            assert!(is_page_cache || cursors.durable_end == cursors.log_end, "{cursors:?}");
             if asked == Asked::All {
                 // There the first batch may be lost, and later ones be left.
                 let is_later = is_page_cache && slot.known.log_start < cursors.log_start;
@@ -42,7 +43,7 @@ impl World {
                 view.assert_acked(&found);
             }
             let gaps = view.gaps;
-            slot.known.recovered(&found, cursors.log_start);
+            slot.known.recovered(&found, cursors);
             slot.known.gaps.extend(gaps);
             if self.has_producers && slot.known.gaps.is_empty() && cursors.log_start == Offset(0) {
                 self.check_producers(number, &logs);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use uringlog::log::Cursors;
 use uringlog::units::Offset;
 
 /// What has become of a batch.
@@ -81,17 +82,23 @@ impl Known {
         }
     }
 
-    /// After a recovery: what was found stays, and the rest is gone. `found` are base offsets, and
-    /// which of the batches there.
-    pub fn recovered(&mut self, found: &[(u64, usize)], log_start: Offset) {
+    /// After a recovery: what was found stays once it is said to be durable, and the rest is gone.
+    /// `found` are base offsets, and which of the batches there.
+    pub fn recovered(&mut self, found: &[(u64, usize)], cursors: Cursors) {
+        let Cursors { log_start, durable_end, .. } = cursors;
         // Below, whole segments may be out of use, and come back into it with the next start.
         for staged in self.staged.range_mut(log_start.0..).flat_map(|(_, all)| all) {
             staged.fate = Fate::Dead;
         }
-        for (base, number) in found {
-            self.staged.get_mut(base).expect("it was found")[*number].fate = Fate::Acked;
-        }
         self.waiting.clear();
+        for (base, number) in found {
+            let all = self.staged.get_mut(base).expect("it was found");
+            // The one that waits is the newest.
+            all[*number..].rotate_left(1);
+            let staged = newest(&mut self.staged, *base);
+            staged.fate = if staged.last < durable_end.0 { Fate::Acked } else { Fate::Waiting };
+            self.waiting.extend((staged.fate == Fate::Waiting).then_some(*base));
+        }
         self.refused.clear();
         self.log_start = log_start;
     }

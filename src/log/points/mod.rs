@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 pub use file::{KeptPoints, PointFile};
 
-use super::partition::{Cause, LogState, PartitionLog};
+use super::partition::{Cause, LogState, PartitionLog, Target};
+use super::segment::Largest;
 use crate::disk::Step;
 use crate::disk::plan::Steps;
 use crate::format::durable_points::{Frame, Point, Prefix};
@@ -85,6 +86,17 @@ impl PartitionLog {
         let (end, is_indexed) = ((point.segment, point.at), point.is_indexed);
         self.pointing.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
         self.pointing.last = Some(point);
+    }
+
+    /// Recovery has left what lies behind this point in the page cache.
+    pub(super) fn has_only_synced(&mut self, point: &Point) {
+        // Else the segment was repaired, which syncs.
+        if point.segment == self.active.base {
+            let Point { segment, next, at, largest: (timestamp, offset), .. } = *point;
+            self.synced = Target { next, segment, at, largest: Largest { timestamp, offset } };
+            self.recorded.end = self.synced;
+            self.cursors = self.cursors.durable_only_to(next);
+        }
     }
 
     /// `None` while there is nothing to note.

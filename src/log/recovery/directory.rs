@@ -12,6 +12,9 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::segment::IndexBytes;
 use crate::units::{ByteCount, Offset, Position};
 
+/// The time of an `.index` whose `.log` may have been cut without a sync.
+pub(super) const CUT_SIGN_MS: i64 = 0;
+
 /// A segment as its directory shows it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seen {
@@ -20,6 +23,7 @@ pub(super) struct Seen {
     pub index_bytes: Option<ByteCount>,
     pub time_index_bytes: Option<ByteCount>,
     pub has_snapshot: bool,
+    pub has_cut_sign: bool,
     pub txn_index_bytes: Option<ByteCount>,
 }
 
@@ -108,7 +112,10 @@ impl Directory {
             let Some(seen) = seen.filter(|_| file.suffix == Suffix::None) else { continue };
             match file.kind {
                 FileKind::Log => {}
-                FileKind::Index => seen.index_bytes = Some(entry.length),
+                FileKind::Index => {
+                    seen.index_bytes = Some(entry.length);
+                    seen.has_cut_sign = entry.modified_ms == CUT_SIGN_MS;
+                }
                 FileKind::TimeIndex => seen.time_index_bytes = Some(entry.length),
                 FileKind::TxnIndex => seen.txn_index_bytes = Some(entry.length),
                 FileKind::Snapshot => seen.has_snapshot = true,
@@ -179,6 +186,7 @@ fn next_of(files: &mut Files<'_>, base: Offset, entry: &Listed) -> Result<Offset
         base,
         interval: ByteCount(u64::MAX),
         checked_from: Position(u64::MAX),
+        unsynced_from: Offset::MAX,
         limit: Offset::MAX,
         existing: &IndexBytes::default(),
         from: None,

@@ -214,6 +214,12 @@ impl Files<'_> {
         self.is_permitted(steps)
     }
 
+    /// Sets when a file was modified; `false` when it is another's, who alone may.
+    pub fn date(&mut self, name: &str, modified_ms: i64) -> Result<bool, OpenError> {
+        let place = self.place(name);
+        self.is_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))
+    }
+
     /// Runs steps; `false` when one is denied.
     pub fn is_permitted(&mut self, steps: Steps) -> Result<bool, OpenError> {
         match self.run(steps) {

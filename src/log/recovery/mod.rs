@@ -36,7 +36,7 @@ mod formats;
 
 mod segments;
 
-mod walk;
+pub(in crate::log) mod walk;
 
 mod losses;
 
@@ -50,6 +50,7 @@ pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::Scrub;
 pub use strangers::has_records;
 
+use super::config::Durability;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::EPOCHS_NAME;
@@ -57,7 +58,7 @@ use super::lifecycle::LogParts;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
-use crate::disk::{Disk, Listed, Step};
+use crate::disk::{Disk, DiskError, Listed, Step};
 use crate::format::durable_points::{Point, Prefix};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
@@ -91,6 +92,8 @@ struct Start {
     files: u32,
     /// Nothing at or behind it is kept.
     limit: Offset,
+    /// Whether a tail may be left to a sync in the background.
+    may_defer: bool,
 }
 
 impl PartitionLog {
@@ -118,9 +121,20 @@ impl PartitionLog {
         (how, points): (Opening, &[Arc<Point>]),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let start = Start { files: 0, limit: Offset::MAX };
+        let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        Recovery { spec, how, now, start, points }.run(&mut files)
+        let mut open = |may_defer| {
+            let start = Start { files: files.count, limit: Offset::MAX, may_defer };
+            let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
+            (opened, files.has_failed_sync)
+        };
+        match open(may_defer) {
+            // Writing a tail back takes space where a file system never writes in place.
+            (Err(OpenError::Disk { error: DiskError::NoSpace, .. }), false) if may_defer => {
+                open(false).0
+            }
+            (opened, _) => opened,
+        }
     }
 
     /// Brings a read-only log back into service, once there may be room again: everything behind
@@ -129,7 +143,7 @@ impl PartitionLog {
     /// offline.
     ///
     /// # Errors
-    /// [`OpenError`]; with [`crate::disk::DiskError::NoSpace`] there is still no room.
+    /// [`OpenError`]; with [`DiskError::NoSpace`] there is still no room.
     ///
     /// # Panics
     /// When the log isn't read-only, and while a plan of it is under way.
@@ -149,7 +163,7 @@ impl PartitionLog {
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
         };
-        let start = Start { files: self.files, limit: cursors.log_end };
+        let start = Start { files: self.files, limit: cursors.log_end, may_defer: false };
         let points = self.pointing.last.as_slice();
         let recovery = Recovery { spec: self.spec(), how, now, start, points };
         let mut files = Files::new(disk, self.directory.clone(), self.number);
@@ -290,6 +304,9 @@ impl Recovery<'_> {
         let mut log = PartitionLog::assemble(self.spec, parts);
         if let Some(proven) = proven {
             log.opened_at(proven.point.clone());
+        }
+        if let Some(proven) = proven.filter(|it| it.defers_sync) {
+            log.has_only_synced(&proven.point);
         }
         if self.how.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);

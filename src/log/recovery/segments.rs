@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::directory::Seen;
+use super::directory::{CUT_SIGN_MS, Seen};
 use super::files::Files;
 use super::formats;
 use super::point::Proven;
@@ -12,7 +12,6 @@ use super::report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 use super::search::{Behind, Search, has_empty_sector};
 use super::walk::{Rebuilt, Walk, Walked, Window, are_zeros};
 use crate::disk::Step;
-use crate::disk::plan::Steps;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
@@ -61,6 +60,7 @@ impl Examination<'_, '_> {
             let (base, segment) = last.remove_entry();
             self.remove_segment(base, segment)?;
         }
+        let mut last_times = self.last_times(&seen);
         while let Some((base, segment)) = seen.pop_first() {
             if segment.log_bytes.0 > SEGMENT_BYTES_MAX {
                 let bytes = segment.log_bytes;
@@ -75,7 +75,8 @@ impl Examination<'_, '_> {
             let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
             if let Some(next_base) = trusted
                 && self.are_indexes_sound(base, next_base, segment)?
-                && let Some(sealed) = self.trust(base, next_base, segment)?
+                && let Some(sealed) =
+                    self.trust((base, next_base), segment, last_times.remove(&base))?
             {
                 end = Some(next_base);
                 examined.sealed.push(sealed);
@@ -199,25 +200,43 @@ impl Examination<'_, '_> {
             && time.is_none_or(|it| u64::from(it.relative_offset) < span))
     }
 
+    /// The last entries of the time indexes of sealed segments, as far as the disk has them at hand.
+    fn last_times(&mut self, seen: &BTreeMap<Offset, Seen>) -> BTreeMap<Offset, Box<[u8]>> {
+        if seen.len() < 2 {
+            return BTreeMap::new();
+        }
+        let sealed = seen.iter().take(seen.len() - 1).filter_map(|(base, it)| {
+            let at = it.time_index_bytes?.0.checked_sub(u64_of(TIME_ENTRY_BYTES))?;
+            let name = SegmentFile::new(*base, FileKind::TimeIndex).to_string();
+            Some((*base, (name, Position(at))))
+        });
+        let (bases, places): (Vec<_>, Vec<_>) = sealed.unzip();
+        let read = self.files.disk.sample(&self.files.directory, &places, TIME_ENTRY_BYTES);
+        bases.into_iter().zip(read).filter_map(|(base, it)| Some((base, it?))).collect()
+    }
+
     /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
     /// active: retention would take it for a segment of 1970.
     fn trust(
         &mut self,
-        base: Offset,
-        next_base: Offset,
+        (base, next_base): (Offset, Offset),
         segment: Segment,
+        last: Option<Box<[u8]>>,
     ) -> Result<Option<SealedSegment>, OpenError> {
         let length = segment.time_index_bytes.expect("trusted").0;
         let entry = u64_of(TIME_ENTRY_BYTES);
-        let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
-        let last = match length.checked_sub(entry) {
-            Some(at) => self.files.read_range(&name, at, entry)?,
-            None => BytesMut::new(),
+        let last: Vec<u8> = match (last, length.checked_sub(entry)) {
+            (Some(last), _) => last.into(),
+            (None, Some(at)) => {
+                let name = SegmentFile::new(base, FileKind::TimeIndex).to_string();
+                self.files.read_range(&name, at, entry)?.into()
+            }
+            (None, None) => Vec::new(),
         };
         if !last.is_empty() && are_zeros(&last) {
             return Ok(None);
         }
-        let times = IndexBytes { offsets: Vec::new(), times: last.to_vec() };
+        let times = IndexBytes { offsets: Vec::new(), times: last };
         let found = Found {
             size: segment.log_bytes,
             index: IndexBytes::default(),
@@ -248,15 +267,21 @@ impl Examination<'_, '_> {
         let is_durable = next_base.is_some_and(|it| it <= self.recovery_point);
         let from = self.proven.filter(|it| it.point.segment == base);
         let tail = from.map(|it| it.point.at);
-        let is_doubted = !self.clean && (!is_durable || from.is_some());
-        if is_doubted {
-            self.files.forget(&name, tail.unwrap_or_default(), segment.log_bytes)?;
-            // Retention goes by this time where records have none. Only the owner may set it.
-            let (place, modified_ms) = (self.files.place(&name), segment.modified_ms);
-            self.files
-                .is_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))?;
+        // A recovery point at its very end may be older than the cut of a preallocated file.
+        let is_flushed = next_base.is_some_and(|it| it < self.recovery_point);
+        let is_doubted = !self.clean && (!is_flushed || from.is_some());
+        let is_deferred = from.is_some_and(|it| it.defers_sync);
+        if is_doubted && !is_deferred {
+            let sure = tail.unwrap_or(Position(if is_durable { segment.log_bytes.0 } else { 0 }));
+            self.files.forget(&name, sure, segment.log_bytes)?;
+            // Retention goes by this time where records have none.
+            self.files.date(&name, segment.modified_ms)?;
         }
         let file = self.files.open(&name)?;
+        if is_deferred {
+            // As in `Files::forget`: a failed sync may have lost the length.
+            self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
+        }
         let mut window = Window::new(file, segment.log_bytes);
         let existing =
             if from.is_some() { IndexBytes::default() } else { self.existing(base, segment)? };
@@ -265,11 +290,18 @@ impl Examination<'_, '_> {
             base,
             interval: self.config.index_interval_bytes,
             checked_from: tail.unwrap_or_else(|| self.checked_from(base, next_base, &existing)),
+            unsynced_from: if self.clean { Offset::MAX } else { self.recovery_point },
             from,
             limit,
             existing: &existing,
         };
-        let walked = walk.run(self.files, &mut window, self.rebuilt)?;
+        window.writes_back = is_deferred;
+        let walked = walk.run(self.files, &mut window, self.rebuilt);
+        window.writes_back = false;
+        if is_deferred {
+            self.files.date(&name, segment.modified_ms)?;
+        }
+        let walked = walked?;
         self.report.walked += 1;
         self.report.batches += walked.batches;
         self.report.checked += walked.checked;
@@ -309,8 +341,7 @@ impl Examination<'_, '_> {
     }
 
     /// Where checksums begin to matter: a clean stop leaves only the tail to doubt, a kill
-    /// everything from the last index entry at or below the recovery point on. The walk finds out
-    /// whether that entry is the start of a batch.
+    /// everything from the last index entry at or below the recovery point on.
     fn checked_from(
         &self,
         base: Offset,
@@ -424,6 +455,7 @@ impl Examination<'_, '_> {
             let why = "has bytes that are no batch, and permission to write it is denied";
             return Err(OpenError::Unusable { name, why });
         }
+        self.announce_cut(base, segment)?;
         // What stands behind the limit was never acknowledged.
         if walked.next == self.limit {
             return self.cut(base, from, window);
@@ -457,6 +489,15 @@ impl Examination<'_, '_> {
             }
         }
         self.set_aside(broken, window, &behind, seen)
+    }
+
+    /// Until a cut is synced the device may have more than the page cache shows, so a start that
+    /// follows must not defer its sync. The sign takes no space, and goes when the index is written.
+    fn announce_cut(&mut self, base: Offset, segment: Segment) -> Result<(), OpenError> {
+        if segment.index_bytes.is_none() {
+            return Ok(());
+        }
+        self.files.date(&SegmentFile::new(base, FileKind::Index).to_string(), CUT_SIGN_MS).map(drop)
     }
 
     /// Takes what is no batch out of the segment.
@@ -666,7 +707,7 @@ impl Examination<'_, '_> {
 type Segment = Seen;
 
 /// The files that a segment has, its `.log` last.
-fn names(base: Offset, segment: Segment) -> Vec<String> {
+pub(super) fn names(base: Offset, segment: Segment) -> Vec<String> {
     let kinds = [
         (FileKind::Index, segment.index_bytes.is_some()),
         (FileKind::TimeIndex, segment.time_index_bytes.is_some()),

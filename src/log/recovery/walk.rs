@@ -31,17 +31,21 @@ const HEADER_WINDOW_BYTES: u64 = 4 << 10;
 /// The checksum covers everything behind itself: attributes onward.
 const CHECKSUMMED_FROM: u64 = 21;
 
-/// A `.log` that is open for reading.
-pub(super) struct Window {
+/// A file that is read piece by piece.
+pub(in crate::log) struct Window {
     pub file: FileId,
     pub length: Position,
+    /// Whether what is read is written back, so that the next sync brings it to the device whatever
+    /// became of earlier ones.
+    pub writes_back: bool,
     at: Position,
     bytes: BytesMut,
 }
 
 impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
-        Window { file, length: Position(length.0), at: Position(0), bytes: BytesMut::new() }
+        let (length, at) = (Position(length.0), Position(0));
+        Window { file, length, writes_back: false, at, bytes: BytesMut::new() }
     }
 
     /// Whether there are only zeros from `at` on.
@@ -76,6 +80,11 @@ impl Window {
             buffer.resize(usize_of(length), 0);
             self.at = at;
             self.bytes = if length == 0 { buffer } else { files.read(self.file, at, buffer)? };
+            if self.writes_back {
+                let bytes = std::mem::take(&mut self.bytes).freeze();
+                files.write(self.file, at, bytes.clone())?;
+                self.bytes = bytes.into();
+            }
         }
         Ok(&self.bytes[usize_of((at - self.at).0)..])
     }
@@ -188,6 +197,9 @@ pub(super) struct Walk<'a> {
     pub interval: ByteCount,
     /// Checksums are computed for batches that start here or behind.
     pub checked_from: Position,
+    /// And for those that reach this offset: the index that `checked_from` comes from may be one
+    /// of records that an earlier power cut took.
+    pub unsynced_from: Offset,
     /// Batches that start at or after this offset are none of this walk's.
     pub limit: Offset,
     pub existing: &'a IndexBytes,
@@ -234,8 +246,9 @@ impl Walk<'_> {
         let mut ahead = WINDOW_BYTES;
         while let Some(header) = self.header_at(files, window, &state.walked, ahead)? {
             let at = state.walked.end;
+            let is_unsynced = header.last_offset() >= Some(self.unsynced_from);
             // A damaged magic must not make a batch pass for an old message.
-            if at >= self.checked_from || window.is_legacy(files, at)? {
+            if at >= self.checked_from || is_unsynced || window.is_legacy(files, at)? {
                 if !window.is_crc_right(files, at, &header)? {
                     break;
                 }

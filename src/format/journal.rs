@@ -377,13 +377,9 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// The record at the start of `bytes`, if one of this generation stands there whole.
     pub fn parse(bytes: &'a [u8], generation: Generation) -> Option<Record<'a>> {
-        let head = bytes.get(..RECORD_HEADER_BYTES)?;
-        let found = Generation { number: u64_at(head, 16), nonce: u64_at(head, 24) };
-        if u32_at(head, 0) != RECORD_MAGIC || found != generation {
-            return None;
-        }
-        let length = usize::try_from(u32_at(head, 8)).ok()?;
-        let record = bytes.get(..length).filter(|_| RECORD_HEADER_BYTES <= length)?;
+        let (_, length) = Record::claim(bytes).filter(|(found, _)| *found == generation)?;
+        let record = bytes.get(..usize_of(length))?;
+        let head = record.get(..RECORD_HEADER_BYTES)?;
         if crc32c::crc32c(&record[RECORD_CHECKED_FROM..]) != u32_at(head, 4) {
             return None;
         }
@@ -396,11 +392,12 @@ impl<'a> Record<'a> {
             .then_some(record)
     }
 
-    /// The round of the record at the start of `bytes`, whichever it is, if one stands there whole.
-    pub fn generation_at(bytes: &[u8]) -> Option<Generation> {
-        let head = bytes.get(..RECORD_HEADER_BYTES)?;
+    /// The round and the length that a record's header at the start of `bytes` names, if it looks
+    /// like one. Only [`Record::parse`] tells whether they are true.
+    pub fn claim(bytes: &[u8]) -> Option<(Generation, u64)> {
+        let head = bytes.get(..RECORD_HEADER_BYTES).filter(|it| u32_at(it, 0) == RECORD_MAGIC)?;
         let generation = Generation { number: u64_at(head, 16), nonce: u64_at(head, 24) };
-        Record::parse(bytes, generation).map(|_| generation)
+        Some((generation, u32_at(head, 8).into()))
     }
 
     /// Bytes that it takes in the file.

@@ -10,16 +10,15 @@ mod folders;
 mod found;
 mod place;
 mod records;
+mod scan;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::file::{JournalError, forget_count, write_superblock};
-use crate::disk::{Disk, Listed};
-use crate::format::journal::{
-    BLOCK_BYTES, Generation, Record, SUFFIX, Superblock, SuperblockError, file_name,
-};
+use crate::disk::{Disk, FileId, Listed};
+use crate::format::journal::{Generation, SUFFIX, Superblock, SuperblockError, file_name};
 use crate::format::properties::DirectoryId;
 use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
@@ -29,7 +28,8 @@ use crate::units::{ByteCount, Offset, u64_of};
 use folders::Folders;
 use found::{Found, Head};
 use place::{Partition, Written};
-use records::{Loaded, live_entries, load, usable};
+use records::{live_entries, usable};
+use scan::scan;
 
 /// Holes that a report names one by one.
 const HOLES_NAMED_MAX: usize = 8;
@@ -185,8 +185,9 @@ impl Run {
                 continue;
             }
             head.await_late_writes(files)?;
-            let loaded = self.load(files, *head, found.is_counted)?;
-            report.journals.push(self.one(files, &loaded)?);
+            let file = files.open(&file_name(head.superblock.shard)).map_err(failed)?;
+            report.journals.push(self.one(files, (file, *head), found.is_counted)?);
+            files.close(file).map_err(failed)?;
         }
         Run::name_kept(files, &mut report).map_err(failed)?;
         self.clear(files, &found, &report).map_err(failed)?;
@@ -228,36 +229,26 @@ impl Run {
         Ok(())
     }
 
-    /// Reads a journal. One of whose superblocks one can't be read is refused when a record shows
-    /// that this was the newer one: which of its records count is not known then.
-    fn load(
+    /// A journal whose newer superblock can't be read is refused: which of its records count is
+    /// not known then.
+    fn one(
         &self,
         files: &mut Files<'_>,
-        Head { superblock, length, .. }: Head,
+        (file, Head { superblock, length, .. }): (FileId, Head),
         is_counted: bool,
-    ) -> Result<Loaded, JournalError> {
-        let loaded = load(files, superblock, length);
-        let mut loaded = loaded.map_err(|error| JournalError::disk(&self.root, error))?;
-        loaded.is_cut &= is_counted;
-        let blocks = loaded.bytes.chunks(BLOCK_BYTES).enumerate();
-        let starts = blocks.map(|(number, _)| &loaded.bytes[number * BLOCK_BYTES..]);
-        let is_newer = |at: Generation| superblock.generation.number < at.number;
-        if Superblock::is_doubtful(&loaded.bytes)
-            && starts.filter_map(Record::generation_at).any(is_newer)
-        {
-            let path = self.root.join(&loaded.name);
+    ) -> Result<Replayed, JournalError> {
+        let failed = |error| JournalError::disk(&self.root, error);
+        let path = self.root.join(file_name(superblock.shard));
+        let scanned = scan(files, (file, length.min(superblock.length)), superblock);
+        let scanned = scanned.map_err(failed)?;
+        if scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
         }
-        Ok(loaded)
-    }
-
-    fn one(&self, files: &mut Files<'_>, loaded: &Loaded) -> Result<Replayed, JournalError> {
-        let failed = |error| JournalError::disk(&self.root, error);
-        let usable = usable(loaded);
+        let usable = usable(&scanned, is_counted && length < superblock.length);
         let mut report = Replayed {
             records: u64_of(usable.records.len()),
             damaged: usable.damaged,
-            ..Replayed::nothing(loaded.superblock.shard)
+            ..Replayed::nothing(superblock.shard)
         };
         if !report.is_uneventful() {
             // The partitions are as after a crash until they have been recovered.
@@ -267,12 +258,11 @@ impl Run {
         let (entries, voided) = live_entries(&usable);
         report.voided = voided;
         if !entries.is_empty() {
-            let journal = self.root.join(&loaded.name);
             let numbers = entries.keys().map(|name| name.partition).collect();
             let folders = Folders::of(files, &numbers).map_err(failed)?;
-            let mut written = Written::new(journal.clone());
+            let mut written = Written::new((file, path.clone()));
             for (name, entries) in entries {
-                let Some(directory) = folders.find(name, &journal)? else {
+                let Some(directory) = folders.find(name, &path)? else {
                     report.deleted += u64_of(entries.len());
                     continue;
                 };

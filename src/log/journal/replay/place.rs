@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::Replayed;
+use super::scan::Stored;
 use crate::disk::{FileId, Finished, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
-use crate::format::journal::Data;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
 use crate::log::journal::JournalError;
@@ -27,6 +27,9 @@ pub(super) struct Partition {
     pub directory: Arc<Path>,
 }
 
+/// The open journal that entries come from.
+type Journal = (FileId, PathBuf);
+
 /// A `.log` that entries go to.
 struct OpenLog {
     path: PathBuf,
@@ -38,13 +41,13 @@ struct OpenLog {
 /// sync commits a transaction of the file system, that one brings most of the others along.
 pub(super) struct Written {
     /// Whose entries they have.
-    journal: PathBuf,
+    journal: Journal,
     logs: Vec<OpenLog>,
     syncing: Vec<OpenLog>,
 }
 
 impl Written {
-    pub fn new(journal: PathBuf) -> Written {
+    pub fn new(journal: Journal) -> Written {
         Written { journal, logs: Vec::new(), syncing: Vec::new() }
     }
 
@@ -71,28 +74,28 @@ impl Written {
             let synced = result
                 .map_err(|it| OpenError::Disk { what: "sync a file".to_owned(), error: it.error });
             let closed = synced.and_then(|()| files.close(log.file));
-            closed.map_err(|error| JournalError::replay(&self.journal, &log.path, error))?;
+            closed.map_err(|error| JournalError::replay(&self.journal.1, &log.path, error))?;
         }
         Ok(())
     }
 }
 
 /// Entries that stand one behind the other in one segment: read and written in one go.
-struct Piece<'e, 'a> {
-    entries: &'e [Data<'a>],
+struct Piece<'a> {
+    entries: &'a [&'a Stored],
     bytes: u64,
 }
 
 /// Entries in pieces; one that is longer than a piece may be is a piece of its own.
-fn pieces<'e, 'a>(entries: &'e [Data<'a>]) -> Vec<Piece<'e, 'a>> {
+fn pieces<'a>(entries: &'a [&'a Stored]) -> Vec<Piece<'a>> {
     let mut pieces = Vec::new();
     let mut rest = entries;
     while let Some(first) = rest.first() {
-        let mut bytes = u64_of(first.bytes.len());
+        let mut bytes = first.length.0;
         let mut count = 1;
         for next in &rest[1..] {
             let is_behind = next.segment == first.segment && next.at.0 == first.at.0 + bytes;
-            let longer = bytes + u64_of(next.bytes.len());
+            let longer = bytes + next.length.0;
             if !is_behind || PIECE_BYTES_MAX < longer {
                 break;
             }
@@ -110,7 +113,7 @@ impl Partition {
     pub fn apply(
         &self,
         files: &mut Files<'_>,
-        entries: &[Data<'_>],
+        entries: &[&Stored],
         (report, written): (&mut Replayed, &mut Written),
     ) -> Result<(), JournalError> {
         let root = std::mem::replace(&mut files.directory, self.directory.clone());
@@ -123,8 +126,8 @@ impl Partition {
     fn put_all(
         &self,
         files: &mut Files<'_>,
-        entries: &[Data<'_>],
-        (report, journal): (&mut Replayed, &Path),
+        entries: &[&Stored],
+        (report, from @ (_, journal)): (&mut Replayed, &Journal),
     ) -> Result<Vec<OpenLog>, JournalError> {
         let failed = |error| JournalError::replay(journal, &self.directory, error);
         let listed = files.list().map_err(failed)?;
@@ -152,7 +155,7 @@ impl Partition {
                     entry.insert(OpenLog { path, file: file.map_err(failed)?, length })
                 }
             };
-            self.put(files, log, &piece, (report, journal))?;
+            self.put(files, log, &piece, (report, from))?;
         }
         Ok(open.into_values().collect())
     }
@@ -161,10 +164,10 @@ impl Partition {
         &self,
         files: &mut Files<'_>,
         log: &mut OpenLog,
-        piece: &Piece<'_, '_>,
-        (report, journal): (&mut Replayed, &Path),
+        piece: &Piece<'_>,
+        (report, (source, journal)): (&mut Replayed, &Journal),
     ) -> Result<(), JournalError> {
-        let Data { at, first, .. } = piece.entries[0];
+        let Stored { at, first, .. } = *piece.entries[0];
         if log.length < at.0 {
             report.holes.push((self.directory.to_path_buf(), first));
             return Ok(());
@@ -179,19 +182,20 @@ impl Partition {
         // device may lack, and no later sync would bring it there.
         let mut whole = BytesMut::with_capacity(usize_of(piece.bytes));
         for data in piece.entries {
+            let batches = data.batches(files, *source);
+            let batches = batches.map_err(|error| JournalError::disk(journal, error))?;
             let old = &found[whole.len().min(found.len())..];
-            let other = log.other_batch(files, (old, data));
+            let other = log.other_batch(files, (old, &batches), data);
             let other = other.map_err(|error| JournalError::replay(journal, &log.path, error))?;
             if let Some(offset) = other {
                 let (path, partition) = (journal.to_path_buf(), self.directory.to_path_buf());
                 return Err(JournalError::Foreign { path, partition, offset });
             }
-            let bytes = ByteCount(u64_of(data.bytes.len()));
-            match old.get(..data.bytes.len()) == Some(data.bytes) {
-                true => report.present += bytes,
-                false => report.written += bytes,
+            match old.starts_with(&batches) {
+                true => report.present += data.length,
+                false => report.written += data.length,
             }
-            whole.extend_from_slice(data.bytes);
+            whole.extend_from_slice(&batches);
         }
         let put = files.write(log.file, at, whole.freeze());
         put.map_err(|error| JournalError::replay(journal, &log.path, error))?;
@@ -206,10 +210,11 @@ impl OpenLog {
     fn other_batch(
         &self,
         files: &mut Files<'_>,
-        (found, data): (&[u8], &Data<'_>),
+        (found, wanted): (&[u8], &[u8]),
+        data: &Stored,
     ) -> Result<Option<Offset>, OpenError> {
         let end = Position(self.length.saturating_sub(data.at.0));
-        let Some((at, other)) = other_header(found, data.bytes, end) else { return Ok(None) };
+        let Some((at, other)) = other_header(found, wanted, end) else { return Ok(None) };
         // It may be longer than what has its place here.
         let batch = BytesMut::zeroed(usize_of(other.size.0));
         let batch = files.read(self.file, data.at + ByteCount(u64_of(at)), batch)?;

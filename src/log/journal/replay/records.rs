@@ -2,77 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use crate::format::journal::{
-    BLOCK_BYTES, Data, Entry, PartitionName, RECORDS_START, Record, Superblock, Void, file_name,
-};
-use crate::log::recovery::OpenError;
-use crate::log::recovery::files::Files;
-use crate::units::{ByteCount, u64_of, usize_of};
-
-/// A journal in memory.
-pub(super) struct Loaded {
-    pub name: String,
-    pub superblock: Superblock,
-    pub bytes: Vec<u8>,
-    /// Whether the file is shorter than it was made.
-    pub is_cut: bool,
-}
+use super::scan::{Noted, Scanned, Stored};
+use crate::format::journal::{PartitionName, Void};
+use crate::units::u64_of;
 
 /// The records that count, oldest first.
 #[derive(Default)]
 pub(super) struct Usable<'a> {
-    pub records: Vec<Record<'a>>,
+    pub records: Vec<&'a [Noted]>,
     /// The first damaged one.
     pub damaged: Option<u64>,
     /// Whole ones behind it. What they carry is not put in place, since what was in the gap would
     /// be missing in front of it; but what they take back, or give another place, must not come
     /// back.
-    behind: Vec<Record<'a>>,
+    behind: Vec<&'a [Noted]>,
 }
 
-pub(super) fn load(
-    files: &mut Files<'_>,
-    superblock: Superblock,
-    length: ByteCount,
-) -> Result<Loaded, OpenError> {
-    let name = file_name(superblock.shard);
-    let wanted = superblock.length.0.min(length.0);
-    let bytes = files.read_range(&name, 0, wanted)?.into();
-    let is_cut = length < superblock.length;
-    Ok(Loaded { name, superblock, bytes, is_cut })
-}
-
-/// Finds the run of records from the newest one's tail on.
-pub(super) fn usable(loaded: &Loaded) -> Usable<'_> {
-    let bytes = &loaded.bytes[..];
-    let mut found = BTreeMap::new();
-    let mut at = usize_of(RECORDS_START);
-    while at < bytes.len() {
-        match Record::parse(&bytes[at..], loaded.superblock.generation) {
-            Some(record) => {
-                at += usize_of(record.padded_length());
-                found.insert(record.header.sequence, record);
-            }
-            None => at += BLOCK_BYTES,
-        }
-    }
-    let Some(newest) = found.last_key_value().map(|(_, record)| record.header) else {
-        return Usable { damaged: loaded.is_cut.then_some(0), ..Usable::default() };
+/// Finds the run of records from the newest one's tail on. `is_cut`: the file is shorter than it
+/// was made.
+pub(super) fn usable(scanned: &Scanned, is_cut: bool) -> Usable<'_> {
+    let Some(newest) = scanned.newest else {
+        return Usable { damaged: is_cut.then_some(0), ..Usable::default() };
     };
     let mut usable = Usable::default();
     for sequence in newest.tail..=newest.sequence {
-        let Some(record) = found.remove(&sequence) else {
+        let Some(record) = scanned.records.get(&sequence) else {
             usable.damaged = Some(sequence);
-            usable.behind = found.split_off(&sequence).into_values().collect();
+            usable.behind = scanned.records.range(sequence..).map(|it| &it.1[..]).collect();
             return usable;
         };
         usable.records.push(record);
     }
-    usable.damaged = loaded.is_cut.then_some(newest.sequence + 1);
+    usable.damaged = is_cut.then_some(newest.sequence + 1);
     usable
 }
 
-pub(super) type Entries<'a> = BTreeMap<PartitionName, Vec<Data<'a>>>;
+pub(super) type Entries<'a> = BTreeMap<PartitionName, Vec<&'a Stored>>;
 
 /// What the records say is to be there, by partition, in order, and how many entries were taken
 /// back.
@@ -85,17 +50,17 @@ pub(super) fn live_entries<'a>(usable: &Usable<'a>) -> (Entries<'a>, u64) {
         entries.retain(|data| data.first < from);
         voided += u64_of(before - entries.len());
     };
-    for entry in usable.records.iter().flat_map(Record::entries) {
+    for entry in usable.records.iter().copied().flatten() {
         match entry {
-            Entry::Data(data) => live.entry(data.name).or_default().push(data),
-            Entry::Void(void) => take_back(&mut live, void),
+            Noted::Data(data) => live.entry(data.name).or_default().push(data),
+            Noted::Void(void) => take_back(&mut live, *void),
         }
     }
-    for entry in usable.behind.iter().flat_map(Record::entries) {
+    for entry in usable.behind.iter().copied().flatten() {
         let void = match entry {
-            Entry::Void(void) => void,
+            Noted::Void(void) => *void,
             // Offsets are given again only after a void, which is in the gap then.
-            Entry::Data(Data { name, first, .. }) => Void { name, from: first },
+            Noted::Data(data) => Void { name: data.name, from: data.first },
         };
         take_back(&mut live, void);
     }
@@ -106,8 +71,9 @@ pub(super) fn live_entries<'a>(usable: &Usable<'a>) -> (Entries<'a>, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::journal::{Generation, RecordBuilder, RecordHeader};
-    use crate::format::properties::DirectoryId;
+    use crate::format::journal::{
+        BLOCK_BYTES, Data, Entry, Generation, Record, RecordBuilder, RecordHeader,
+    };
     use crate::units::{LeaderEpoch, Offset, PartitionId, Position, TopicId};
 
     const GENERATION: Generation = Generation { number: 3, nonce: 7 };
@@ -133,8 +99,8 @@ mod tests {
     }
 
     /// A journal of these records, all of them needed, some damaged.
-    fn journal(records: &[&[Entry<'static>]], damaged: &[usize]) -> Loaded {
-        let mut bytes = vec![0; usize_of(RECORDS_START)];
+    fn journal(records: &[&[Entry<'static>]], damaged: &[usize]) -> Scanned {
+        let mut scanned = Scanned::default();
         for (number, entries) in records.iter().enumerate() {
             let mut memory = vec![0; BLOCK_BYTES];
             let mut builder = RecordBuilder::default();
@@ -152,15 +118,11 @@ mod tests {
             if damaged.contains(&number) {
                 memory[60] ^= 1;
             }
-            bytes.extend_from_slice(&memory);
+            if let Some(record) = Record::parse(&memory, GENERATION) {
+                scanned.take(record, (&memory, Position(0)));
+            }
         }
-        let superblock = Superblock {
-            generation: GENERATION,
-            directory: DirectoryId([2; 16]),
-            length: ByteCount(u64_of(bytes.len())),
-            shard: 0,
-        };
-        Loaded { name: file_name(0), superblock, bytes, is_cut: false }
+        scanned
     }
 
     /// What is to be put in place: partition and first offset; and how many entries are not.
@@ -169,7 +131,7 @@ mod tests {
         damaged: &[usize],
     ) -> (Vec<(u32, u64)>, u64, Option<u64>) {
         let journal = journal(records, damaged);
-        let usable = usable(&journal);
+        let usable = usable(&journal, false);
         let (live, voided) = live_entries(&usable);
         let entries = live.into_values().flatten();
         let mut found: Vec<_> = entries.map(|it| (it.name.partition.0, it.first.0)).collect();

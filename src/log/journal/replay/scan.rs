@@ -1,0 +1,136 @@
+//! One pass over a journal, through a small window. Fresh memory is slow to come by, and a journal
+//! may be large: of long entries only the place is noted.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::disk::{FileId, errors};
+use crate::format::journal::{
+    BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START, Record,
+    RecordHeader, Superblock, Void,
+};
+use crate::log::recovery::OpenError;
+use crate::log::recovery::files::Files;
+use crate::log::recovery::walk::Window;
+use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
+
+/// What one read brings in, unless a record is longer.
+const WINDOW_BYTES: u64 = 1 << 20;
+/// Shorter entries are kept: a read for each would cost more than their memory.
+const KEPT_BYTES_MAX: usize = 2048;
+
+/// What a journal holds.
+#[derive(Default)]
+pub(super) struct Scanned {
+    /// The whole records of its round by their sequence, from the newest one's tail on.
+    pub records: BTreeMap<u64, Vec<Noted>>,
+    pub newest: Option<RecordHeader>,
+    /// Whether one of its superblocks can't be read, and a record shows that it was the newer one.
+    pub is_superseded: bool,
+}
+
+/// An [`Entry`] that has outlived the window.
+pub(super) enum Noted {
+    Data(Stored),
+    Void(Void),
+}
+
+/// A [`Data`] likewise.
+pub(super) struct Stored {
+    pub name: PartitionName,
+    pub first: Offset,
+    pub segment: Offset,
+    pub at: Position,
+    pub length: ByteCount,
+    batches: Batches,
+}
+
+enum Batches {
+    Kept(Bytes),
+    /// With their checksum: the second read may come from the device, and be wrong.
+    InJournal(Position, u32),
+}
+
+/// Reads the first `length` bytes of an open journal.
+pub(super) fn scan(
+    files: &mut Files<'_>,
+    (file, length): (FileId, ByteCount),
+    Superblock { generation: own, .. }: Superblock,
+) -> Result<Scanned, OpenError> {
+    let (mut scanned, mut window) = (Scanned::default(), Window::new(file, length));
+    let is_doubtful = Superblock::is_doubtful(window.get(files, Position(0), RECORDS_START, 0)?);
+    let mut at = Position(RECORDS_START);
+    while at < window.length {
+        let head = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
+        let claim = Record::claim(head)
+            .filter(|(it, _)| *it == own || (is_doubtful && own.number < it.number));
+        let record = match claim {
+            Some((generation, length)) => {
+                let bytes = window.get(files, at, length, WINDOW_BYTES)?;
+                Record::parse(bytes, generation).map(|record| (record, bytes))
+            }
+            None => None,
+        };
+        let Some((record, bytes)) = record else {
+            at += byte_count(BLOCK_BYTES);
+            continue;
+        };
+        if record.header.generation != own {
+            return Ok(Scanned { is_superseded: true, ..scanned });
+        }
+        scanned.take(record, (bytes, at));
+        at += ByteCount(record.padded_length());
+    }
+    Ok(scanned)
+}
+
+impl Scanned {
+    /// Takes in the record that `bytes` begin with, and that stands at `at`.
+    pub fn take(&mut self, record: Record<'_>, (bytes, at): (&[u8], Position)) {
+        let header = record.header;
+        if self.newest.is_none_or(|newest| newest.sequence <= header.sequence) {
+            self.newest = Some(header);
+            while let Some(dead) = self.records.first_entry().filter(|it| *it.key() < header.tail) {
+                dead.remove();
+            }
+        }
+        if self.newest.is_some_and(|newest| header.sequence < newest.tail) {
+            return;
+        }
+        let noted = record.entries().map(|entry| match entry {
+            Entry::Void(void) => Noted::Void(void),
+            Entry::Data(data) => {
+                let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
+                Noted::Data(Stored::of(data, at + byte_count(distance)))
+            }
+        });
+        self.records.insert(header.sequence, noted.collect());
+    }
+}
+
+impl Stored {
+    fn of(Data { name, first, segment, at, bytes, .. }: Data<'_>, from: Position) -> Stored {
+        let batches = match bytes.len() {
+            ..=KEPT_BYTES_MAX => Batches::Kept(Bytes::copy_from_slice(bytes)),
+            _ => Batches::InJournal(from, crc32c::crc32c(bytes)),
+        };
+        Stored { name, first, segment, at, length: byte_count(bytes.len()), batches }
+    }
+
+    /// Its batches; `journal` is the file that was scanned.
+    pub fn batches(&self, files: &mut Files<'_>, journal: FileId) -> Result<Bytes, OpenError> {
+        match &self.batches {
+            Batches::Kept(bytes) => Ok(bytes.clone()),
+            Batches::InJournal(at, crc) => {
+                let buffer = BytesMut::zeroed(usize_of(self.length.0));
+                let bytes = files.read(journal, *at, buffer)?;
+                if crc32c::crc32c(&bytes) != *crc {
+                    let what = format!("read the same bytes at {at} again");
+                    return Err(OpenError::Disk { what, error: errors::input_output() });
+                }
+                Ok(bytes.freeze())
+            }
+        }
+    }
+}

@@ -33,6 +33,8 @@ pub(crate) struct Means<'a> {
     /// The table slot for directories that the plan syncs.
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
+    /// Whether the plan's syncs may go to another thread.
+    pub(crate) is_background: bool,
     /// The buffers that durable writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -99,7 +101,7 @@ fn link(index: usize, slot: &mut Slot, entries: &mut [Entry]) {
     slot.pending = entries.len();
 }
 
-/// What the fault hook, or a kernel that lacks an operation, puts in the place of a step.
+/// What takes the place of a step's entry, if anything.
 fn detour_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<Detour> {
     if let Some((_, detour)) = slot.detour.take_if(|(at, _)| *at == step) {
         return Some(detour);
@@ -110,6 +112,10 @@ fn detour_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<Detour> 
         if detour.is_some() {
             return detour;
         }
+    }
+    let is_sync = matches!(slot.plan.steps[step], Step::Sync { .. });
+    if is_sync && means.is_background && slot.offered.replace(step) != Some(step) {
+        return Some(Detour::Beside);
     }
     let step = &slot.plan.steps[step];
     let by_syscall = matches!(step, Step::SetModified { .. })

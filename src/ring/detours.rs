@@ -22,18 +22,26 @@ impl RingDisk {
             Detour::Fail(error) => self.fail(index, error),
             Detour::Hold => self.hold(index, None),
             Detour::Delay(by) => self.hold(index, Some(Instant::now() + by)),
-            Detour::Syscall => match self.run_by_syscall(index) {
-                Ok(()) => {
-                    let slot = self.slots.get(index);
-                    slot.progress.step += 1;
-                    if slot.progress.step < slot.plan.steps.len() {
-                        self.continued.push_back(index);
-                    } else {
-                        self.finish(index, Ok(()));
-                    }
-                }
-                Err(error) => self.fail(index, error),
-            },
+            Detour::Syscall => {
+                let result = self.run_by_syscall(index);
+                self.step_is_over(index, result);
+            }
+            Detour::Beside if self.sync_beside(index) => {}
+            Detour::Beside => self.continued.push_back(index),
+        }
+    }
+
+    /// Of a step that no chain has carried out.
+    pub(super) fn step_is_over(&mut self, index: usize, result: Result<(), DiskError>) {
+        if let Err(error) = result {
+            return self.fail(index, error);
+        }
+        let slot = self.slots.get(index);
+        slot.progress.step += 1;
+        if slot.progress.step < slot.plan.steps.len() {
+            self.continued.push_back(index);
+        } else {
+            self.finish(index, Ok(()));
         }
     }
 
@@ -134,7 +142,7 @@ impl RingDisk {
         });
         match registered {
             Ok(descriptor) => {
-                self.descriptors.insert(file, descriptor);
+                self.descriptors.insert(file, descriptor.into());
                 Ok(())
             }
             Err(error) => {
@@ -150,10 +158,11 @@ impl RingDisk {
         update.map_err(|error| errors::classify(setup::errno_of(&error)))?;
         self.files.release(file);
         self.descriptors.remove(&file);
+        self.inline.forget(file);
         Ok(())
     }
 }
 
-fn classified<T>(result: rustix::io::Result<T>) -> Result<T, DiskError> {
+pub(super) fn classified<T>(result: rustix::io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|errno| errors::classify(errno.raw_os_error()))
 }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::marker::PhantomData;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use io_uring::squeue::Entry;
@@ -11,7 +12,9 @@ use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
 
 use crate::disk::plain::list_directory;
-use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, Step, StepFailure};
+use crate::disk::{
+    Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure,
+};
 use crate::ring::chain::{self, Means};
 use crate::ring::durable::Buffers;
 use crate::ring::error::RingError;
@@ -40,6 +43,8 @@ pub struct RingCounters {
     pub splices: u64,
     /// Syncs of files and of directories.
     pub syncs: u64,
+    /// Those of them that a thread on any core carried out.
+    pub syncs_beside: u64,
     /// Durable writes: each is one entry that carries its own sync, unless it came out short.
     pub durable_writes: u64,
     /// Those of them whose buffer is registered.
@@ -71,7 +76,7 @@ pub struct RingDisk {
     pub(super) links: Links,
     pub(super) flags: SetupFlags,
     /// Descriptors of the table's files, when system calls open and cut them.
-    pub(super) descriptors: HashMap<FileId, OwnedFd>,
+    pub(super) descriptors: HashMap<FileId, Arc<OwnedFd>>,
     /// What the kernel has said to [`RingDisk::lend`].
     pub(super) lent: Option<i32>,
     pub(super) inline: Inline,
@@ -282,6 +287,7 @@ impl RingDisk {
                 self.complete_send(ticket, result);
             }
             Ticket::Lend => self.lent = Some(result),
+            Ticket::Bell => self.bell_rang(),
             Ticket::Cancel | Ticket::Wake => {}
         }
     }
@@ -367,7 +373,9 @@ impl RingDisk {
     fn push_chain(&mut self, index: usize, entries_max: usize) {
         let mut entries = std::mem::take(&mut self.entries);
         let scratch = self.files.scratch_of(index);
+        let is_housekeeping = self.slots.get(index).plan.tag.lane == Lane::Housekeeping;
         let mut means = Means {
+            is_background: is_housekeeping && self.inline.beside.is_some(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

@@ -12,12 +12,14 @@ use std::collections::{HashMap, VecDeque};
 use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
+use crate::ring::beside::Beside;
 use crate::ring::disk::RingDisk;
 use crate::ring::probe;
 
@@ -59,13 +61,16 @@ impl Writes {
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
     /// Of files of the table, from their first such plan until they are to be closed.
-    descriptors: HashMap<FileId, OwnedFd>,
+    descriptors: HashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
+    /// Who syncs much of what was written here.
+    pub(super) beside: Option<Beside>,
 }
 
 impl Inline {
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
+        self.beside.iter_mut().for_each(|it| it.forget(file));
     }
 }
 
@@ -74,6 +79,8 @@ impl RingDisk {
     /// for that; appends to further files stay chains.
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
+        // Without a descriptor for it, the ring syncs.
+        self.inline.beside = self.inline.beside.take().or_else(|| Beside::new().ok());
     }
 
     /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
@@ -126,10 +133,10 @@ impl RingDisk {
             return true;
         }
         self.inline.descriptors.len() < most
-            && self.lend(file).map(|it| self.inline.descriptors.insert(file, it)).is_ok()
+            && self.lend(file).map(|it| self.inline.descriptors.insert(file, it.into())).is_ok()
     }
 
-    fn descriptor_of(&self, file: FileId) -> Option<&OwnedFd> {
+    pub(super) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 

@@ -22,7 +22,7 @@
 //!   in chains), or that the fault hook acts on, stands between two chains.
 //!
 //! A chain is pushed only when all of it fits, so it never is split over two submissions. Appends
-//! without a sync may bypass the ring altogether ([`Writes`]).
+//! without a sync may bypass the ring altogether ([`Writes`]), and so may their long syncs.
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
@@ -31,6 +31,8 @@ mod disk;
 mod detours;
 
 mod inline;
+
+mod beside;
 
 mod slots;
 

@@ -29,6 +29,8 @@ pub(crate) struct Slot {
     pub(crate) asked: usize,
     /// The fault hook was asked about the bytes of durable writes before this step.
     pub(crate) asked_bytes: usize,
+    /// The sync that was offered to a thread last; back here, it is the ring's.
+    pub(crate) offered: Option<usize>,
     /// What happens instead of a step, once that step's turn has come.
     pub(crate) detour: Option<(usize, Detour)>,
     /// The write that the fault hook cuts short, the bytes that it still writes, and the errno that
@@ -71,6 +73,8 @@ pub(crate) enum Detour {
     Delay(std::time::Duration),
     /// It is carried out by a system call.
     Syscall,
+    /// It is a sync in the background, which a thread takes if it is long.
+    Beside,
 }
 
 impl Slot {
@@ -85,6 +89,7 @@ impl Slot {
             retries: 0,
             asked: 0,
             asked_bytes: 0,
+            offered: None,
             detour: None,
             cut: None,
             read_only: None,
@@ -166,6 +171,8 @@ pub(crate) enum Ticket {
     Wake,
     /// A file of the table gets a descriptor.
     Lend,
+    /// A sync on another thread is over.
+    Bell,
 }
 
 const KIND_SHIFT: u32 = 56;
@@ -184,6 +191,7 @@ impl Ticket {
             Ticket::Cancel => (6, 0, 0),
             Ticket::Wake => (7, 0, 0),
             Ticket::Lend => (8, 0, 0),
+            Ticket::Bell => (9, 0, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -206,6 +214,7 @@ impl Ticket {
             6 => Ticket::Cancel,
             7 => Ticket::Wake,
             8 => Ticket::Lend,
+            9 => Ticket::Bell,
             kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
@@ -225,6 +234,7 @@ mod tests {
             Ticket::Writable { transfer: 0 },
             Ticket::Cancel,
             Ticket::Wake,
+            Ticket::Bell,
         ] {
             assert_eq!(Ticket::decode(ticket.encode()), ticket);
         }

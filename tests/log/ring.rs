@@ -558,3 +558,43 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
     assert_eq!((disk.counters().inline_plans, descriptors()), (1, 0));
     assert_eq!(std::fs::read(&path).expect("the file"), b"ab");
 }
+
+/// The ring's descriptor must wake its owner, whichever thread has synced.
+#[test]
+fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut disk = ring(directory.path(), b"");
+    disk.write_inline(4);
+    let mut at = 0;
+    let mut syncs_beside = |disk: &mut RingDisk, length: u64, lane| {
+        let parts =
+            [contents(usize::try_from(length).expect("small")).into()].into_iter().collect();
+        let written = disk.run(plan(vec![Step::Write { file: FILE, at: Position(at), parts }]));
+        assert_eq!(written.result, Ok(()));
+        at += length;
+        let absent = Place { directory: directory.path().into(), name: "absent".into() };
+        let open = Step::Open { file: FileId { owner: 1, number: 2 }, place: absent };
+        let (mut sync, before) = (plan(vec![Step::Sync { file: FILE }, open]), disk.counters());
+        sync.tag.lane = lane;
+        disk.submit(sync);
+        disk.enter();
+        let finished = loop {
+            let (descriptor, wait) = (disk.descriptor(), Timespec { tv_sec: 60, tv_nsec: 0 });
+            let woken = poll(&mut [PollFd::new(&descriptor, PollFlags::IN)], Some(&wait));
+            assert_ne!(woken, Ok(0), "nothing woke the ring");
+            if let Some(finished) = disk.reap(false) {
+                break finished;
+            }
+        };
+        assert_eq!(
+            finished.result.map_err(|it| (it.step, it.error)),
+            Err((1, DiskError::NotFound))
+        );
+        assert_eq!(disk.counters().syncs - before.syncs, 1);
+        disk.counters().syncs_beside - before.syncs_beside
+    };
+    assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Housekeeping), 1);
+    assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 0);
+    assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Append), 0);
+    assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 1);
+}

@@ -355,6 +355,7 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         enters: after.enters - before.enters,
         splices: after.splices - before.splices,
         syncs: after.syncs - before.syncs,
+        syncs_beside: after.syncs_beside - before.syncs_beside,
         durable_writes: after.durable_writes - before.durable_writes,
         fixed_writes: after.fixed_writes - before.fixed_writes,
         short_writes: after.short_writes - before.short_writes,

@@ -143,6 +143,13 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "data in all of them together",
     ),
+    number(
+        "syncs_warm_up_bytes",
+        same(0),
+        (0, 1 << 40),
+        "bytes",
+        "produced before the load that counts; a quarter of the memory makes the kernel write back",
+    ),
     Parameter {
         name: "drop_caches",
         kind: Kind::Flag { default: false },

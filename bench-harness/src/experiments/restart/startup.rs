@@ -102,6 +102,7 @@ fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result
     for (case, settings) in cases {
         recorder.vary("case", case);
         let server = fresh(context, size.0, settings)?;
+        load(context, &server, (size.0, context.parameters.number("syncs_warm_up_bytes")))?;
         let began = Instant::now();
         recorder.latency("load", &load(context, &server, size)?);
         let rate = f64_of(size.1) / began.elapsed().as_secs_f64();

@@ -448,6 +448,7 @@ mod tests {
             links: all,
             scratch: 4,
             faults: None,
+            is_background: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

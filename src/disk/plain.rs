@@ -10,7 +10,7 @@ mod background;
 mod listing;
 
 use std::collections::{HashMap, VecDeque};
-use std::io::IoSlice;
+use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -226,10 +226,7 @@ impl PlainDisk {
                 outcome(step, rustix::fs::ftruncate(self.file(*file)?, length.0))
             }
             Step::Sync { file } => outcome(step, rustix::fs::fdatasync(self.file(*file)?)),
-            Step::Forget { file, from } => {
-                let (file, advice) = (self.file(*file)?, rustix::fs::Advice::DontNeed);
-                outcome(step, rustix::fs::fadvise(file, folio_start(*from), None, advice))
-            }
+            Step::Forget { file, from } => outcome(step, forget(self.file(*file)?, *from)),
             Step::CreateDirectory { place } => {
                 outcome(step, rustix::fs::mkdir(path_of(place), Mode::from(DIRECTORY_MODE)))
             }
@@ -448,6 +445,23 @@ pub fn path_of(place: &Place) -> PathBuf {
 /// How many bytes a write writes.
 pub fn parts_bytes(parts: &Parts) -> u64 {
     parts.iter().map(|part| u64_of(part.len())).sum()
+}
+
+/// Drops clean pages from a position on. A folio that begins before the range stays, but most are
+/// small, and each that is dropped for nothing costs time now and a read later.
+fn forget(file: &OwnedFd, from: Position) -> rustix::io::Result<()> {
+    const NEAR_BYTES: u64 = 128 << 10;
+    let drop_from = |at| rustix::fs::fadvise(file, at, None, rustix::fs::Advice::DontNeed);
+    let near = from.0 - from.0 % NEAR_BYTES;
+    drop_from(near)?;
+    if near <= folio_start(from) {
+        return Ok(());
+    }
+    let byte = &mut [0];
+    match rustix::io::preadv2(file, &mut [IoSliceMut::new(byte)], from.0, ReadWriteFlags::NOWAIT) {
+        Err(Errno::AGAIN) => Ok(()),
+        _ => drop_from(folio_start(from)),
+    }
 }
 
 /// No later than where the folio of a position begins: none is larger than what a page of the page

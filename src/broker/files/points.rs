@@ -83,7 +83,11 @@ pub async fn keep(node: Rc<Node>) {
     while !core.is_stopped() {
         let uptime_ms =
             u64::try_from(node.shared.started.elapsed().as_millis()).expect("an uptime");
-        core.in_turn(|logs| logs.pace(policy, uptime_ms, now()));
+        // A short recovery has the cores and the device to itself.
+        let (opened, all) = node.shared.progress.counts();
+        if opened == all || policy.interval_ms <= uptime_ms {
+            core.in_turn(|logs| logs.pace(policy, uptime_ms, now()));
+        }
         let (reached, tail) = core.in_turn(|logs| (logs.take_points(), logs.tail_bytes()));
         write(&node, reached).await;
         core.stats.recovery_tail_bytes.set(tail.0);

@@ -16,7 +16,7 @@ use crate::disk::plan::Steps;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
-use crate::units::{u64_of, usize_of};
+use crate::units::{Position, u64_of, usize_of};
 use table::{FileIds, Obstacle, Table};
 
 /// At most one file in so many is held for work that is no plan: that may last for ever.
@@ -222,6 +222,15 @@ impl<D: Disk> Disk for Reopening<D> {
 
     fn register(&mut self, buffer: &mut Aligned) {
         self.below.register(buffer);
+    }
+
+    fn sample(
+        &mut self,
+        directory: &Path,
+        places: &[(String, Position)],
+        length: usize,
+    ) -> Vec<Option<Box<[u8]>>> {
+        self.below.sample(directory, places, length)
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {

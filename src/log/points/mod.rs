@@ -88,7 +88,7 @@ impl PartitionLog {
         self.pointing.last = Some(point);
     }
 
-    /// Recovery has left what lies behind this point in the page cache.
+    /// Recovery has left what lies behind this point in the page cache, names included.
     pub(super) fn has_only_synced(&mut self, point: &Point) {
         // Else the segment was repaired, which syncs.
         if point.segment == self.active.base {
@@ -97,6 +97,7 @@ impl PartitionLog {
             self.recorded.end = self.synced;
             self.cursors = self.cursors.durable_only_to(next);
         }
+        self.has_unsynced_name = true;
     }
 
     /// `None` while there is nothing to note.

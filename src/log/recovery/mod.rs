@@ -266,7 +266,8 @@ impl Recovery<'_> {
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };
         let active = self.open_active(files, (base, found), proven)?;
-        if !self.how.clean || !report.is_uneventful() {
+        let may_wait = self.how.clean || proven.is_some_and(|it| it.defers_sync);
+        if !may_wait || !report.is_uneventful() {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;

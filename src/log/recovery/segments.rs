@@ -55,6 +55,10 @@ impl Examination<'_, '_> {
     pub fn run(&mut self, mut seen: BTreeMap<Offset, Seen>) -> Result<Examined, OpenError> {
         let mut examined = Examined { sealed: Vec::new(), last: None };
         let mut end: Option<Offset> = None;
+        let stays = seen.range(..self.limit).next_back();
+        if let Some((base, segment)) = stays.filter(|_| seen.range(self.limit..).next().is_some()) {
+            self.announce_cut(*base, *segment)?;
+        }
         // First, and the last one first: a crash between them must not leave a gap.
         while let Some(last) = seen.last_entry().filter(|it| self.limit < *it.key()) {
             let (base, segment) = last.remove_entry();
@@ -491,8 +495,9 @@ impl Examination<'_, '_> {
         self.set_aside(broken, window, &behind, seen)
     }
 
-    /// Until a cut is synced the device may have more than the page cache shows, so a start that
-    /// follows must not defer its sync. The sign takes no space, and goes when the index is written.
+    /// Until a cut in or behind a segment is synced, the device may have more than the page cache
+    /// shows, and no start may defer its sync. The sign takes no space, and goes when the index is
+    /// written.
     fn announce_cut(&mut self, base: Offset, segment: Segment) -> Result<(), OpenError> {
         if segment.index_bytes.is_none() {
             return Ok(());

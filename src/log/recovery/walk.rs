@@ -317,7 +317,7 @@ impl Replay<'_> {
     /// Reads headers up to the first bytes that are none.
     pub fn run(&mut self, files: &mut Files<'_>, window: &mut Window) -> Result<(), OpenError> {
         let (mut at, end) = (self.at, window.length);
-        let mut ahead = WINDOW_BYTES;
+        let mut ahead = HEADER_WINDOW_BYTES;
         loop {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
             let scan = scan::header_at(scan::Window { bytes, at }, at, end);
@@ -338,7 +338,7 @@ impl Replay<'_> {
                     self.aborted.push(ended);
                 }
             }
-            let is_large = header.size.0 > WINDOW_BYTES / 4;
+            let is_large = header.size.0 > WINDOW_BYTES / 16;
             ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
             at = next;
         }

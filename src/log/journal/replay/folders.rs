@@ -13,7 +13,7 @@ use crate::format::{checkpoint, partition_metadata};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::{OpenError, has_records};
-use crate::units::{PartitionId, TopicId};
+use crate::units::{PartitionId, Position, TopicId};
 
 const METADATA_BYTES_MAX: u64 = 1 << 10;
 const CHECKPOINT_BYTES_MAX: u64 = 1 << 28;
@@ -33,14 +33,18 @@ impl Folders {
         let (root, listed) = (files.directory.clone(), files.list()?);
         let served = served(files, &listed)?;
         let mut folders = Folders::default();
-        for entry in listed.iter().filter(|entry| !entry.is_file) {
-            let Ok(named) = PartitionDirectory::parse(&entry.name) else { continue };
-            if named.state != DirectoryState::Live || !wanted.contains(&named.partition) {
-                continue;
-            }
-            let (path, was_served) = (root.join(&entry.name), served.contains(&named));
+        let named = listed.iter().filter(|entry| !entry.is_file).filter_map(|entry| {
+            let named = PartitionDirectory::parse(&entry.name).ok()?;
+            let is_wanted =
+                named.state == DirectoryState::Live && wanted.contains(&named.partition);
+            is_wanted.then_some((&entry.name, named))
+        });
+        let named = Vec::from_iter(named);
+        let glimpsed = glimpse(files, named.iter().map(|(name, _)| name.as_str()));
+        for ((name, named), glimpsed) in named.into_iter().zip(glimpsed) {
+            let (path, was_served) = (root.join(name), served.contains(&named));
             files.directory = path.as_path().into();
-            let topic = topic_id(files, was_served);
+            let topic = glimpsed.map_or_else(|| topic_id(files, was_served), |it| Ok(Some(it)));
             files.directory = root.clone();
             match topic {
                 Ok(Some(topic)) => {
@@ -92,6 +96,17 @@ fn served(
         }
     }
     Ok(served)
+}
+
+/// The topic ids of those directories whose file is as a server writes it, without a listing.
+fn glimpse<'a>(
+    files: &mut Files<'_>,
+    names: impl Iterator<Item = &'a str>,
+) -> Vec<Option<TopicId>> {
+    let place = |name| (format!("{name}/{}", partition_metadata::FILE_NAME), Position(0));
+    let length = partition_metadata::print(TopicId([0; 16])).len();
+    let read = files.disk.sample(&files.directory, &Vec::from_iter(names.map(place)), length);
+    read.into_iter().map(|bytes| partition_metadata::parse(&bytes?).ok()).collect()
 }
 
 /// `None` for what a kill in the making of a partition leaves.

@@ -266,8 +266,7 @@ impl Recovery<'_> {
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };
         let active = self.open_active(files, (base, found), proven)?;
-        let may_wait = self.how.clean || proven.is_some_and(|it| it.defers_sync);
-        if !may_wait || !report.is_uneventful() {
+        if !self.may_leave_names(proven) || !report.is_uneventful() {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;
@@ -313,6 +312,11 @@ impl Recovery<'_> {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }
         log
+    }
+
+    /// Whether the names in the directory are durable, or will be with the deferred sync.
+    fn may_leave_names(&self, proven: Option<&Proven>) -> bool {
+        self.how.clean || proven.is_some_and(|it| it.defers_sync)
     }
 
     fn recovered(&self, directory: &Directory) -> Recovered {

@@ -204,7 +204,7 @@ impl Examination<'_, '_> {
             && time.is_none_or(|it| u64::from(it.relative_offset) < span))
     }
 
-    /// The last entries of the time indexes of sealed segments, as far as the disk has them at hand.
+    /// The last time entry of each sealed segment, as far as the disk has them at hand.
     fn last_times(&mut self, seen: &BTreeMap<Offset, Seen>) -> BTreeMap<Offset, Box<[u8]>> {
         if seen.len() < 2 {
             return BTreeMap::new();

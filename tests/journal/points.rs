@@ -141,6 +141,7 @@ impl World {
         let readable = log.segments().filter(|it| log.cursors().log_start < it.next_base);
         for sealed in readable.filter(|it| it.base < point.segment) {
             kinds.into_iter().for_each(|kind| check(sealed.base, kind, None));
+            check(sealed.next_base, FileKind::Snapshot, None);
         }
     }
 }

@@ -104,6 +104,7 @@ impl Rebuild<'_, '_> {
     ) -> Result<RebuiltProducers, OpenError> {
         let wanted = self.wanted();
         let mut snapshots = self.tidy(listed, wanted.recovered.first().copied())?;
+        self.doubt_newest(&snapshots)?;
         let (mut at, mut producers) = self.load(&mut snapshots)?;
         let unsound = self.unsound(at, txn_indexes)?;
         let mut older = self.load_older(at, unsound, &snapshots)?;
@@ -309,6 +310,15 @@ impl Rebuild<'_, '_> {
         self.files.remove(&name)?;
         self.report.removed.push(name);
         Ok(())
+    }
+
+    /// A recovery point may have come to a segment's base before the roll. The flush that would
+    /// have synced the snapshot there won't come again.
+    fn doubt_newest(&mut self, snapshots: &BTreeMap<Offset, ByteCount>) -> Result<(), OpenError> {
+        match self.recovered.recovery_point.and_then(|at| snapshots.get_key_value(&at)) {
+            Some((at, length)) => self.files.forget(&name(*at), Position(0), *length),
+            None => Ok(()),
+        }
     }
 
     /// The newest snapshot that is whole, and where its state stands.

@@ -104,7 +104,6 @@ impl Rebuild<'_, '_> {
     ) -> Result<RebuiltProducers, OpenError> {
         let wanted = self.wanted();
         let mut snapshots = self.tidy(listed, wanted.recovered.first().copied())?;
-        self.doubt_newest(&snapshots)?;
         let (mut at, mut producers) = self.load(&mut snapshots)?;
         let unsound = self.unsound(at, txn_indexes)?;
         let mut older = self.load_older(at, unsound, &snapshots)?;
@@ -326,6 +325,7 @@ impl Rebuild<'_, '_> {
         &mut self,
         snapshots: &mut BTreeMap<Offset, ByteCount>,
     ) -> Result<(Offset, Producers), OpenError> {
+        self.doubt_newest(snapshots)?;
         while let Some((&at, &length)) = snapshots.last_key_value() {
             let bytes = self.files.read_range(&name(at), 0, length.0.min(SNAPSHOT_BYTES_MAX))?;
             if let Ok(entries) = producer_snapshot::decode(&bytes) {

@@ -36,6 +36,10 @@ mod formats;
 
 mod segments;
 
+mod indexes;
+
+mod repair;
+
 pub(in crate::log) mod walk;
 
 mod losses;
@@ -67,7 +71,8 @@ use directory::Directory;
 use files::Files;
 use point::Proven;
 use producers::{Rebuild, Recovered, Span};
-use segments::{Examination, Examined, QUARANTINE_SUFFIX};
+use repair::QUARANTINE_SUFFIX;
+use segments::{Examination, Examined};
 use walk::Rebuilt;
 
 /// Small files are read whole only up to this length; a longer one is no file of ours.

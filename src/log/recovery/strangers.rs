@@ -1,7 +1,7 @@
 //! What lies in a partition's directory and is not the log's.
 
+use super::repair::QUARANTINE_SUFFIX;
 use super::report::OpenError;
-use super::segments::QUARANTINE_SUFFIX;
 use crate::disk::Listed;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{loss_report, partition_metadata};

@@ -1,0 +1,155 @@
+//! The two indexes of a segment: kept where they fit its batches, and written anew otherwise.
+
+use bytes::Bytes;
+
+use super::directory::Seen;
+use super::report::OpenError;
+use super::segments::Examination;
+use super::walk::Walked;
+use crate::disk::Step;
+use crate::format::batch::HEADER_BYTES;
+use crate::format::durable_points::Prefix;
+use crate::format::index::{self, TIME_ENTRY_BYTES};
+use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::log::segment::{Extras, Found, IndexBytes};
+use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
+
+impl Examination<'_, '_> {
+    /// After a kill also the indexes of segments that aren't walked are looked at, which is little
+    /// to read beside the rest: Kafka keeps one that is garbage. A clean stop is trusted, and
+    /// so is a durable point.
+    pub(super) fn are_indexes_sound(
+        &mut self,
+        base: Offset,
+        next_base: Offset,
+        segment: Seen,
+    ) -> Result<bool, OpenError> {
+        if self.clean || self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment) {
+            return Ok(true);
+        }
+        let found = self.existing(base, segment)?;
+        let is_whole =
+            |length: Option<ByteCount>, found: &[u8]| length == Some(byte_count(found.len()));
+        let span = next_base.0 - base.0;
+        let offset = index::offset_entries(&found.offsets).last();
+        let time = index::time_entries(&found.times).last();
+        Ok(is_whole(segment.index_bytes, &found.offsets)
+            && is_whole(segment.time_index_bytes, &found.times)
+            && index::check_offset_index(&found.offsets).is_ok()
+            && index::check_time_index(&found.times).is_ok()
+            && offset.is_none_or(|it| {
+                u64::from(it.relative_offset) < span && u64::from(it.position) < segment.log_bytes.0
+            })
+            && time.is_none_or(|it| u64::from(it.relative_offset) < span))
+    }
+
+    /// Both index files as they are. Those of a segment that is not known to be complete are looked
+    /// at only for a place to begin, so at no more bytes than its `.log` can have entries for.
+    pub(super) fn existing(
+        &mut self,
+        base: Offset,
+        segment: Seen,
+    ) -> Result<IndexBytes, OpenError> {
+        let entries_max = segment.log_bytes.0 / u64_of(HEADER_BYTES) + 2;
+        let mut read = |kind: FileKind, length: Option<ByteCount>, entry_bytes: usize| {
+            let length = length.map_or(0, |length| length.0);
+            let length = length.min(entries_max * u64_of(entry_bytes));
+            let name = SegmentFile::new(base, kind).to_string();
+            self.files.read_range(&name, 0, length)
+        };
+        let offsets = read(FileKind::Index, segment.index_bytes, index::OFFSET_ENTRY_BYTES)?;
+        let times = read(FileKind::TimeIndex, segment.time_index_bytes, TIME_ENTRY_BYTES)?;
+        let offsets = offsets[..index::offset_index_used(&offsets)].to_vec();
+        let times = times[..index::time_index_used(&times)].to_vec();
+        Ok(IndexBytes { offsets, times })
+    }
+
+    /// The indexes to go on with: the existing ones when Kafka would not recover the segment and
+    /// each entry belongs to a batch; otherwise those of the walk. After a kill they are closed as
+    /// Kafka's recovery closes them.
+    pub(super) fn reindex(
+        &mut self,
+        base: Offset,
+        segment: Seen,
+        walked: Walked,
+        existing: Option<IndexBytes>,
+    ) -> Found {
+        let is_right = has_whole_entries(segment) && walked.is_existing_right;
+        if !is_right {
+            self.report.indexes_rebuilt.push(base);
+        }
+        let is_kept = |it: &IndexBytes| is_right && (self.clean || has_most_of(it, &walked.index));
+        let kept = existing.filter(is_kept);
+        let is_closed = self.clean && kept.is_some();
+        let mut index = kept.unwrap_or(walked.index);
+        if !is_closed {
+            index.push_time(base, walked.largest);
+        }
+        Found {
+            size: ByteCount(walked.end.0),
+            index,
+            largest: walked.largest,
+            first_timestamp: walked.first_timestamp,
+            modified_ms: segment.modified_ms,
+            extras: Extras { snapshot: false, txn_index: segment.txn_index_bytes.is_some() },
+            last_batch: walked.last_batch,
+            txn_index: Prefix::default(),
+        }
+    }
+
+    /// Brings both index files of a sealed segment to what they should be, durably but for names.
+    pub(super) fn write_indexes(
+        &mut self,
+        base: Offset,
+        segment: Seen,
+        index: &IndexBytes,
+    ) -> Result<(), OpenError> {
+        self.write_index(base, FileKind::Index, segment.index_bytes, &index.offsets)?;
+        self.write_index(base, FileKind::TimeIndex, segment.time_index_bytes, &index.times)
+    }
+
+    fn write_index(
+        &mut self,
+        base: Offset,
+        kind: FileKind,
+        length: Option<ByteCount>,
+        bytes: &[u8],
+    ) -> Result<(), OpenError> {
+        let file = SegmentFile::new(base, kind);
+        let name = file.to_string();
+        if let Some(length) = length.filter(|it| *it == byte_count(bytes.len())) {
+            if !self.clean {
+                self.files.forget(&name, Position(0), length)?;
+            }
+            let found = self.files.read_range(&name, 0, length.0)?;
+            if found == bytes {
+                return Ok(());
+            }
+        }
+        let cleaned = file.with(Suffix::Cleaned).to_string();
+        let target = self.files.create(&cleaned)?;
+        self.files.truncate(target, ByteCount(0))?;
+        self.files.write(target, Position(0), Bytes::copy_from_slice(bytes))?;
+        self.files.step(Step::Sync { file: target })?;
+        self.files.close(target)?;
+        self.files.rename(&cleaned, &name)
+    }
+}
+
+/// Whether both indexes are there and no entry of them is cut.
+pub(super) fn has_whole_entries(segment: Seen) -> bool {
+    let is_whole = |length: Option<ByteCount>, entry_bytes: usize| {
+        length.is_some_and(|length| length.0.is_multiple_of(u64_of(entry_bytes)))
+    };
+    is_whole(segment.index_bytes, index::OFFSET_ENTRY_BYTES)
+        && is_whole(segment.time_index_bytes, TIME_ENTRY_BYTES)
+}
+
+/// Whether an index lacks no more than what restarts explain, behind which bytes are counted anew:
+/// a power cut may have left nothing of it.
+fn has_most_of(existing: &IndexBytes, walked: &IndexBytes) -> bool {
+    const RESTARTS: usize = 4;
+    let entries = |index: &IndexBytes| index.offsets.len() / index::OFFSET_ENTRY_BYTES;
+    let (existing, walked) = (entries(existing), entries(walked));
+    walked <= (existing + RESTARTS).max(2 * existing)
+}

@@ -1,0 +1,283 @@
+//! What stands behind the last valid batch of a segment: cut off, kept aside, or given a segment of
+//! its own.
+
+use std::collections::BTreeMap;
+
+use super::directory::{CUT_SIGN_MS, Seen};
+use super::formats;
+use super::report::{Damage, OpenError, Truncated};
+use super::search::{Behind, Search, has_empty_sector};
+use super::segments::Examination;
+use super::walk::{Walked, Window};
+use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::log::config::Durability;
+use crate::log::segment::relative;
+use crate::units::{ByteCount, Offset, Position};
+
+/// Suffix of a file that keeps damaged bytes. Kafka ignores it.
+pub(super) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
+
+/// A walked segment with something behind its last valid batch.
+pub(super) struct Broken<'a> {
+    pub base: Offset,
+    pub next_base: Option<Offset>,
+    pub limit: Offset,
+    pub segment: Seen,
+    pub walked: &'a Walked,
+}
+
+/// What a repair leaves of a segment.
+pub(super) enum Left<T = ()> {
+    Batches(T),
+    Nothing,
+    /// Other bytes under the same name, to be walked anew.
+    Replaced,
+}
+
+impl Examination<'_, '_> {
+    /// Deals with what stands behind the last valid batch.
+    pub(super) fn repair(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        seen: &mut BTreeMap<Offset, Seen>,
+    ) -> Result<Left, OpenError> {
+        let Broken { base, limit, segment, walked, .. } = *broken;
+        let (from, end) = (walked.end, Position(segment.log_bytes.0));
+        if from == end {
+            return Ok(Left::Batches(()));
+        }
+        let name = SegmentFile::new(base, FileKind::Log).to_string();
+        if !self.files.are_writable(std::slice::from_ref(&name))? {
+            let why = "has bytes that are no batch, and permission to write it is denied";
+            return Err(OpenError::Unusable { name, why });
+        }
+        self.announce_cut(base, segment)?;
+        // What stands behind the limit was never acknowledged.
+        if walked.next == self.limit {
+            return self.cut(base, from, window);
+        }
+        if broken.next_base == Some(walked.next) {
+            let has_misfit = window.whole_batch(self.files, from)?.is_some();
+            return self.cut_tail(broken, window, has_misfit);
+        }
+        if let Some((first, last)) = self.goes_on(broken, window)? {
+            // A former start was cut off between the two steps of a split.
+            if broken.next_base == Some(first) {
+                self.report.split.push(first);
+                return self.cut(base, from, window);
+            }
+            if last < limit && relative(base, last).is_none() {
+                self.report.split.push(first);
+                return self.split(broken, window, from, first, seen);
+            }
+        }
+        let unpacked_max = self.config.decompressed_bytes_max;
+        let search = Search { base, next: walked.next, limit, from, unpacked_max };
+        let behind = search.run(self.files, window)?;
+        if from == Position(0) {
+            if formats::is_misnamed(self.files, window, base)? {
+                let why = "has records from before the offset that its name says";
+                return Err(OpenError::Unusable { name, why });
+            }
+            if behind.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
+                let why = "has no batches: it is compressed, encrypted, or no segment";
+                return Err(OpenError::Unusable { name, why });
+            }
+        }
+        self.set_aside(broken, window, &behind, seen)
+    }
+
+    /// Until a cut in or behind a segment is synced, the device may have more than the page cache
+    /// shows, and no start may defer its sync. The sign takes no space, and goes when the index is
+    /// written.
+    pub(super) fn announce_cut(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
+        if segment.index_bytes.is_none() {
+            return Ok(());
+        }
+        self.files.date(&SegmentFile::new(base, FileKind::Index).to_string(), CUT_SIGN_MS).map(drop)
+    }
+
+    /// Takes what is no batch out of the segment.
+    fn set_aside(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        behind: &Behind,
+        seen: &mut BTreeMap<Offset, Seen>,
+    ) -> Result<Left, OpenError> {
+        let walked = broken.walked;
+        let (from, end) = (walked.end, window.length);
+        match (behind.batch, broken.next_base) {
+            (None, None) => match formats::unknown(self.files, window, from)? {
+                Some(lost_to) if walked.next < lost_to => {
+                    self.quarantine(broken, window, end, Some(lost_to))?;
+                    self.files.truncate(window.file, ByteCount(from.0))?;
+                    Ok(Left::Batches(()))
+                }
+                Some(_) | None => self.cut_tail(broken, window, behind.has_misfit),
+            },
+            (None, Some(next_base)) => {
+                self.quarantine(broken, window, end, Some(next_base))?;
+                self.files.truncate(window.file, ByteCount(from.0))?;
+                Ok(if from > Position(0) { Left::Batches(()) } else { Left::Nothing })
+            }
+            (Some((to, _)), None) if self.is_unsynced(broken, window, to)? => {
+                self.quarantine(broken, window, end, None)?;
+                self.files.truncate(window.file, ByteCount(from.0))?;
+                Ok(Left::Batches(()))
+            }
+            (Some((to, new_base)), _) => {
+                self.quarantine(broken, window, to, Some(new_base))?;
+                self.split(broken, window, to, new_base, seen)
+            }
+        }
+    }
+
+    /// First and last offset of what stands behind the walk, if that is a whole batch: its distance
+    /// from the segment's base is one that no index entry can hold. Old cleaners wrote such
+    /// segments, and Kafka splits them, too (`LogSegmentOffsetOverflowException`). Offsets aren't
+    /// covered by checksums: what follows has to go on from there, or else this one is damaged.
+    fn goes_on(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+    ) -> Result<Option<(Offset, Offset)>, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let found = window.whole_batch(self.files, at)?.filter(|it| next <= it.0);
+        let Some((first, last, behind)) = found else { return Ok(None) };
+        let is_followed = match window.whole_batch(self.files, behind)? {
+            Some((after, ..)) => last < after,
+            None => behind == window.length && broken.next_base.is_some(),
+        };
+        Ok(is_followed.then_some((first, last)))
+    }
+
+    /// Cuts off what no batch of the segment follows, and keeps a copy unless it is proven a torn
+    /// tail: it holds no whole batch, and it is what a crash found unsynced, a batch that the file
+    /// ends in, or zeros.
+    fn cut_tail(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        has_misfit: bool,
+    ) -> Result<Left, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let was_unsynced = !self.clean && self.recovery_point <= next;
+        let is_torn = !has_misfit
+            && (was_unsynced
+                || formats::is_cut_short(self.files, window, at)?
+                || window.is_empty_from(self.files, at)?);
+        if !is_torn {
+            let kept = self.keep(broken, window, window.length)?;
+            self.report.kept.push(kept);
+        }
+        self.cut(broken.base, at, window)
+    }
+
+    /// Copies the bytes from the last valid batch up to `to` to a name that nothing has yet.
+    fn keep(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        to: Position,
+    ) -> Result<String, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let further = (2_u64..).map(|number| format!("{:020}-{number}{QUARANTINE_SUFFIX}", next.0));
+        let mut names = std::iter::once(quarantine_name(next)).chain(further);
+        let name = names.find(|it| !self.quarantines.contains(it)).expect("numbers don't end");
+        if at < to {
+            self.files.copy(window.file, at, to, &name)?;
+            self.files.sync_directory()?;
+            self.quarantines.push(name.clone());
+        }
+        Ok(name)
+    }
+
+    fn cut(
+        &mut self,
+        segment: Offset,
+        at: Position,
+        window: &mut Window,
+    ) -> Result<Left, OpenError> {
+        // What was preallocated and not written yet is no loss.
+        let is_room = self.config.preallocate && window.is_empty_from(self.files, at)?;
+        self.files.truncate(window.file, ByteCount(at.0))?;
+        if is_room {
+            return Ok(Left::Batches(()));
+        }
+        let bytes = window.length - at;
+        self.report.truncated.push(Truncated { segment, at, bytes });
+        Ok(Left::Batches(()))
+    }
+
+    /// In the device tier, what was acknowledged was synced, and a sync leaves no hole: behind one
+    /// stands only what nobody was told of.
+    fn is_unsynced(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        to: Position,
+    ) -> Result<bool, OpenError> {
+        let Walked { end, next, .. } = *broken.walked;
+        let is_possible = !self.clean
+            && self.config.durability() == Durability::Device
+            && next >= self.recovery_point;
+        Ok(is_possible && has_empty_sector(self.files, window, end, to)?)
+    }
+
+    /// Copies the bytes from the last valid batch up to `to` to a file of their own. Without an
+    /// offset behind them, they are what was never synced.
+    fn quarantine(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        to: Position,
+        lost_to: Option<Offset>,
+    ) -> Result<(), OpenError> {
+        let Walked { end: at, next: lost_from, .. } = *broken.walked;
+        let quarantine = self.keep(broken, window, to)?;
+        let was_unsynced = lost_to.is_none();
+        let lost_to = lost_to.unwrap_or(lost_from);
+        let (segment, bytes) = (broken.base, to - at);
+        self.report.damages.push(Damage {
+            segment,
+            at,
+            bytes,
+            quarantine,
+            lost_from,
+            lost_to,
+            was_unsynced,
+        });
+        Ok(())
+    }
+
+    /// Gives the valid batches behind the damage a segment of their own, then cuts them off here.
+    /// A crash in between leaves both, and the next start sees the copy as the next segment.
+    fn split(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        from: Position,
+        new_base: Offset,
+        seen: &mut BTreeMap<Offset, Seen>,
+    ) -> Result<Left, OpenError> {
+        let file = SegmentFile::new(new_base, FileKind::Log);
+        let cleaned = file.with(Suffix::Cleaned).to_string();
+        self.files.copy(window.file, from, window.length, &cleaned)?;
+        self.files.rename(&cleaned, &file.to_string())?;
+        self.files.sync_directory()?;
+        let (log_bytes, modified_ms) = (window.length - from, broken.segment.modified_ms);
+        seen.insert(new_base, Seen { log_bytes, modified_ms, ..Seen::default() });
+        if new_base == broken.base {
+            // Garbage in front of the first batch: the copy has taken the segment's name.
+            return Ok(Left::Replaced);
+        }
+        self.files.truncate(window.file, ByteCount(broken.walked.end.0))?;
+        Ok(if broken.walked.end > Position(0) { Left::Batches(()) } else { Left::Nothing })
+    }
+}
+
+pub(super) fn quarantine_name(lost_from: Offset) -> String {
+    format!("{:020}{QUARANTINE_SUFFIX}", lost_from.0)
+}

@@ -9,16 +9,15 @@ use uringlog::disk::{
 };
 use uringlog::format::journal::RECORDS_START;
 use uringlog::log::journal::{Journal, replay};
-use uringlog::log::{JournalError, JournalReplay, SyncPolicy};
-use uringlog::units::{ByteCount, Offset, Position};
+use uringlog::log::{JournalError, JournalReplay};
+use uringlog::units::{ByteCount, Position};
 
-use crate::check::Asked;
 use crate::random::Random;
 use crate::world::{DIRECTORY_ID, HANDS, JOURNAL_OWNER, MAKER, Settings, World};
 
-const SMALL_BYTES: usize = 300;
+pub const SMALL_BYTES: usize = 300;
 
-fn world() -> World {
+pub fn world() -> World {
     world_of(1)
 }
 
@@ -40,7 +39,7 @@ fn world_of(partitions: u32) -> World {
 }
 
 impl World {
-    fn appended(&mut self, bytes: usize) {
+    pub fn appended(&mut self, bytes: usize) {
         let batch = self.batch(1, bytes);
         self.append(0, batch);
         self.rest();
@@ -118,45 +117,8 @@ fn a_log_has_one_sync_under_way() {
     assert!(!log.is_settling());
 }
 
-/// After a failed sync the page cache shows what the device lacks, and no later sync would notice.
-#[test]
-fn a_start_in_the_page_cache_tier_leaves_the_tail_to_a_sync_that_does_bring_it() {
-    let sync = |world: &mut World| {
-        world.pass_time(1);
-        world.pace();
-        world.rest();
-        world.take_points();
-        world.write_points();
-    };
-    let mut world = world();
-    world.settings.config.flush_messages = u64::MAX;
-    let policy = SyncPolicy { interval_ms: 0, bytes: ByteCount(0), syncs_per_second: 10_000 };
-    world.points.policy = Some(policy);
-    world.swap_disk(SimDisk::reopen);
-    world.start(false).expect("nothing is wrong yet");
-    world.appended(SMALL_BYTES);
-    (0..3).for_each(|_| sync(&mut world));
-    world.appended(9_000);
-    world.hook.fail_sync(1, libc::EIO);
-    sync(&mut world);
-    assert!(world.log_mut(0).append_refusal().is_some(), "the sync has failed");
-
-    world.swap_disk(SimDisk::reopen);
-    world.start(false).expect("the disk works again");
-    world.check(Asked::All);
-    let cursors = world.log_mut(0).cursors();
-    assert_eq!((cursors.durable_end, cursors.high_watermark), (Offset(1), Offset(2)));
-    sync(&mut world);
-    assert_eq!(world.log_mut(0).cursors().durable_end, Offset(2));
-
-    world.swap_disk(SimDisk::crash);
-    world.start(false).expect("the power is back");
-    world.check(Asked::All);
-    assert_eq!(world.log_mut(0).cursors().log_end, Offset(2));
-}
-
 /// A plan of nobody's.
-fn by_hand(world: &mut World, steps: impl IntoIterator<Item = Step>) {
+pub fn by_hand(world: &mut World, steps: impl IntoIterator<Item = Step>) {
     let tag = PlanTag { owner: HANDS, lane: Lane::Append, number: 0 };
     let plan = Plan { tag, steps: steps.into_iter().collect() };
     assert_eq!(world.disk.run(plan).result, Ok(()));

@@ -8,6 +8,7 @@
 
 mod actions;
 mod check;
+mod deferred;
 mod directed;
 mod first_blocks;
 mod histories;
@@ -15,6 +16,7 @@ mod known;
 mod points;
 mod random;
 mod same_files;
+mod second_read;
 mod seeds;
 mod shrink;
 mod start;

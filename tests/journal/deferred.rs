@@ -1,0 +1,121 @@
+//! A start in the page-cache tier leaves the sync of a tail to the background, where it may.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use uringlog::disk::sim::SimDisk;
+use uringlog::disk::{FileId, Place, Step};
+use uringlog::log::{OpenError, Opening, PartitionLog, SyncPolicy};
+use uringlog::units::{ByteCount, Offset, Position, u64_of};
+
+use crate::check::Asked;
+use crate::directed::{SMALL_BYTES, by_hand, world};
+use crate::world::{HANDS, World};
+
+const LOG: &str = "00000000000000000000.log";
+
+/// One record, with a durable point behind it.
+fn world_with_point() -> World {
+    let mut world = world();
+    world.settings.config.flush_messages = u64::MAX;
+    let policy = SyncPolicy { interval_ms: 0, bytes: ByteCount(0), syncs_per_second: 10_000 };
+    world.points.policy = Some(policy);
+    world.swap_disk(SimDisk::reopen);
+    world.start(false).expect("nothing is wrong yet");
+    world.appended(SMALL_BYTES);
+    (0..3).for_each(|_| sync(&mut world));
+    world
+}
+
+fn sync(world: &mut World) {
+    world.pass_time(1);
+    world.pace();
+    world.rest();
+    world.take_points();
+    world.write_points();
+}
+
+/// Kills the process, and opens the log alone, with the faults that are set.
+fn recovered(world: &mut World) -> Result<PartitionLog, OpenError> {
+    world.swap_disk(SimDisk::reopen);
+    let how =
+        Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
+    let (spec, points) = (world.spec(0), world.points_of(0));
+    PartitionLog::open_at(&mut world.disk, spec, (how, &points), world.now).map(|it| it.0)
+}
+
+/// The `.log` as the page cache and as the device have it.
+fn cached_and_durable(world: &World) -> (Vec<u8>, Vec<u8>) {
+    let directory = &world.slots[0].directory;
+    let mut cached = world.disk.tree(directory).expect("it is there");
+    let durable = world.disk.durable_bytes(&directory.join(LOG)).expect("it was synced");
+    (cached.remove(Path::new(LOG)).expect("it is there"), durable)
+}
+
+/// After a failed sync the page cache shows what the device lacks, and no later sync would notice.
+#[test]
+fn the_sync_in_the_background_does_bring_the_tail() {
+    let mut world = world_with_point();
+    world.appended(9_000);
+    world.hook.fail_sync(1, libc::EIO);
+    sync(&mut world);
+    assert!(world.log_mut(0).append_refusal().is_some(), "the sync has failed");
+
+    world.swap_disk(SimDisk::reopen);
+    world.start(false).expect("the disk works again");
+    world.check(Asked::All);
+    let cursors = world.log_mut(0).cursors();
+    assert_eq!((cursors.durable_end, cursors.high_watermark), (Offset(1), Offset(2)));
+    sync(&mut world);
+    assert_eq!(world.log_mut(0).cursors().durable_end, Offset(2));
+
+    world.swap_disk(SimDisk::crash);
+    world.start(false).expect("the power is back");
+    world.check(Asked::All);
+    assert_eq!(world.log_mut(0).cursors().log_end, Offset(2));
+}
+
+/// The second start finds no tail, so nothing would ever sync the cut.
+#[test]
+fn a_cut_whose_sync_has_failed_is_synced_by_the_next_start() {
+    let mut world = world_with_point();
+    let (sound, _) = cached_and_durable(&world);
+    let torn = Bytes::copy_from_slice(&world.batch(1, SMALL_BYTES).as_bytes()[..100]);
+    let file = FileId { owner: HANDS, number: 0 };
+    let place = Place { directory: world.slots[0].directory.clone(), name: LOG.into() };
+    let (at, parts) = (Position(u64_of(sound.len())), [torn].into_iter().collect());
+    let write = Step::Write { file, at, parts };
+    by_hand(&mut world, [Step::Open { file, place }, write, Step::Sync { file }]);
+
+    world.hook.fail_sync(1, libc::EIO);
+    assert!(recovered(&mut world).is_err());
+    let (cached, durable) = cached_and_durable(&world);
+    assert_eq!((cached.len(), durable.len()), (sound.len(), sound.len() + 100));
+
+    recovered(&mut world).expect("the disk works again");
+    assert_eq!(cached_and_durable(&world), (sound.clone(), sound));
+}
+
+#[test]
+fn without_space_to_write_the_tail_back_the_start_syncs_it() {
+    let mut world = world_with_point();
+    world.appended(9_000);
+    world.hook.fail_write(1, libc::ENOSPC);
+    let cursors = recovered(&mut world).expect("a sync takes no space").cursors();
+    assert_eq!((cursors.durable_end, cursors.log_end), (Offset(2), Offset(2)));
+    let (cached, durable) = cached_and_durable(&world);
+    assert_eq!(cached, durable);
+}
+
+/// A disk that is short of descriptors syncs a file before it closes it, if it has seen a write.
+#[test]
+fn the_disk_that_a_log_moves_to_learns_of_its_unsynced_tail() {
+    for has_tail in [false, true] {
+        let mut world = world_with_point();
+        if has_tail {
+            world.appended(9_000);
+        }
+        let plan = recovered(&mut world).expect("nothing is wrong").move_in();
+        assert_eq!(plan.steps.iter().any(|it| matches!(it, Step::Write { .. })), has_tail);
+    }
+}

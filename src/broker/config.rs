@@ -575,6 +575,7 @@ impl<'a> Values<'a> {
             interval_ms,
             bytes: self.bytes("uringlog.sync.bytes"),
             syncs_per_second: self.bytes("uringlog.sync.per.second").0,
+            crowded_from: SyncPolicy::CROWDED_FROM,
         })
     }
 

@@ -101,6 +101,19 @@ enum Presence {
     Present,
 }
 
+/// When new index entries go to their files. Reads use those in memory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Entries {
+    /// In the plan of their batch.
+    AtOnce,
+    /// When a durable point asks for them, or the segment is sealed.
+    Held,
+    /// One has asked: in the next plan.
+    Due,
+    /// The newest plan has those that were asked for.
+    Planned,
+}
+
 /// The segment that appends go to.
 #[derive(Debug)]
 pub(super) struct ActiveSegment {
@@ -138,6 +151,7 @@ pub(super) struct ActiveSegment {
     pub aborted_file: Option<FileId>,
     pending: Parts,
     pending_at: Position,
+    entries: Entries,
     offsets_written: usize,
     times_written: usize,
 }
@@ -181,6 +195,7 @@ impl ActiveSegment {
             aborted_file: None,
             pending: Parts::new(),
             pending_at: Position(0),
+            entries: Entries::AtOnce,
             offsets_written: 0,
             times_written: 0,
         }
@@ -282,7 +297,31 @@ impl ActiveSegment {
     /// Whether a plan has anything to do for this segment.
     pub fn is_dirty(&self) -> bool {
         !self.pending.is_empty()
+            || self.entries == Entries::Due
             || [self.log, self.offset_index, self.time_index].contains(&Presence::Wanted)
+    }
+
+    /// From now on index entries wait for [`ActiveSegment::release_entries`].
+    pub fn hold_entries(&mut self) {
+        if self.entries == Entries::AtOnce {
+            self.entries = Entries::Held;
+        }
+    }
+
+    /// Has the next plan write the entries that are held back; says whether there are any.
+    pub fn release_entries(&mut self) -> bool {
+        let written = self.offsets_written + self.times_written;
+        let all = self.index.offsets.len() + self.index.times.len();
+        let has_any = self.entries != Entries::AtOnce && written < all;
+        if has_any {
+            self.entries = Entries::Due;
+        }
+        has_any
+    }
+
+    /// Whether entries that were released have yet to reach their files.
+    pub fn awaits_entries(&self, is_plan_under_way: bool) -> bool {
+        self.entries == Entries::Due || (self.entries == Entries::Planned && is_plan_under_way)
     }
 
     /// What no plan has taken yet: segment, position of the first batch, batches.
@@ -308,7 +347,14 @@ impl ActiveSegment {
             self.time_index = Presence::Present;
             out.create(self.files.time_index, self.base, FileKind::TimeIndex, Some(full_times));
         }
-        self.entry_steps(out);
+        match self.entries {
+            Entries::AtOnce => self.entry_steps(out),
+            Entries::Due => {
+                self.entry_steps(out);
+                self.entries = Entries::Planned;
+            }
+            Entries::Held | Entries::Planned => self.entries = Entries::Held,
+        }
         self.aborted_steps(out);
     }
 

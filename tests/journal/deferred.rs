@@ -18,7 +18,12 @@ const LOG: &str = "00000000000000000000.log";
 fn world_with_point() -> World {
     let mut world = world();
     world.settings.config.flush_messages = u64::MAX;
-    let policy = SyncPolicy { interval_ms: 0, bytes: ByteCount(0), syncs_per_second: 10_000 };
+    let policy = SyncPolicy {
+        interval_ms: 0,
+        bytes: ByteCount(0),
+        syncs_per_second: 10_000,
+        crowded_from: SyncPolicy::CROWDED_FROM,
+    };
     world.points.policy = Some(policy);
     world.swap_disk(SimDisk::reopen);
     world.start(false).expect("nothing is wrong yet");

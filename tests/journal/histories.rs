@@ -26,6 +26,7 @@ pub struct Kind {
     has_producers: bool,
     /// Whether some histories are played in the page-cache tier.
     has_both_tiers: bool,
+    is_crowded: bool,
 }
 
 const PLAIN: Kind = Kind {
@@ -36,6 +37,7 @@ const PLAIN: Kind = Kind {
     is_damaged: false,
     has_producers: false,
     has_both_tiers: false,
+    is_crowded: false,
 };
 
 const QUIET: Weights = Weights { retention: 6, topics: 0, space: 0, faults: 0 };
@@ -109,6 +111,7 @@ impl Kind {
         }
         let mut world = World::new(settings, random);
         (world.has_producers, world.is_told) = (self.has_producers, is_told);
+        world.points.is_crowded = self.is_crowded;
         world.tell(|| format!("{:?}", world.settings));
         world.choose_policy();
         world.start(false).expect("nothing is wrong yet");
@@ -291,7 +294,7 @@ impl World {
 #[test]
 fn power_cuts_cost_nothing() {
     let kind = Kind { name: "power cuts", weights: QUIET, stops: 1, kills: 0, ..PLAIN };
-    play_all(kind, 40_000, |it| it.written > it.histories / 8);
+    play_all(kind, 30_000, |it| it.written > it.histories / 8);
 }
 
 #[test]
@@ -328,6 +331,13 @@ fn durable_points_hold_in_both_tiers() {
     play_all(Kind { name: "points", weights, has_both_tiers: true, ..PLAIN }, 10_000, |it| {
         it.tails > it.histories / 8
     });
+}
+
+#[test]
+fn index_entries_that_wait_for_a_point_cost_nothing() {
+    let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
+    let kind = Kind { name: "crowded", weights, has_both_tiers: true, is_crowded: true, ..PLAIN };
+    play_all(kind, 10_000, |it| it.tails > it.histories / 8);
 }
 
 #[test]

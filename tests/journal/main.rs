@@ -8,6 +8,7 @@
 
 mod actions;
 mod check;
+mod crowded;
 mod deferred;
 mod directed;
 mod first_blocks;

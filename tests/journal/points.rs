@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
-use uringlog::format::durable_points::{FILE_NAME, Frame, Point};
+use uringlog::format::durable_points::{FILE_NAME, Frame, Point, Prefix};
 use uringlog::format::journal::PartitionName;
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::SyncPolicy;
@@ -17,6 +17,8 @@ use crate::world::{HANDS, MAKER, Phase, ROOT, START, World};
 pub struct Points {
     /// `None` for a program that knows nothing of points, as Kafka.
     pub policy: Option<SyncPolicy>,
+    /// Whether shards hold index entries back, as with many logs.
+    pub is_crowded: bool,
     pub reached: Vec<Frame>,
     file: PointFile,
     /// The file as it has been.
@@ -26,7 +28,7 @@ pub struct Points {
 impl Points {
     pub fn new() -> Points {
         let file = PointFile::new(MAKER, World::root());
-        Points { policy: None, reached: Vec::new(), file, backups: Vec::new() }
+        Points { policy: None, is_crowded: false, reached: Vec::new(), file, backups: Vec::new() }
     }
 }
 
@@ -37,6 +39,7 @@ impl World {
             interval_ms: self.random.of(&[0, 1, 3, 10]),
             bytes: ByteCount(self.random.of(&[0, 5_000, 1 << 20])),
             syncs_per_second: self.random.of(&[100, 10_000]),
+            crowded_from: if self.points.is_crowded { 1 } else { SyncPolicy::CROWDED_FROM },
         });
     }
 
@@ -133,8 +136,14 @@ impl World {
         };
         let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex, FileKind::Log];
         check(point.segment, FileKind::Log, Some(point.at.0));
-        for (kind, prefix) in kinds.into_iter().zip(point.indexes).filter(|_| point.is_indexed) {
-            check(point.segment, kind, Some(prefix.length.0));
+        for (kind, prefix) in kinds.into_iter().zip(point.indexes) {
+            let name = PathBuf::from(SegmentFile::new(point.segment, kind).to_string());
+            let all = cached.get(&name).map_or(&[][..], Vec::as_slice);
+            let found = Prefix::default().and(&all[..usize_of(prefix.length.0)]);
+            assert_eq!(found, prefix, "{name:?} lacks entries of {point:?}");
+            if point.is_indexed {
+                check(point.segment, kind, Some(prefix.length.0));
+            }
         }
         let log = self.log(slot).expect("it is open");
         // Kafka's recovery point follows the log start, whatever was flushed.

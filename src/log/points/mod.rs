@@ -49,6 +49,8 @@ struct Noted {
     /// Without, the files are synced and no point comes of it.
     has_producers: bool,
     wants_indexes: bool,
+    /// Whether index entries were held back for it.
+    has_held_entries: bool,
 }
 
 /// How far a log is ahead of what was last noted.
@@ -132,7 +134,9 @@ impl PartitionLog {
         }
         let end = (point.segment, point.at);
         self.pointing.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
-        self.pointing.noted = Some(Box::new(Noted { point, has_producers, wants_indexes }));
+        let has_held_entries = self.active.release_entries();
+        let noted = Noted { point, has_producers, wants_indexes, has_held_entries };
+        self.pointing.noted = Some(Box::new(noted));
     }
 
     /// Asks for what the noted point still lacks; to be called whenever a plan of the log is over.
@@ -143,7 +147,7 @@ impl PartitionLog {
         self.pointing.noted.take_if(|it| !is_serving || it.point.segment < first);
         let Some(noted) = &self.pointing.noted else { return Pursuit::Over(None) };
         let Point { segment, next, .. } = noted.point;
-        if self.cursors.log_end < next {
+        if !self.is_written(noted) {
             return Pursuit::Writing;
         }
         if self.on_file_end() < next {
@@ -184,10 +188,25 @@ impl PartitionLog {
 
     /// Those of a sealed segment are left to its flush.
     fn wants_index_sync(&self) -> bool {
-        self.pointing.noted.as_deref().is_some_and(|Noted { point, wants_indexes, .. }| {
-            let is_written = self.state == LogState::Serving && point.next <= self.cursors.log_end;
-            *wants_indexes && !point.is_indexed && is_written && point.segment == self.active.base
-        })
+        self.pointing.noted.as_deref().is_some_and(
+            |noted @ Noted { point, wants_indexes, .. }| {
+                let is_written = self.state == LogState::Serving && self.is_written(noted);
+                *wants_indexes
+                    && !point.is_indexed
+                    && is_written
+                    && point.segment == self.active.base
+            },
+        )
+    }
+
+    /// Whether the files have the batches before a point, and their index entries.
+    fn is_written(&self, Noted { point, has_held_entries, .. }: &Noted) -> bool {
+        let awaits_entries = match point.segment == self.active.base {
+            true => self.active.awaits_entries(self.in_flight.is_some()),
+            // The plan that seals a segment writes them.
+            false => self.end.segment <= point.segment,
+        };
+        point.next <= self.cursors.log_end && !(*has_held_entries && awaits_entries)
     }
 
     /// Without producers and sealed segments.

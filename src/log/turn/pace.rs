@@ -2,6 +2,9 @@
 //!
 //! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
 //! trip to the device for next to nothing, so those are rationed, the longest waiting first.
+//!
+//! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
+//! be index entries. There they wait for the log's next point, and the index files may stay closed.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -31,6 +34,13 @@ pub struct SyncPolicy {
     pub bytes: ByteCount,
     /// The ration of small syncs.
     pub syncs_per_second: u64,
+    /// In a shard with so many logs, index entries are written with the points only.
+    pub crowded_from: usize,
+}
+
+impl SyncPolicy {
+    /// With fewer logs the files show every entry at once, as Kafka's do, and it costs little.
+    pub const CROWDED_FROM: usize = 512;
 }
 
 /// Times are the caller's uptime: the wall clock may be set back.
@@ -70,6 +80,9 @@ struct Due {
 impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
     pub fn pace(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
+        if policy.crowded_from <= self.entries.len() {
+            self.entries.values_mut().for_each(|it| it.log.active.hold_entries());
+        }
         let ends = self.entries.values().map(|it| it.log.cursors().next.0);
         let ends = ends.fold(0, u64::wrapping_add);
         if self.pace.appended.0 != ends {
@@ -153,6 +166,7 @@ impl Logs {
     fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(&number) else { return false };
         match entry.log.pursue_point() {
+            Pursuit::Writing if entry.log.active.awaits_entries(false) => self.list(number),
             Pursuit::Writing => {}
             Pursuit::Syncing => drop(self.start_chore(number, now)),
             Pursuit::Over(reached) => {

@@ -297,7 +297,7 @@ impl ActiveSegment {
     /// Whether a plan has anything to do for this segment.
     pub fn is_dirty(&self) -> bool {
         !self.pending.is_empty()
-            || self.entries == Entries::Due
+            || self.are_entries_due()
             || [self.log, self.offset_index, self.time_index].contains(&Presence::Wanted)
     }
 
@@ -319,9 +319,14 @@ impl ActiveSegment {
         has_any
     }
 
+    /// Whether entries were released, and no plan has taken them.
+    pub fn are_entries_due(&self) -> bool {
+        self.entries == Entries::Due
+    }
+
     /// Whether entries that were released have yet to reach their files.
     pub fn awaits_entries(&self, is_plan_under_way: bool) -> bool {
-        self.entries == Entries::Due || (self.entries == Entries::Planned && is_plan_under_way)
+        self.are_entries_due() || (self.entries == Entries::Planned && is_plan_under_way)
     }
 
     /// What no plan has taken yet: segment, position of the first batch, batches.
@@ -334,7 +339,7 @@ impl ActiveSegment {
         self.log == Presence::Present
     }
 
-    /// Moves what is pending into steps, and says whether a name was made.
+    /// Moves what is pending into steps.
     pub fn take_steps(&mut self, out: &mut Planner<'_>) {
         self.log_steps(out);
         let (full_offsets, full_times) =

@@ -63,6 +63,20 @@ fn a_point_writes_the_entries_although_nothing_is_appended() {
 }
 
 #[test]
+fn a_point_that_is_noted_before_the_shard_is_crowded_gets_its_entries() {
+    let mut world = world_of(2);
+    let batch = world.batch(1, 300);
+    world.append(0, batch);
+    world.pass_time(100);
+    world.pace();
+    world.points.policy.as_mut().expect("it has one").crowded_from = 1;
+    world.pace();
+    world.rest();
+    world.take_points();
+    assert_eq!((entries_on_file(&world), world.counts.points), (1, 1));
+}
+
+#[test]
 fn a_stop_writes_them_and_a_start_after_a_kill_makes_them_anew() {
     for is_clean in [true, false] {
         let mut world = world_of(1);

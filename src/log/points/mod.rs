@@ -124,6 +124,14 @@ impl PartitionLog {
         self.bytes_behind(self.pointing.last.as_ref().map(|it| (it.segment, it.at)))
     }
 
+    /// From now on index entries wait for the next point. Not behind the back of one that is noted:
+    /// it counts on those of the staged batches.
+    pub(super) fn hold_entries(&mut self) {
+        if self.pointing.noted.is_none() {
+            self.active.hold_entries();
+        }
+    }
+
     /// Notes a point at the end of what is staged; [`PartitionLog::pursue_point`] follows it up.
     pub(super) fn note_point(&mut self, wants_indexes: bool) {
         let Some(mut point) = self.lag().and_then(|_| self.point_at_end()) else { return };

@@ -81,7 +81,7 @@ impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
     pub fn pace(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
         if policy.crowded_from <= self.entries.len() {
-            self.entries.values_mut().for_each(|it| it.log.active.hold_entries());
+            self.entries.values_mut().for_each(|it| it.log.hold_entries());
         }
         let ends = self.entries.values().map(|it| it.log.cursors().next.0);
         let ends = ends.fold(0, u64::wrapping_add);
@@ -166,7 +166,7 @@ impl Logs {
     fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(&number) else { return false };
         match entry.log.pursue_point() {
-            Pursuit::Writing if entry.log.active.awaits_entries(false) => self.list(number),
+            Pursuit::Writing if entry.log.active.are_entries_due() => self.list(number),
             Pursuit::Writing => {}
             Pursuit::Syncing => drop(self.start_chore(number, now)),
             Pursuit::Over(reached) => {

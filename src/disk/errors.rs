@@ -19,6 +19,15 @@ pub fn classify(errno: i32) -> DiskError {
     }
 }
 
+/// What an errno without a meaning of its own stands for: not each is a failure of the device.
+pub(super) fn words(errno: i32) -> String {
+    if errno == Errno::IO.raw_os_error() {
+        return "input/output error".to_owned();
+    }
+    let text = std::io::Error::from_raw_os_error(errno).to_string();
+    text.split(" (os error").next().unwrap_or_default().to_lowercase()
+}
+
 /// `EBADF` as every disk reports a step on a file that isn't open.
 pub fn not_open() -> DiskError {
     DiskError::Io(Errno::BADF.raw_os_error())

@@ -256,7 +256,7 @@ pub enum DiskError {
     #[error("the file ends before the bytes wanted")]
     UnexpectedEnd,
     /// Everything else, `EIO` above all.
-    #[error("input/output error (errno {0})")]
+    #[error("{} (errno {})", super::errors::words(*.0), .0)]
     Io(i32),
 }
 

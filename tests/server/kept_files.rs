@@ -98,6 +98,47 @@ fn links_copies_and_edited_text_are_served_whole() {
     }
 }
 
+/// Moves files to `$disk`, and gives a launch that mounts them back; `None` where none may mount.
+fn mounted(kept: &Kept, moving: &str, mounting: &str) -> Option<Launch> {
+    if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success()) {
+        println!("skipped: this host allows no mount namespace");
+        return None;
+    }
+    kept.shell(moving);
+    let script = format!("cd $0; {mounting}; exec \"$@\"");
+    let place = kept.launch.place().display().to_string();
+    Some(kept.launch.clone().wrapped(["unshare", "--mount", "sh", "-ec", &script, &place]))
+}
+
+#[test]
+fn bind_mounts_are_served_whole() {
+    let files = "for it in ../disk/*; do mount --bind $it t-0/${it##*/}; done";
+    let cases = [
+        ("mv * .lock $disk", "mount --bind ../disk ."),
+        ("mv t-0/* $disk", "mount --bind ../disk t-0"),
+        ("mv $first $last $disk; touch $first $last", files),
+    ];
+    for (moving, mounting) in cases {
+        for kept in both() {
+            let Some(launch) = mounted(&kept, moving, mounting) else { return };
+            kept.assert_serves(launch.start());
+        }
+    }
+}
+
+#[test]
+fn a_folder_that_is_a_mount_point_outlasts_its_topic_and_the_cause_is_named() {
+    let kept = Kept::new("auto", false);
+    let Some(launch) = mounted(&kept, "mv t-0/* $disk", "mount --bind ../disk t-0") else { return };
+    let broker = launch.start();
+    broker.connect().delete("t");
+    wait::until("it is named", || broker.output().contains("resource busy (errno 16)"));
+    let (stopped, _) = broker.stop();
+    assert!(stopped.status.success(), "{}", stopped.output);
+    kept.shell("test -s $disk/00000000000000000000.log");
+    launch.start().connect().create("other", 1, &[]);
+}
+
 #[test]
 fn strangers_and_copies_are_named_and_stay_as_they_are() {
     for kept in both() {

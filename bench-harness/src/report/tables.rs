@@ -60,6 +60,10 @@ pub fn recorded(runs: &[Run], name: &str) -> String {
     }
     let all = all_cells(runs, name);
     let mut text = String::new();
+    let is_later = |line: &Line| matches!(line, Line::Table { place, .. } if place.round != 0);
+    if lines(runs, name).any(|(_, line)| is_later(line)) {
+        text += "These tables are of the first round.\n\n";
+    }
     for ((title, columns, rows), cells) in tables {
         text += &format!("**{title}** ({})\n\n", where_alike(&cells, all));
         text += &format!("| {} |\n|{}\n", columns.join(" | "), "---|".repeat(columns.len()));

@@ -21,8 +21,8 @@ use uringlog::disk::{
 
 use crate::experiments::{Doing, Failure};
 
-/// Threads that sync.
-pub const THREADS: usize = 8;
+/// Threads that sync: as many as the ring has workers by default.
+pub const THREADS: usize = 32;
 
 /// A plan of which a step is a sync, and that step's number.
 struct Parked {

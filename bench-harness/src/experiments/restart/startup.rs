@@ -21,7 +21,7 @@ use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::measure::{f64_of, usize_of};
 use crate::experiments::{DoingTo, Failure, page_cache};
-use crate::record::{Latency, Recorder, unit};
+use crate::record::{Latency, Recorder, Table, unit};
 use crate::run::Context;
 
 /// Of the server in the cell's folder.
@@ -40,6 +40,9 @@ const STARTS: [(&str, bool, bool); 4] = [
     ("killed-cold", true, true),
     ("stopped-cold", false, true),
 ];
+
+/// The figures of a start, in seconds.
+const TIMES: [&str; 4] = ["first_ack", "all_ready", "longest_connect", "longest_answer"];
 
 /// Every pair of partitions and bytes.
 ///
@@ -70,6 +73,8 @@ fn starts(
 ) -> Result<(), Failure> {
     let mut server = fresh(context, partitions, &[])?;
     let (mut acknowledged, mut more) = (0, bytes);
+    let title = format!("seconds of a start: {bytes} bytes, partitions: {partitions}");
+    let mut table = Table::new(&title, &[&["case"][..], &TIMES].concat());
     for (case, is_killed, is_cold) in STARTS {
         let (address, data) = (server.address.clone(), server.data.clone());
         if is_killed {
@@ -83,12 +88,20 @@ fn starts(
             drop_cache(context, &data)?;
         }
         recorder.vary("case", case);
-        server = timed_start(context, (&address, partitions - 1), recorder)?;
+        let times;
+        (server, times) = timed_start(context, (&address, partitions - 1))?;
+        let seconds = times.map(|it| it.as_secs_f64());
+        for (name, took) in TIMES.into_iter().zip(seconds) {
+            recorder.figure(name, took, unit::SECONDS);
+        }
+        let cells = seconds.map(|it| format!("{it:.3}"));
+        table.row([case.to_owned()].into_iter().chain(cells).collect());
         acknowledged += 1;
         let lost = acknowledged.saturating_sub(stored(&server, partitions)?);
         recorder.expect("startup_records_lost", (lost, 0), "what was acknowledged is there");
     }
     recorder.forget("case");
+    recorder.table(table);
     discard(context, server)
 }
 
@@ -196,8 +209,7 @@ fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
 fn timed_start(
     context: &Context,
     (address, partition): (&str, u32),
-    recorder: &mut Recorder,
-) -> Result<Server, Failure> {
+) -> Result<(Server, [Duration; TIMES.len()]), Failure> {
     let (began, is_over) = (Instant::now(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let producer = scope.spawn(|| block_on(first_ack((address, partition), &is_over)));
@@ -211,15 +223,7 @@ fn timed_start(
         let server = server?;
         let first_ack = producer.join().expect("it doesn't panic")? - began;
         let (connect, answer) = bystander.join().expect("it doesn't panic");
-        for (name, took) in [
-            ("first_ack", first_ack),
-            ("all_ready", ready),
-            ("longest_connect", connect),
-            ("longest_answer", answer),
-        ] {
-            recorder.figure(name, took.as_secs_f64(), unit::SECONDS);
-        }
-        Ok(server)
+        Ok((server, [first_ack, ready, connect, answer]))
     })
 }
 

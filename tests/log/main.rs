@@ -6,6 +6,7 @@ mod batches;
 mod checklist;
 mod compaction;
 mod disks;
+mod edge;
 mod engine;
 mod format_golden;
 mod golden;

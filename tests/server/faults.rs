@@ -282,3 +282,26 @@ fn a_take_over_from_kafka_may_be_killed_or_stopped_at_any_call() {
         }
     }
 }
+
+#[test]
+fn a_recovery_that_stalls_shows_how_far_it_has_come() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let broker = disk.launch("auto", "data").set("uringlog.sync.interval.ms=0").start();
+    broker.connect().create("topic", 3, &[]);
+    let launch = broker.kill();
+    let fault = disk.fail("stall syncdir topic-2 0");
+    let broker = launch.starting();
+    // Dropped first: a process can't end while a call of it stalls.
+    let fault = fault;
+    let is_said = |words: &str| broker.output().contains(words);
+    wait::until("it logs its progress", || is_said("recovering: 3 of 4 partitions"));
+    let ready = http_get(broker.http, "/readyz", "");
+    assert!(
+        ready.starts_with("HTTP/1.1 503") && ready.ends_with("partitions: 3 of 4\n"),
+        "{ready}"
+    );
+    assert_eq!((broker.gauge("partitions_unopened"), is_said("ready:")), (1, false));
+    drop(fault);
+    assert!(broker.get("/readyz").ends_with("\nready\n"));
+    assert_eq!(broker.gauge("partitions_unopened"), 0);
+}

@@ -242,7 +242,10 @@ def check_records_split_anywhere(world):
 
 
 def check_a_stream_equals_the_plain_one(world):
-    """Each partition pulls the connection to its shard while requests are under way."""
+    """Each partition pulls the connection to its shard while requests are under way.
+
+    Pitfall F6: a file changes while the kernel encrypts it. There is no kTLS here, and so no zero copy.
+    """
     world.topic("stream", 2)
     peer, plain = world.tls("BOTH"), world.tcp("OPEN")
     peer.scram()

@@ -22,7 +22,7 @@ INDEX_LINES = re.compile(
     r".*index passed sanity check\.$|.*index is empty\.$)"
 )
 # Printed for every segment that does not begin at offset 0: the tool starts to compare at -1.
-FIRST_OF_SEGMENT = re.compile(r"^(Non-consecutive offsets in .*:|\s+-1 is followed by \d+)$")
+FIRST_OF_SEGMENT = re.compile(r"^\s+-1 is followed by \d+$")
 ABOUT = re.compile(r"^(?:Non-consecutive offsets in |Found timestamp mismatch in :)(.*)$")
 FILES_PER_RUN = 400
 
@@ -56,16 +56,14 @@ def dump(files, arguments, good):
 
 
 def without_harmless(complaints):
-    """Leaves out the pair of lines about a segment's first offset; any other gap keeps both its
-    lines."""
-    kept = []
-    for line in complaints:
-        if FIRST_OF_SEGMENT.match(line) and "-1 is followed" in line:
-            if kept and kept[-1].startswith("Non-consecutive offsets"):
-                kept.pop()
-            continue
-        kept.append(line)
-    return kept
+    """Leaves out the line about a segment's first offset, and its heading unless that names the file
+    of other gaps, too."""
+    lines = [it for it in complaints if not FIRST_OF_SEGMENT.match(it)]
+    return [
+        line
+        for line, following in zip(lines, [*lines[1:], ""], strict=False)
+        if not line.startswith("Non-consecutive offsets in ") or " is followed by " in following
+    ]
 
 
 def all_partitions(data):

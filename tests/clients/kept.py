@@ -42,7 +42,7 @@ Kept = namedtuple("Kept", "topic folder config log_start")
 def repeat(folder):
     """Runs the histories."""
     environment = {**os.environ, "GOLDEN_KEEP": str(folder)}
-    command = ["cargo", "test", "-p", "uringlog", "--test", "golden"]
+    command = ["cargo", "test", "-p", "uringlog", "--test", "log", "golden::"]
     answer = subprocess.run(
         command, cwd=lib.ROOT, env=environment, capture_output=True, check=False
     )

@@ -5,4 +5,5 @@ mod mutants;
 mod pages;
 mod readme;
 mod results;
+mod scripts;
 mod tidy;

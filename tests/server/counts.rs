@@ -1,5 +1,8 @@
 //! What the counters of `/metrics` say about how the work is done.
 
+use std::fs;
+use std::path::Path;
+
 use kafka_protocol::messages::ProduceRequest;
 use uringlog::units::Timestamp;
 
@@ -133,6 +136,39 @@ fn pipelined_batches_share_plans_syncs_and_system_calls() {
         let enters = costs.get("ring_enters");
         assert!(SHARED * enters <= batches, "{durability}: {enters} enters for {batches} batches");
         assert!(costs.get("ring_syncs") <= plans, "{durability}: a plan has one sync at most");
+    }
+}
+
+/// A number from a file of `/proc` about the first shard's thread.
+fn of_shard(broker: &Broker, file: &str, name: &str) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("it runs").flatten();
+    let read = |thread: &Path, file| fs::read_to_string(thread.join(file)).unwrap_or_default();
+    let shard = threads.map(|it| it.path()).find(|it| read(it, "comm") == "shard-0\n");
+    let text = read(&shard.expect("threads have names"), file);
+    let number = text.lines().find_map(|line| line.strip_prefix(name)).expect("Linux counts it");
+    number.trim().parse().expect("a number")
+}
+
+#[test]
+fn a_lone_batch_costs_one_wake_up_and_one_write() {
+    const BATCHES: u64 = 2_000;
+    for engine in ["uring", "plain-file"] {
+        let arguments = ["--durability", "page-cache", "--set", "uringlog.ring.writes=inline"];
+        let (broker, mut client) = started_with(engine, &arguments);
+        client.create("sparse", 1, &[("index.interval.bytes", "1000000")]);
+        let counts = || {
+            let counted = [("status", "voluntary_ctxt_switches:"), ("io", "syscw:")];
+            counted.map(|(file, name)| of_shard(&broker, file, name))
+        };
+        let before = counts();
+        for _ in 0..BATCHES {
+            client.accepted("sparse", 0, of(&["x"]));
+        }
+        let after = counts();
+        let [wake_ups, writes] = [0, 1].map(|it| after[it] - before[it]);
+        // The shard's timers add some.
+        assert!(wake_ups < BATCHES * 3 / 2, "{engine}: {wake_ups} wake-ups");
+        assert!((BATCHES..BATCHES * 3 / 2).contains(&writes), "{engine}: {writes} writes");
     }
 }
 

@@ -9,6 +9,11 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
+/// Threads of a pool beyond so many run at a lower priority. They are there to wait for the device;
+/// when two dozen of them compute instead, a shard waits 100 ms for its core.
+const EQUALS_MAX: usize = 4;
+const NICE: i32 = 10;
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A bounded pool; jobs begin in their order.
@@ -43,7 +48,8 @@ impl Workers {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
             let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
-            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work());
+            let is_nice = EQUALS_MAX <= state.threads;
+            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(is_nice));
             state.threads += usize::from(spawned.is_ok());
         }
         if state.threads == 0 {
@@ -70,8 +76,12 @@ impl std::fmt::Debug for Workers {
 }
 
 impl Pool {
-    fn work(&self) {
+    fn work(&self, is_nice: bool) {
         unpin();
+        if is_nice {
+            // On Linux it concerns this thread alone. A sandbox may forbid it.
+            let _ = rustix::process::nice(NICE);
+        }
         while let Some(job) = self.next() {
             job();
         }
@@ -101,5 +111,33 @@ fn unpin() {
         && all != own
     {
         let _ = sched_setaffinity(None, &all);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Barrier, mpsc};
+
+    use rustix::process::getpriority_process;
+
+    use super::*;
+
+    #[test]
+    fn a_crowd_of_workers_gives_way_to_the_shards() {
+        let priority = || getpriority_process(None).expect("a thread has one");
+        let (own, workers) = (priority(), Workers::new("test", 6));
+        let (all_run, (told, priorities)) = (Arc::new(Barrier::new(7)), mpsc::channel());
+        for _ in 0..6 {
+            let (all_run, told) = (all_run.clone(), told.clone());
+            workers.run(move || {
+                told.send(priority()).expect("the test listens");
+                all_run.wait();
+            });
+        }
+        all_run.wait();
+        let mut priorities: Vec<i32> = priorities.try_iter().collect();
+        priorities.sort_unstable();
+        let lower = (own + 10).min(19);
+        assert_eq!((priorities, priority()), (vec![own, own, own, own, lower, lower], own));
     }
 }

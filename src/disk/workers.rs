@@ -78,8 +78,8 @@ impl std::fmt::Debug for Workers {
 impl Pool {
     fn work(&self, is_nice: bool) {
         unpin();
-        if is_nice {
-            // On Linux it concerns this thread alone. A sandbox may forbid it.
+        if is_nice && is_unfiltered() {
+            // On Linux it concerns this thread alone.
             let _ = rustix::process::nice(NICE);
         }
         while let Some(job) = self.next() {
@@ -102,6 +102,13 @@ impl Pool {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether no seccomp filter is in force. One such as systemd's `~@resources` may kill the process
+/// for a change of priority or affinity, and can't be asked.
+pub(crate) fn is_unfiltered() -> bool {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+    status.lines().any(|line| line == "Seccomp:\t0")
 }
 
 /// A thread inherits its shard's core. Where none was pinned the call may be forbidden.
@@ -137,7 +144,7 @@ mod tests {
         all_run.wait();
         let mut priorities: Vec<i32> = priorities.try_iter().collect();
         priorities.sort_unstable();
-        let lower = (own + 10).min(19);
+        let lower = if is_unfiltered() { (own + 10).min(19) } else { own };
         assert_eq!((priorities, priority()), (vec![own, own, own, own, lower, lower], own));
     }
 }

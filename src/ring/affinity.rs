@@ -4,6 +4,8 @@ use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
+use crate::disk::workers::is_unfiltered;
+
 /// A thread can't be pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
@@ -26,8 +28,7 @@ pub fn allowed_cores() -> Vec<usize> {
 /// tries, and can't be asked: under one, a child tries first.
 pub fn may_pin() -> bool {
     let Ok(allowed) = sched_getaffinity(None) else { return false };
-    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    if status.lines().any(|line| line == "Seccomp:\t0") {
+    if is_unfiltered() {
         return sched_setaffinity(None, &allowed).is_ok();
     }
     // SAFETY: the child makes three system calls and touches no lock or heap of the parent's.

@@ -415,7 +415,8 @@ fn a_start_that_may_not_pin_goes_on_with_one_warning() {
     for how in ["PINNING=kills", "PINNING=fails"] {
         let broker =
             Launch::new("uring").shards(2).wrapped(["env", how, "python3", filter]).start();
-        broker.connect().create(TOPIC, 2, &[]);
+        // Enough for a crowd of workers, which would lower its priority.
+        broker.connect().create(TOPIC, 64, &[]);
         let output = broker.stop().0.output;
         assert_eq!(output.matches("not pinned").count(), 1, "{output}");
         assert!(output.contains("2 shards on any core"), "{output}");

@@ -1,6 +1,7 @@
 """Runs a program for which the kernel refuses io_uring's system calls: seccomp answers EPERM, as
 container runtimes do. Usage: without_io_uring.py PROGRAM [ARGUMENT ...]
-With PINNING=kills or PINNING=fails it is sched_setaffinity instead, as in hardened units."""
+With PINNING=kills or PINNING=fails it is sched_setaffinity and setpriority instead, as in hardened
+units."""
 
 import ctypes
 import os
@@ -16,7 +17,7 @@ ALLOW, FAIL_EPERM = 0x7FFF0000, 0x00050001
 REFUSED = (425, 426, 427)
 KILL_PROCESS = 0x80000000
 if "PINNING" in os.environ:
-    REFUSED = ({"x86_64": 203, "aarch64": 122}[os.uname().machine],)
+    REFUSED = {"x86_64": (203, 141), "aarch64": (122, 140)}[os.uname().machine]
 VERDICT = KILL_PROCESS if os.environ.get("PINNING") == "kills" else FAIL_EPERM
 
 

@@ -196,15 +196,10 @@ impl PartitionLog {
 
     /// Those of a sealed segment are left to its flush.
     fn wants_index_sync(&self) -> bool {
-        self.pointing.noted.as_deref().is_some_and(
-            |noted @ Noted { point, wants_indexes, .. }| {
-                let is_written = self.state == LogState::Serving && self.is_written(noted);
-                *wants_indexes
-                    && !point.is_indexed
-                    && is_written
-                    && point.segment == self.active.base
-            },
-        )
+        let Some(noted) = self.pointing.noted.as_deref() else { return false };
+        let Noted { point, wants_indexes, .. } = noted;
+        let is_written = self.state == LogState::Serving && self.is_written(noted);
+        *wants_indexes && !point.is_indexed && is_written && point.segment == self.active.base
     }
 
     /// Whether the files have the batches before a point, and their index entries.

@@ -169,6 +169,8 @@ pub struct ServerConfig {
     pub ring_files_max: u32,
     /// `uringlog.ring.writes`; `None` for auto.
     pub ring_writes: Option<Writes>,
+    /// Whether `uringlog.plain.syncs` says `pool`.
+    pub has_sync_pool: bool,
     /// `uringlog.pipes.max`.
     pub pipes_max: u32,
     /// `uringlog.workers.bounded.max`.
@@ -428,6 +430,7 @@ impl ServerConfig {
             ring_entries: values.count("uringlog.ring.entries").next_power_of_two(),
             ring_files_max: values.count("uringlog.ring.files.max"),
             ring_writes: Writes::named(values.text("uringlog.ring.writes")),
+            has_sync_pool: values.text("uringlog.plain.syncs") == "pool",
             pipes_max: values.count("uringlog.pipes.max"),
             workers_bounded_max: values.count("uringlog.workers.bounded.max"),
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
@@ -574,6 +577,7 @@ impl<'a> Values<'a> {
         (interval_ms != 0).then(|| SyncPolicy {
             interval_ms,
             bytes: self.bytes("uringlog.sync.bytes"),
+            unsynced_max: Some(self.bytes("uringlog.unsynced.bytes.max")).filter(|it| it.0 != 0),
             syncs_per_second: self.bytes("uringlog.sync.per.second").0,
             crowded_from: SyncPolicy::CROWDED_FROM,
         })

@@ -176,7 +176,7 @@ impl Node {
             sessions: RefCell::new(Sessions::new(slots)),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
-            openings: Openings::default(),
+            openings: Openings::new(),
             point_writes: Mutex::default(),
             unopened: RefCell::default(),
         })

@@ -272,39 +272,37 @@ impl PlainDisk {
         write_at(self.file(file).map_err(|error| (0, error))?, at, parts, bytes_max)
     }
 
-    /// Overwrites `bytes` at a place, durably. A short write goes on at the last whole block, which
-    /// direct I/O can only write as a whole; an error ends it, whatever was written before.
     fn write_durable(
         &self,
         (file, at): (FileId, Position),
         bytes: &[u8],
     ) -> Result<(), (u64, DiskError)> {
-        let descriptor = self.file(file).map_err(|error| (0, error))?;
-        check_alignment(at).map_err(|error| (0, error))?;
-        let (mut done, mut stalls) = (0, 0);
-        while done < bytes.len() {
-            let from = (at + byte_count(done)).0;
-            let rest = [IoSlice::new(&bytes[done..])];
-            match rustix::io::pwritev2(descriptor, &rest, from, ReadWriteFlags::DSYNC) {
-                Ok(written) => {
-                    let blocks = usize_of(whole_blocks(u64_of(written)));
-                    done += blocks;
-                    stalls += u32::from(blocks == 0);
-                }
-                Err(errno) => {
-                    return Err((u64_of(done), errors::classify(errno.raw_os_error())));
-                }
-            }
-            if errors::TRANSIENT_RETRIES_MAX < stalls {
-                return Err((u64_of(done), errors::input_output()));
-            }
-        }
-        Ok(())
+        write_durable(self.file(file).map_err(|error| (0, error))?, at, bytes)
     }
 
     fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), (u64, DiskError)> {
         read_at(self.file(file).map_err(|error| (0, error))?, at, bytes)
     }
+}
+
+/// Overwrites `bytes` at a place, durably. A short write goes on at the last whole block, which
+/// direct I/O can only write as a whole; an error ends it, whatever was written before.
+fn write_durable(descriptor: &OwnedFd, at: Position, bytes: &[u8]) -> Result<(), (u64, DiskError)> {
+    check_alignment(at).map_err(|error| (0, error))?;
+    let (mut done, mut stalls) = (0, 0);
+    while done < bytes.len() {
+        let from = (at + byte_count(done)).0;
+        let rest = [IoSlice::new(&bytes[done..])];
+        let written = rustix::io::pwritev2(descriptor, &rest, from, ReadWriteFlags::DSYNC)
+            .map_err(|errno| (u64_of(done), errors::classify(errno.raw_os_error())))?;
+        let blocks = usize_of(whole_blocks(u64_of(written)));
+        done += blocks;
+        stalls += u32::from(blocks == 0);
+        if errors::TRANSIENT_RETRIES_MAX < stalls {
+            return Err((u64_of(done), errors::input_output()));
+        }
+    }
+    Ok(())
 }
 
 /// Writes the first `bytes_max` bytes of `parts`, going on after short writes.

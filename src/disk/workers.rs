@@ -9,8 +9,8 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// Threads of a pool beyond so many run at a lower priority. They are there to wait for the device;
-/// when two dozen of them compute instead, a shard waits 100 ms for its core.
+/// Threads of a modest pool beyond so many run at a lower priority. They are there to wait for the
+/// device; when two dozen of them compute instead, a shard waits 100 ms for its core.
 const EQUALS_MAX: usize = 4;
 const NICE: i32 = 10;
 
@@ -20,6 +20,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Workers {
     name: &'static str,
     threads_max: usize,
+    is_modest: bool,
     pool: Arc<Pool>,
 }
 
@@ -40,7 +41,13 @@ struct State {
 impl Workers {
     /// No thread yet.
     pub fn new(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, pool: Arc::default() }
+        Workers { name, threads_max, is_modest: false, pool: Arc::default() }
+    }
+
+    /// The same for work that must not keep a shard from its core. The process has to be allowed
+    /// to lower a priority: a seccomp filter may kill it for that.
+    pub fn modest(name: &'static str, threads_max: usize) -> Workers {
+        Workers { name, threads_max, is_modest: true, pool: Arc::default() }
     }
 
     /// Has a job done; on this thread if the process may have no other.
@@ -48,7 +55,7 @@ impl Workers {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
             let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
-            let is_nice = EQUALS_MAX <= state.threads;
+            let is_nice = self.is_modest && EQUALS_MAX <= state.threads;
             let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(is_nice));
             state.threads += usize::from(spawned.is_ok());
         }
@@ -78,7 +85,7 @@ impl std::fmt::Debug for Workers {
 impl Pool {
     fn work(&self, is_nice: bool) {
         unpin();
-        if is_nice && is_unfiltered() {
+        if is_nice {
             // On Linux it concerns this thread alone.
             let _ = rustix::process::nice(NICE);
         }
@@ -104,13 +111,6 @@ impl Pool {
     }
 }
 
-/// Whether no seccomp filter is in force. One such as systemd's `~@resources` may kill the process
-/// for a change of priority or affinity, and can't be asked.
-pub(crate) fn is_unfiltered() -> bool {
-    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    status.lines().any(|line| line == "Seccomp:\t0")
-}
-
 /// A thread inherits its shard's core. Where none was pinned the call may be forbidden.
 fn unpin() {
     let all = sched_getaffinity(Some(rustix::process::getpid()));
@@ -129,10 +129,11 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_crowd_of_workers_gives_way_to_the_shards() {
-        let priority = || getpriority_process(None).expect("a thread has one");
-        let (own, workers) = (priority(), Workers::new("test", 6));
+    fn priority() -> i32 {
+        getpriority_process(None).expect("a thread has one")
+    }
+
+    fn priorities_of_six(workers: &Workers) -> Vec<i32> {
         let (all_run, (told, priorities)) = (Arc::new(Barrier::new(7)), mpsc::channel());
         for _ in 0..6 {
             let (all_run, told) = (all_run.clone(), told.clone());
@@ -144,7 +145,14 @@ mod tests {
         all_run.wait();
         let mut priorities: Vec<i32> = priorities.try_iter().collect();
         priorities.sort_unstable();
-        let lower = if is_unfiltered() { (own + 10).min(19) } else { own };
-        assert_eq!((priorities, priority()), (vec![own, own, own, own, lower, lower], own));
+        priorities
+    }
+
+    #[test]
+    fn only_a_modest_crowd_of_workers_gives_way_to_the_shards() {
+        let (own, lower) = (priority(), (priority() + 10).min(19));
+        assert_eq!(priorities_of_six(&Workers::new("test", 6)), [own; 6]);
+        let modest = priorities_of_six(&Workers::modest("test", 6));
+        assert_eq!((modest, priority()), (vec![own, own, own, own, lower, lower], own));
     }
 }

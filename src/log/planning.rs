@@ -36,7 +36,7 @@ impl PartitionLog {
     }
 
     /// `flush.messages` and `flush.ms`, counted from the last sync.
-    fn is_sync_due(&self, now: Timestamp) -> bool {
+    pub(super) fn is_sync_due(&self, now: Timestamp) -> bool {
         let unsynced = self.cursors.next - self.secured();
         if unsynced == 0 {
             return false;

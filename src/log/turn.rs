@@ -10,6 +10,7 @@
 //! a turn, so a log that is missing from its list is never written, or never acknowledged.
 
 mod pace;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::mem::replace;
@@ -40,12 +41,13 @@ pub struct Logs {
     /// Whether the end of this turn may have something to do.
     is_begun: bool,
     pace: pace::Pace,
+    throttle: throttle::Throttle,
 }
 
 #[derive(Debug)]
 struct Entry {
     log: PartitionLog,
-    /// Whether it stands in `dirty` or in `later`: it never does twice.
+    /// Whether it stands in `dirty`, in `later` or with the throttle: it never does twice.
     is_listed: bool,
     since: pace::Since,
 }
@@ -189,7 +191,8 @@ impl Logs {
 
     fn plan_dirty(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         for number in self.dirty.drain(..) {
-            let Some(entry) = self.entries.get_mut(&number) else { continue };
+            let due = self.entries.get_mut(&number).filter(|it| !self.throttle.holds(&it.log, now));
+            let Some(entry) = due else { continue };
             let turn = match &mut self.journal {
                 Some(journal) => journal.plan(&mut entry.log, now),
                 None => entry.log.plan(now).map_or(Turn::Nothing, Turn::Plan),

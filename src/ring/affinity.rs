@@ -1,10 +1,10 @@
-//! Pinning threads to cores.
+//! Pinning threads to cores, and whether the scheduler may be asked at all.
+
+use std::sync::OnceLock;
 
 use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-
-use crate::disk::workers::is_unfiltered;
 
 /// A thread can't be pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -24,18 +24,29 @@ pub fn allowed_cores() -> Vec<usize> {
     (0..CpuSet::MAX_CPU).filter(|core| set.is_set(*core)).collect()
 }
 
-/// Whether threads may be pinned. A seccomp filter, as systemd's `~@resources`, may kill whoever
-/// tries, and can't be asked: under one, a child tries first.
+/// Whether threads may be pinned.
 pub fn may_pin() -> bool {
-    let Ok(allowed) = sched_getaffinity(None) else { return false };
-    if is_unfiltered() {
-        return sched_setaffinity(None, &allowed).is_ok();
+    sched_getaffinity(None).is_ok_and(|it| is_allowed(|| sched_setaffinity(None, &it).is_ok()))
+}
+
+/// Whether threads may lower their priority.
+pub fn may_nice() -> bool {
+    static FOUND: OnceLock<bool> = OnceLock::new();
+    *FOUND.get_or_init(|| is_allowed(|| rustix::process::nice(0).is_ok()))
+}
+
+/// Whether system calls succeed that change nothing. A seccomp filter, as systemd's `~@resources`,
+/// may kill whoever tries, and can't be asked: under one, a child tries.
+fn is_allowed(attempt: impl Fn() -> bool) -> bool {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+    if status.lines().any(|line| line == "Seccomp:\t0") {
+        return attempt();
     }
-    // SAFETY: the child makes three system calls and touches no lock or heap of the parent's.
+    // SAFETY: the child makes a few system calls and touches no lock or heap of the parent's.
     let child = unsafe { libc::fork() };
     if child == 0 {
         let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-        let status = i32::from(sched_setaffinity(None, &allowed).is_err());
+        let status = i32::from(!attempt());
         // SAFETY: it ends the child at once, without the parent's handlers or destructors.
         unsafe { libc::_exit(status) };
     }

@@ -118,14 +118,19 @@ impl RingDisk {
             return false;
         };
         // Sealed segments must leave descriptors for appends.
-        let most = self.inline.descriptors_max / 2;
-        if most == 0 || !self.obtain_descriptor(*file, most) {
-            return false;
-        }
-        let (descriptor, length) = (self.descriptor_of(*file).expect("obtained"), bytes.len());
+        let (most, length) = (self.inline.descriptors_max / 2, bytes.len());
         // A real error comes again in the ring.
-        preadv2(descriptor, &mut [IoSliceMut::new(bytes)], at.0, ReadWriteFlags::NOWAIT)
-            == Ok(length)
+        let mut read = |descriptor: &Arc<OwnedFd>| {
+            preadv2(descriptor, &mut [IoSliceMut::new(bytes)], at.0, ReadWriteFlags::NOWAIT)
+                == Ok(length)
+        };
+        match self.descriptor_of(*file) {
+            _ if most == 0 => false,
+            Some(descriptor) => read(descriptor),
+            None => {
+                self.obtain_descriptor(*file, most) && self.descriptor_of(*file).is_some_and(read)
+            }
+        }
     }
 
     fn obtain_descriptor(&mut self, file: FileId, most: usize) -> bool {

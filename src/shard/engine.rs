@@ -491,7 +491,7 @@ impl Core {
     }
 
     /// Everything submitted enters the kernel; what is over already is completed at once, which
-    /// with plain files is all but housekeeping.
+    /// with plain files is all that no other thread syncs.
     pub fn enter_and_reap(&self) {
         self.storage.borrow_mut().enter();
         self.reap();
@@ -525,6 +525,14 @@ impl Core {
         // The connection may be gone; the splice is over all the same.
         let _ = waits.outcome.send(sent.result);
         true
+    }
+
+    /// With plain files, other threads wait for the syncs of appends from now on.
+    #[cfg(feature = "server")]
+    pub fn sync_in_pool(&self) {
+        if let Storage::Plain(plain) = self.storage.borrow_mut().below() {
+            plain.sync_appends_in_background();
+        }
     }
 
     /// A descriptor of an open file, for another shard.

@@ -8,6 +8,7 @@ use rustix::io::Errno;
 use tokio::sync::oneshot;
 
 use crate::disk::plain::PlainDisk;
+use crate::disk::workers::Workers;
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, StepFailure};
 use crate::log::{LogSpec, PartitionLog};
 use crate::shard::create::left_open;
@@ -25,24 +26,22 @@ impl Engine {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let (done, outcome) = oneshot::channel();
-        self.core.workers.run(move || drop(done.send(work())));
-        outcome.await.expect("a panic ends the process")
+        on(&self.core.workers, work).await
     }
 
-    /// Takes in the log that `work` opens or makes on another thread.
+    /// Takes in the log that `work` opens or makes on one of these threads.
     ///
     /// # Errors
     /// Those of `work`; [`EngineError::Disk`], [`EngineError::Stopped`].
     pub(crate) async fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
-        spec: PartitionSpec,
+        (spec, workers): (PartitionSpec, &Workers),
         work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
     ) -> Result<(Partition, T), E> {
         let (number, spec, directory) = self.core.name(spec);
         let faults = self.core.options.faults.clone();
         let (log, outcome) =
-            self.beside(move || work(&mut PlainDisk::new(usize::MAX, faults), spec)).await?;
+            on(workers, move || work(&mut PlainDisk::new(usize::MAX, faults), spec)).await?;
         let Finished { plan, result } = self.core.run(log.move_in()).await;
         if let Err(StepFailure { step, error, .. }) = result {
             if 0 < step {
@@ -55,6 +54,12 @@ impl Engine {
         }
         Ok((Partition::new(self.core.clone(), self.core.add(number, log, directory)), outcome))
     }
+}
+
+async fn on<T: Send + 'static>(workers: &Workers, work: impl FnOnce() -> T + Send + 'static) -> T {
+    let (done, outcome) = oneshot::channel();
+    workers.run(move || drop(done.send(work())));
+    outcome.await.expect("a panic ends the process")
 }
 
 impl Partition {

@@ -203,6 +203,8 @@ stats! {
         losses,
         #[doc = "Offsets that those losses are known to span."]
         lost_offsets,
+        #[doc = "Times that a partition's appends had to wait for background syncs."]
+        plans_held,
         #[doc = "Bytes of sealed segments that the scrubber has read."]
         scrub_bytes,
         #[doc = "Passes of the scrubber over all partitions; counted by shard 0."]

@@ -17,8 +17,13 @@ fn world_of(crowded_from: usize) -> World {
     let mut world = world();
     world.settings.config.index_interval_bytes = ByteCount(100);
     let bytes = ByteCount(u64::MAX);
-    world.points.policy =
-        Some(SyncPolicy { interval_ms: 100, bytes, syncs_per_second: 10_000, crowded_from });
+    world.points.policy = Some(SyncPolicy {
+        interval_ms: 100,
+        bytes,
+        unsynced_max: None,
+        syncs_per_second: 10_000,
+        crowded_from,
+    });
     world.swap_disk(SimDisk::reopen);
     world.start(false).expect("nothing is wrong yet");
     world.appended(300);

@@ -14,19 +14,25 @@ use crate::world::{HANDS, World};
 
 const LOG: &str = "00000000000000000000.log";
 
-/// One record, with a durable point behind it.
-fn world_with_point() -> World {
+fn world_without_point() -> World {
     let mut world = world();
     world.settings.config.flush_messages = u64::MAX;
     let policy = SyncPolicy {
         interval_ms: 0,
         bytes: ByteCount(0),
+        unsynced_max: None,
         syncs_per_second: 10_000,
         crowded_from: SyncPolicy::CROWDED_FROM,
     };
     world.points.policy = Some(policy);
     world.swap_disk(SimDisk::reopen);
     world.start(false).expect("nothing is wrong yet");
+    world
+}
+
+/// One record, with a durable point behind it.
+fn world_with_point() -> World {
+    let mut world = world_without_point();
     world.appended(SMALL_BYTES);
     (0..3).for_each(|_| sync(&mut world));
     world
@@ -123,4 +129,35 @@ fn the_disk_that_a_log_moves_to_learns_of_its_unsynced_tail() {
         let plan = recovered(&mut world).expect("nothing is wrong").move_in();
         assert_eq!(plan.steps.iter().any(|it| matches!(it, Step::Write { .. })), has_tail);
     }
+}
+
+/// Its first sync has failed, and so it has no point.
+#[test]
+fn a_log_that_is_killed_before_its_first_point_is_served_at_once_too() {
+    let mut world = world_without_point();
+    world.appended(9_000);
+    world.hook.fail_sync(1, libc::EIO);
+    sync(&mut world);
+    assert!(world.log_mut(0).append_refusal().is_some(), "the sync has failed");
+
+    world.swap_disk(SimDisk::reopen);
+    world.start(false).expect("the disk works again");
+    let cursors = world.log_mut(0).cursors();
+    assert_eq!((cursors.durable_end, cursors.high_watermark), (Offset(0), Offset(1)));
+    sync(&mut world);
+    assert_eq!(world.log_mut(0).cursors().durable_end, Offset(1));
+    let (cached, durable) = cached_and_durable(&world);
+    assert!(9_000 <= cached.len() && cached == durable);
+}
+
+/// All of it would be written once more.
+#[test]
+fn a_long_log_without_a_point_is_synced_instead() {
+    let mut world = world_without_point();
+    world.settings.config.segment_bytes = ByteCount(64 << 20);
+    world.swap_disk(SimDisk::reopen);
+    world.start(false).expect("nothing is wrong yet");
+    (0..10).for_each(|_| world.appended(900_000));
+    let cursors = recovered(&mut world).expect("nothing is wrong").cursors();
+    assert_eq!((cursors.durable_end, cursors.log_end), (Offset(10), Offset(10)));
 }

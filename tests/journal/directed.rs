@@ -22,7 +22,7 @@ pub fn world() -> World {
 }
 
 /// Partitions with one journal, nothing random about the sizes.
-fn world_of(partitions: u32) -> World {
+pub fn world_of(partitions: u32) -> World {
     let mut random = Random::new(0);
     let mut settings = Settings::of(0, &mut random);
     settings.partitions = partitions;

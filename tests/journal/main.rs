@@ -22,5 +22,6 @@ mod seeds;
 mod shrink;
 mod start;
 mod state;
+mod throttle;
 mod turns;
 mod world;

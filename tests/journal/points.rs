@@ -38,6 +38,7 @@ impl World {
         self.points.policy = (!self.random.one_in(4)).then(|| SyncPolicy {
             interval_ms: self.random.of(&[0, 1, 3, 10]),
             bytes: ByteCount(self.random.of(&[0, 5_000, 1 << 20])),
+            unsynced_max: None,
             syncs_per_second: self.random.of(&[100, 10_000]),
             crowded_from: if self.points.is_crowded { 1 } else { SyncPolicy::CROWDED_FROM },
         });

@@ -103,7 +103,7 @@ fn a_journal_that_is_switched_off_is_replayed_and_removed() {
 }
 
 /// One directory through a hundred kills, by servers of both engines, with other numbers of shards,
-/// with and without a journal.
+/// with and without a journal or a pool for syncs.
 #[test]
 fn a_hundred_kills_lose_nothing_that_was_acknowledged() {
     const KILLS: usize = 100;
@@ -113,6 +113,8 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() {
         let engine = ENGINES[usize_of(random.below(2))];
         let shards = [2, 1, 3][usize_of(random.below(3))];
         let launch = Launch::at(engine, place.path()).shards(shards);
+        let syncs = ["inline", "pool"][usize_of(random.below(2))];
+        let launch = launch.set(&format!("uringlog.plain.syncs={syncs}"));
         launch.journal(random.below(8) != 0).set("log.segment.bytes=1048576")
     };
     let mut broker = next(&mut random).start();

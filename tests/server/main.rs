@@ -4,6 +4,7 @@
 mod acls;
 mod admin;
 mod amplified;
+mod background;
 mod batches;
 mod broker;
 mod clock_jumps;

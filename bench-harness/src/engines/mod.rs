@@ -21,12 +21,17 @@ pub enum EngineName {
     Uring,
     /// uringlog by system calls on the shard's thread.
     PlainFile,
+    /// The same with syncs on a pool of threads; only as a server.
+    PlainPool,
     /// Apache Kafka, started by `scripts/kafka`.
     Kafka,
 }
 
 impl EngineName {
-    /// Every one.
+    /// Every one that a client can reach.
+    pub const SERVERS: &'static [EngineName] =
+        &[EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool, EngineName::Kafka];
+    /// Every one that keeps its files in a way of its own.
     pub const ALL: &'static [EngineName] =
         &[EngineName::Uring, EngineName::PlainFile, EngineName::Kafka];
     /// Those that are libraries, too.
@@ -37,16 +42,17 @@ impl EngineName {
         match self {
             EngineName::Uring => "uring",
             EngineName::PlainFile => "plain-file",
+            EngineName::PlainPool => "plain-pool",
             EngineName::Kafka => "kafka",
         }
     }
 
-    /// The library's engine, and the runtime that its thread needs; Kafka is none.
+    /// The library's engine, and the runtime that its thread needs, if it is one.
     pub fn of_library(self) -> Option<(EngineKind, EdgeKind)> {
         match self {
             EngineName::Uring => Some((EngineKind::Ring, EdgeKind::Uring)),
             EngineName::PlainFile => Some((EngineKind::PlainFile, EdgeKind::Tokio)),
-            EngineName::Kafka => None,
+            EngineName::PlainPool | EngineName::Kafka => None,
         }
     }
 }
@@ -61,9 +67,9 @@ impl FromStr for EngineName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<EngineName, String> {
-        let found = EngineName::ALL.iter().find(|it| it.name() == text);
+        let found = EngineName::SERVERS.iter().find(|it| it.name() == text);
         found.copied().ok_or_else(|| {
-            let known: Vec<_> = EngineName::ALL.iter().map(|it| it.name()).collect();
+            let known: Vec<_> = EngineName::SERVERS.iter().map(|it| it.name()).collect();
             format!("unknown engine {text}; there are: {}", known.join(", "))
         })
     }

@@ -82,6 +82,11 @@ impl Server {
         let place = Place { engine, tier, folder, log, endings: &context.endings };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
+            EngineName::PlainPool => {
+                let settings = [settings, &[("uringlog.plain.syncs", "pool")]].concat();
+                let place = Place { engine: EngineName::PlainFile, ..place };
+                start_uringlog(&place, address, &settings)
+            }
             EngineName::Uring | EngineName::PlainFile => start_uringlog(&place, address, settings),
         }
     }

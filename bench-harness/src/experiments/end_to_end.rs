@@ -73,7 +73,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Which latency do clients see through the wire at which rate, \
                and what does that cost the server?",
     parameters: PARAMETERS,
-    engines: EngineName::ALL,
+    engines: EngineName::SERVERS,
     tiers: Tier::ALL,
     file_systems: true,
     seconds: Scaled { quick: 4, normal: 89, full: 1300 },

@@ -444,6 +444,14 @@ const BROKER: &[Setting] = &[
          makes ten times as many.",
     ),
     of(
+        "uringlog.unsynced.bytes.max",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("1073741824"),
+        "Page-cache tier: how far a shard's partitions with 256 KiB or more to sync may together \
+         be ahead of the device. From half of it on their producers are slowed. 0, or no \
+         background syncs: only the kernel limits them.",
+    ),
+    of(
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),
@@ -508,6 +516,13 @@ const BROKER: &[Setting] = &[
         "Who writes appends that need no sync: the shard's thread (inline) or its ring (chains). \
          auto: inline on local file systems that hand ring writes to kernel workers, as ext4 and \
          XFS do. With chains a shard goes on answering while the kernel holds writers back.",
+    ),
+    of(
+        "uringlog.plain.syncs",
+        Kind::OneOf(&["inline", "pool"]),
+        Some("inline"),
+        "Who waits for the device when the plain-file engine makes appends durable: the shard's \
+         thread (inline), or up to 32 other threads while the shard goes on (pool).",
     ),
     of(
         "uringlog.pipes.max",

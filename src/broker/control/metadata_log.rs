@@ -136,7 +136,7 @@ impl MetadataLog {
             // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
             let opening =
                 Opening { clean, recovery_point: None, log_start: None, leader_epoch_bump: false };
-            let opened = engine.bring(spec, move |disk, spec| {
+            let opened = engine.bring((spec, &engine.core.workers), move |disk, spec| {
                 let (mut log, report) = PartitionLog::open(disk, spec, opening, now())?;
                 let evidence = Evidence { tears_unacknowledged: !clean, ..Evidence::default() };
                 let tally = LossReport::after_recovery(&mut log, &report, evidence, None).tally();

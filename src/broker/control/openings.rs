@@ -20,8 +20,10 @@ use crate::broker::homes::Home;
 use crate::broker::mail::{Applied, Opened};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::node::Node;
+use crate::disk::workers::Workers;
 use crate::log::RecoveryReport;
-use crate::shard::{Partition, PartitionSpec, edge};
+use crate::ring::affinity;
+use crate::shard::{OPENINGS_MAX, Partition, PartitionSpec, edge};
 use crate::units::{LeaderEpoch, PartitionId, TopicId, u64_of};
 
 /// So long after a partition was first asked for, readers are told to try again.
@@ -59,6 +61,8 @@ pub struct Openings {
     /// Unattended partitions whose leader epoch the metadata has yet to learn.
     raised: RefCell<Vec<Raised>>,
     has_raised: Notify,
+    /// Threads for new partitions, which give way to clients. Clients wait for a recovery anyway.
+    makers: Option<Workers>,
 }
 
 #[derive(Default)]
@@ -100,6 +104,12 @@ pub async fn run(node: Rc<Node>) {
 }
 
 impl Openings {
+    /// None is pending yet.
+    pub fn new() -> Openings {
+        let makers = affinity::may_nice().then(|| Workers::modest("making", OPENINGS_MAX));
+        Openings { makers, ..Openings::default() }
+    }
+
     /// Partitions are opened as this image has them.
     pub(super) fn follow(&self, image: &Arc<Image>) {
         let mut images = self.images.borrow_mut();
@@ -283,7 +293,9 @@ impl Node {
             is_old,
             adopts: adopts.clone(),
         };
-        let brought = self.engine.bring(spec, |disk, spec| bringing.run(disk, spec)).await;
+        let makers = self.openings.makers.as_ref().filter(|_| !is_old);
+        let on = (spec, makers.unwrap_or(&self.engine.core.workers));
+        let brought = self.engine.bring(on, |disk, spec| bringing.run(disk, spec)).await;
         if !is_old && adopts.load(Ordering::Relaxed) {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }

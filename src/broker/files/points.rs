@@ -13,9 +13,9 @@ use crate::broker::node::Node;
 use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
 use crate::format::journal::PartitionName;
-use crate::log::OpenError;
 use crate::log::points::{KeptPoints, PointFile};
-use crate::shard::now;
+use crate::log::{Logs, OpenError};
+use crate::shard::{edge, now};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -80,6 +80,8 @@ impl Points {
 pub async fn keep(node: Rc<Node>) {
     let (Some(policy), core) = (node.shared.config.sync, &node.engine.core) else { return };
     node.served().await;
+    edge::spawn(record(node.clone()));
+    let mut counted = 0;
     while !core.is_stopped() {
         let uptime_ms =
             u64::try_from(node.shared.started.elapsed().as_millis()).expect("an uptime");
@@ -88,9 +90,18 @@ pub async fn keep(node: Rc<Node>) {
         if opened == all || policy.interval_ms <= uptime_ms {
             core.in_turn(|logs| logs.pace(policy, uptime_ms, now()));
         }
-        let (reached, tail) = core.in_turn(|logs| (logs.take_points(), logs.tail_bytes()));
-        write(&node, reached).await;
+        let (tail, held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
         core.stats.recovery_tail_bytes.set(tail.0);
+        core.stats.plans_held.add(held - std::mem::replace(&mut counted, held));
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// A task of its own: the file's sync may take seconds, and held producers wait for the next look.
+async fn record(node: Rc<Node>) {
+    let core = &node.engine.core;
+    while !core.is_stopped() {
+        write(&node, core.in_turn(Logs::take_points)).await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -154,6 +154,9 @@ impl Shards {
 /// A shard from its start to its end, on its thread.
 async fn run(start: ShardStart, post: Rc<Post<Letter>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
+    if start.shared.config.has_sync_pool {
+        engine.core.sync_in_pool();
+    }
     let options = network_options(&start.shared.config);
     let node = Node::new(start.shard, start.shared, engine.clone(), (start.controller, post));
     let stop = Rc::new(Notify::new());

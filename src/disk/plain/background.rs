@@ -1,5 +1,6 @@
 //! Syncs and removals of the housekeeping lane, on other threads: each may take seconds, and no
-//! append waits for them. Their plan stands still meanwhile, and goes on at a later reap.
+//! append waits for them. Their plan stands still meanwhile, and goes on at a later reap. On
+//! request the syncs of appends go there too, which costs each two switches of threads.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::{PlainDisk, outcome, path_of, sync_directory};
+use super::{PlainDisk, outcome, path_of, sync_directory, write_durable};
 use crate::disk::workers::Workers;
 use crate::disk::{DiskError, Lane, Plan, Step, errors};
 
@@ -18,7 +19,7 @@ const THREADS_MAX: usize = 32;
 const FILES_PER_THREAD: usize = 8;
 
 /// A plan, the step that it stood at, and how that went.
-type Done = (Plan, usize, Result<(), DiskError>);
+type Done = (Plan, usize, Result<(), (u64, DiskError)>);
 
 #[derive(Debug)]
 pub(super) struct Background {
@@ -26,6 +27,7 @@ pub(super) struct Background {
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     bell: Arc<OwnedFd>,
     under_way: usize,
+    has_appends: bool,
 }
 
 impl PlainDisk {
@@ -44,19 +46,30 @@ impl PlainDisk {
             done: mpsc::channel(),
             bell: Arc::new(bell.try_clone()?),
             under_way: 0,
+            has_appends: false,
         });
         Ok(bell)
     }
 
+    /// After [`PlainDisk::work_in_background`]: append plans that sync are over later, too.
+    pub fn sync_appends_in_background(&mut self) {
+        self.background.iter_mut().for_each(|it| it.has_appends = true);
+    }
+
     pub(super) fn is_for_background(&self, lane: Lane, step: &Step) -> bool {
-        let is_slow =
-            matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. });
-        is_slow && lane == Lane::Housekeeping && self.background.is_some()
+        let Some(background) = &self.background else { return false };
+        match step {
+            Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. } => {
+                lane == Lane::Housekeeping || background.has_appends
+            }
+            Step::WriteDurable { .. } => background.has_appends,
+            _ => false,
+        }
     }
 
     pub(super) fn hand_off(&mut self, plan: Plan, index: usize, delay: Duration) {
         let file = match &plan.steps[index] {
-            Step::Sync { file } => self.files.get(file).cloned(),
+            Step::Sync { file } | Step::WriteDurable { file, .. } => self.files.get(file).cloned(),
             _ => None,
         };
         let background = self.background.as_mut().expect("it was asked before");
@@ -77,7 +90,8 @@ impl PlainDisk {
         let done = if wait { it.done.1.recv().ok() } else { it.done.1.try_recv().ok() };
         let Some((plan, index, result)) = done else { return false };
         it.under_way -= 1;
-        match result.map_err(|error| errors::failure(index, &plan.steps[index], 0, error)) {
+        let step = &plan.steps[index];
+        match result.map_err(|(done, error)| errors::failure(index, step, done, error)) {
             Ok(()) => self.run_from(plan, index + 1, false),
             failed => self.finish(plan, failed),
         }
@@ -85,16 +99,19 @@ impl PlainDisk {
     }
 }
 
-fn carry_out(step: &Step, file: Option<Arc<OwnedFd>>) -> Result<(), DiskError> {
+fn carry_out(step: &Step, file: Option<Arc<OwnedFd>>) -> Result<(), (u64, DiskError)> {
+    let file = || file.as_deref().ok_or((0, errors::not_open()));
+    let whole = |result| outcome(step, result).map_err(|error| (0, error));
     let mut retries = 0;
     loop {
         let result = match step {
-            Step::SyncDirectory { directory } => sync_directory(directory),
-            Step::Remove { place } => rustix::fs::unlink(path_of(place)),
-            _ => rustix::fs::fdatasync(file.as_ref().ok_or_else(errors::not_open)?),
+            Step::SyncDirectory { directory } => whole(sync_directory(directory)),
+            Step::Remove { place } => whole(rustix::fs::unlink(path_of(place))),
+            Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
+            _ => whole(rustix::fs::fdatasync(file()?)),
         };
-        match outcome(step, result) {
-            Err(error) if errors::is_retried(step, 0, error, retries) => retries += 1,
+        match result {
+            Err((done, error)) if errors::is_retried(step, done, error, retries) => retries += 1,
             result => return result,
         }
     }

@@ -11,7 +11,6 @@ use std::sync::Arc;
 pub use file::{KeptPoints, PointFile};
 
 use super::partition::{Cause, LogState, PartitionLog, Target};
-use super::segment::Largest;
 use crate::disk::Step;
 use crate::disk::plan::Steps;
 use crate::format::durable_points::{Frame, Point, Prefix};
@@ -90,14 +89,12 @@ impl PartitionLog {
         self.pointing.last = Some(point);
     }
 
-    /// Recovery has left what lies behind this point in the page cache, names included.
-    pub(super) fn has_only_synced(&mut self, point: &Point) {
+    /// Recovery has left what lies behind this place in the page cache, names included.
+    pub(super) fn has_only_synced(&mut self, place: Target) {
         // Else the segment was repaired, which syncs.
-        if point.segment == self.active.base {
-            let Point { segment, next, at, largest: (timestamp, offset), .. } = *point;
-            self.synced = Target { next, segment, at, largest: Largest { timestamp, offset } };
-            self.recorded.end = self.synced;
-            self.cursors = self.cursors.durable_only_to(next);
+        if place.segment == self.active.base {
+            (self.synced, self.recorded.end) = (place, place);
+            self.cursors = self.cursors.durable_only_to(place.next);
         }
         self.has_unsynced_name = true;
     }
@@ -122,6 +119,22 @@ impl PartitionLog {
     /// About what a start would have to read.
     pub(super) fn tail_bytes(&self) -> ByteCount {
         self.bytes_behind(self.pointing.last.as_ref().map(|it| (it.segment, it.at)))
+    }
+
+    /// What is written, and in the page cache only.
+    pub(super) fn unsynced_bytes(&self) -> ByteCount {
+        let Target { segment, at, .. } = self.file_target();
+        ByteCount(self.bytes_behind(Some((segment, at))).0.saturating_sub(self.staged_bytes().0))
+    }
+
+    /// What is appended, and not yet written.
+    pub(super) fn staged_bytes(&self) -> ByteCount {
+        self.bytes_behind(Some((self.end.segment, self.end.at)))
+    }
+
+    /// Whether a noted point waits for an append plan.
+    pub(super) fn has_unwritten_point(&self) -> bool {
+        self.pointing.noted.as_ref().is_some_and(|it| !self.is_written(it))
     }
 
     /// From now on index entries wait for the next point. Not behind the back of one that is noted:

@@ -24,6 +24,8 @@ pub(in crate::log) mod strangers;
 
 mod point;
 
+mod deferral;
+
 mod producers;
 
 pub(in crate::log) mod files;
@@ -113,10 +115,13 @@ impl PartitionLog {
         how: Opening,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        PartitionLog::open_at(disk, spec, (how, &[]), now)
+        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        let start = Start { files: 0, limit: Offset::MAX, may_defer: false };
+        Recovery { spec, how, now, start, points: &[] }.run(&mut files)
     }
 
     /// The same, reading only what lies behind the first of these points that the files bear out.
+    /// In the page-cache tier it may be left to a background sync.
     ///
     /// # Errors
     /// As [`PartitionLog::open`].
@@ -245,7 +250,9 @@ impl Recovery<'_> {
         let proven = self.prove(files, &directory, on_disk.as_ref())?;
         let proven = proven.as_ref();
         let recovered = self.recovered(&directory);
-        let mut examined = self.examine(files, (directory, proven), &mut report, &mut rebuilt)?;
+        let deferred = self.deferred_tail(files, &directory, proven)?;
+        let known = (directory, proven, deferred.is_some());
+        let mut examined = self.examine(files, known, &mut report, &mut rebuilt)?;
         if !has_id {
             let text = partition_metadata::print(self.spec.topic_id).into_bytes();
             files.replace(partition_metadata::FILE_NAME, text)?;
@@ -263,6 +270,7 @@ impl Recovery<'_> {
             log_start,
             recovered,
             proven,
+            is_deferred: deferred.is_some(),
             now: self.now,
             expiration_ms: self.spec.config.producer_expiration_ms,
         };
@@ -271,12 +279,12 @@ impl Recovery<'_> {
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };
         let active = self.open_active(files, (base, found), proven)?;
-        if !self.may_leave_names(proven) || !report.is_uneventful() {
+        // Otherwise the names are durable, or will be with the deferred sync.
+        if !(self.how.clean || deferred.is_some()) || !report.is_uneventful() {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;
         (report.log_start, report.active, report.log_end) = (log_start, base, log_end);
-        let recovery_point = self.recovery_point(log_start, log_end);
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka: by what is known of the start, not by the first segment that is there.
         rebuilt.epochs.truncate_from_start(wanted);
@@ -284,7 +292,7 @@ impl Recovery<'_> {
         let at = Position(active.size.0);
         let end = Target { next: log_end, segment: base, at, largest: active.largest };
         let parts = LogParts {
-            cursors: Cursors::recovered(log_start, log_end, recovery_point),
+            cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
             sealed: VecDeque::from(examined.sealed),
             active,
             end,
@@ -295,7 +303,7 @@ impl Recovery<'_> {
             files: files.count,
             now: self.now,
         };
-        let mut log = self.assemble(parts, proven, &report);
+        let mut log = self.assemble(parts, (proven, deferred), &report);
         log.housekeeping.has_new_epochs = has_new_epochs;
         Ok((log, report))
     }
@@ -303,25 +311,20 @@ impl Recovery<'_> {
     fn assemble(
         self,
         parts: LogParts,
-        proven: Option<&Proven>,
+        (proven, deferred): (Option<&Proven>, Option<Target>),
         report: &RecoveryReport,
     ) -> PartitionLog {
         let mut log = PartitionLog::assemble(self.spec, parts);
         if let Some(proven) = proven {
             log.opened_at(proven.point.clone());
         }
-        if let Some(proven) = proven.filter(|it| it.defers_sync) {
-            log.has_only_synced(&proven.point);
+        if let Some(from) = deferred {
+            log.has_only_synced(from);
         }
         if self.how.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }
         log
-    }
-
-    /// Whether the names in the directory are durable, or will be with the deferred sync.
-    fn may_leave_names(&self, proven: Option<&Proven>) -> bool {
-        self.how.clean || proven.is_some_and(|it| it.defers_sync)
     }
 
     fn recovered(&self, directory: &Directory) -> Recovered {
@@ -353,7 +356,7 @@ impl Recovery<'_> {
     fn examine(
         &self,
         files: &mut Files<'_>,
-        (directory, proven): (Directory, Option<&Proven>),
+        (directory, proven, is_deferred): (Directory, Option<&Proven>, bool),
         report: &mut RecoveryReport,
         rebuilt: &mut Rebuilt,
     ) -> Result<Examined, OpenError> {
@@ -367,6 +370,7 @@ impl Recovery<'_> {
             report,
             rebuilt,
             proven,
+            is_deferred,
             clean: self.how.clean,
             recovery_point: self.how.recovery_point.unwrap_or(Offset(0)),
             log_start: self.how.log_start.unwrap_or(Offset(0)),
@@ -380,7 +384,8 @@ impl Recovery<'_> {
 
     /// Kafka's: the log end after a clean stop, and otherwise what was known before; recovery does
     /// not advance it.
-    fn recovery_point(&self, log_start: Offset, log_end: Offset) -> Offset {
+    fn recovery_point(&self, report: &RecoveryReport) -> Offset {
+        let RecoveryReport { log_start, log_end, .. } = *report;
         if self.how.clean {
             return log_end;
         }

@@ -13,7 +13,6 @@ use super::Recovery;
 use super::directory::{Directory, Seen};
 use super::files::Files;
 use super::report::OpenError;
-use super::segments::names;
 use super::walk::Window;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Point, Prefix};
@@ -33,8 +32,6 @@ pub(super) struct Proven {
     pub aborted: Vec<Ended>,
     /// Whether the segments before are those that it knew.
     pub knows_sealed: bool,
-    /// Whether the tail behind it is served from the page cache, and synced in the background.
-    pub defers_sync: bool,
 }
 
 impl Recovery<'_> {
@@ -86,25 +83,7 @@ impl Recovery<'_> {
         let state = Producers::restore(&point.producers, self.now).zip(aborted);
         let Some((producers, aborted)) = state.filter(|_| is_sound) else { return Ok(None) };
         let (point, index) = (point.clone(), IndexBytes { offsets, times });
-        let defers_sync =
-            knows_sealed && next_base.is_none() && self.may_defer_sync(files, (&point, seen))?;
-        Ok(Some(Proven { point, index, producers, aborted, knows_sealed, defers_sync }))
-    }
-
-    /// A start in the page-cache tier need not wait for the device, as no producer did. But a log
-    /// that is read-only can't be written back, and only the owner of the files could have left the
-    /// sign of a cut.
-    fn may_defer_sync(
-        &self,
-        files: &mut Files<'_>,
-        (point, seen): (&Point, &Seen),
-    ) -> Result<bool, OpenError> {
-        let names = names(point.segment, Seen { has_snapshot: false, ..*seen });
-        let index = SegmentFile::new(point.segment, FileKind::Index).to_string();
-        Ok(self.start.may_defer
-            && !seen.has_cut_sign
-            && files.are_writable(&names)?
-            && files.date(&index, self.now.0)?)
+        Ok(Some(Proven { point, index, producers, aborted, knows_sealed }))
     }
 }
 

@@ -50,6 +50,8 @@ pub(super) struct Rebuild<'a, 'b> {
     /// Segments that Kafka replays as a whole.
     pub recovered: Recovered,
     pub proven: Option<&'a Proven>,
+    /// Whether the tail is left to a sync in the background, which makes a point.
+    pub is_deferred: bool,
     pub now: Timestamp,
     pub expiration_ms: u64,
 }
@@ -156,7 +158,7 @@ impl Rebuild<'_, '_> {
         aborted.retain(|it| self.log_start <= it.last_offset);
         if newest < end {
             // With a durable point the next start has no use for it.
-            if self.proven.is_none() {
+            if self.proven.is_none() && !self.is_deferred {
                 write(self.files, &producers, end)?;
                 snapshots.insert(end);
             }

@@ -28,6 +28,8 @@ pub(super) struct Examination<'a, 'b> {
     pub report: &'a mut RecoveryReport,
     pub rebuilt: &'a mut Rebuilt,
     pub proven: Option<&'a Proven>,
+    /// Whether the last segment's tail is left to the background; what a repair splits off isn't.
+    pub is_deferred: bool,
     pub clean: bool,
     pub recovery_point: Offset,
     pub log_start: Offset,
@@ -242,7 +244,7 @@ impl Examination<'_, '_> {
         // A recovery point at its very end may be older than the cut of a preallocated file.
         let is_flushed = next_base.is_some_and(|it| it < self.recovery_point);
         let is_doubted = !self.clean && (!is_flushed || from.is_some());
-        let is_deferred = from.is_some_and(|it| it.defers_sync);
+        let is_deferred = next_base.is_none() && std::mem::take(&mut self.is_deferred);
         if is_doubted && !is_deferred {
             let sure = tail.unwrap_or(Position(if is_durable { segment.log_bytes.0 } else { 0 }));
             self.files.forget(&name, sure, segment.log_bytes)?;
@@ -255,8 +257,8 @@ impl Examination<'_, '_> {
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
         let mut window = Window::new(file, segment.log_bytes);
-        let existing =
-            if from.is_some() { IndexBytes::default() } else { self.existing(base, segment)? };
+        let is_known = from.is_some() || is_deferred;
+        let existing = if is_known { IndexBytes::default() } else { self.existing(base, segment)? };
         let limit = next_base.unwrap_or(Offset::MAX).min(self.limit);
         let walk = Walk {
             base,
@@ -288,7 +290,7 @@ impl Examination<'_, '_> {
             Left::Nothing => Ok(Left::Nothing),
             Left::Batches(()) => {
                 let next = walked.next;
-                let kept = (from.is_none() && (self.clean || is_durable)).then_some(existing);
+                let kept = (!is_known && (self.clean || is_durable)).then_some(existing);
                 let found = self.reindex(base, segment, walked, kept);
                 Ok(Left::Batches(Kept { found, next, segment }))
             }

@@ -17,7 +17,7 @@ use crate::units::{ByteCount, Timestamp};
 /// Logs of a shard that are synced at a time; the journal's writes queue behind them.
 const UNDER_WAY_MAX: usize = 4;
 /// From here on a sync is not rationed.
-const LARGE_BYTES: u64 = 256 << 10;
+pub(super) const LARGE_BYTES: u64 = 256 << 10;
 /// Indexes wait so many intervals: only a power cut takes them.
 const INDEX_INTERVALS: u64 = 15;
 const INDEX_SYNCS: u64 = 2;
@@ -32,6 +32,8 @@ pub struct SyncPolicy {
     pub interval_ms: u64,
     /// Or at once, when all together have grown by this much.
     pub bytes: ByteCount,
+    /// Producers of the page-cache tier wait while so much of large tails is not synced.
+    pub unsynced_max: Option<ByteCount>,
     /// The ration of small syncs.
     pub syncs_per_second: u64,
     /// In a shard with so many logs, index entries are written with the points only.
@@ -91,7 +93,8 @@ impl Logs {
         let is_idle = policy.interval_ms <= uptime_ms - self.pace.appended.1;
         let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
         let passed_ms = uptime_ms - std::mem::replace(&mut self.pace.looked_ms, uptime_ms);
-        let due = self.due(policy, uptime_ms, is_idle);
+        let is_over_limit = self.grant(policy.unsynced_max) || policy.bytes <= self.tail_bytes();
+        let due = self.due(policy, uptime_ms, (is_idle, is_over_limit));
         self.pace.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
         self.pursue_points(now);
         if is_idle && self.pace.under_way.is_empty() {
@@ -99,9 +102,10 @@ impl Logs {
         }
     }
 
-    /// Begins no further sync until the next [`Logs::pace`].
+    /// Begins no further sync, and holds no plan back, until the next [`Logs::pace`].
     pub fn stop_pace(&mut self) {
         self.pace.queue.clear();
+        self.grant(None);
     }
 
     /// The points that were reached since the last call.
@@ -121,8 +125,8 @@ impl Logs {
         }
     }
 
-    fn due(&mut self, policy: SyncPolicy, uptime_ms: u64, is_idle: bool) -> Vec<Due> {
-        let is_over_limit = policy.bytes <= self.tail_bytes();
+    fn due(&mut self, policy: SyncPolicy, uptime_ms: u64, state: (bool, bool)) -> Vec<Due> {
+        let (is_idle, is_over_limit) = state;
         let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
         let due = self.entries.iter_mut().filter_map(|(number, entry)| {
             let (lag, Since { point, indexes }) = (entry.log.lag()?, &mut entry.since);
@@ -166,8 +170,12 @@ impl Logs {
     fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(&number) else { return false };
         match entry.log.pursue_point() {
-            Pursuit::Writing if entry.log.active.are_entries_due() => self.list(number),
-            Pursuit::Writing => {}
+            Pursuit::Writing => {
+                if entry.log.active.are_entries_due() {
+                    self.list(number);
+                }
+                self.let_through(number);
+            }
             Pursuit::Syncing => drop(self.start_chore(number, now)),
             Pursuit::Over(reached) => {
                 self.pace.reached.extend(reached);

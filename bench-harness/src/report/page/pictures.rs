@@ -134,6 +134,7 @@ fn axis(answer: &Answer) -> Axis {
 fn coloured_as<'a>(answer: &Answer, engine: &'a str) -> &'a str {
     match engine {
         _ if engine == answer.question.ours => "uring",
+        _ if answer.question.rivals.contains(&"plain-file") => engine,
         _ if Some(engine) == answer.rival => "plain-file",
         _ => engine,
     }

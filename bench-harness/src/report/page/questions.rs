@@ -60,7 +60,7 @@ const DURABLE: Question = Question {
     only: &[("load", "produce"), ("varied", "nothing")],
     sweep: None,
     ours: "uring",
-    rivals: &["plain-file"],
+    rivals: &["plain-file", "plain-pool"],
     beside: &["kafka"],
     picture: "",
     conditions: "Over the wire: batches of {batch_records} records of {record_bytes} bytes, \
@@ -192,7 +192,8 @@ impl Question {
             Measure::Cpu => "server_cpu_per_gb_at_rate",
             Measure::Throughput => return None,
         };
-        let (sweep, beside) = (Some(("rate", "requests/s")), &["plain-file", "kafka"]);
+        let sweep = Some(("rate", "requests/s"));
+        let beside = &["plain-file", "plain-pool", "kafka"];
         (self.sweep == AT_RATES).then_some(Question { figure, sweep, rivals: &[], beside, ..self })
     }
 
@@ -213,6 +214,7 @@ pub fn called(engine: &str) -> &str {
     match engine {
         "uring" => "io_uring",
         "plain-file" => "plain files",
+        "plain-pool" => "plain files + pool",
         "kafka" => "Kafka",
         "journal" => "io_uring + journal",
         "plain-journal" => "plain files + journal",

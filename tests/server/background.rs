@@ -1,0 +1,70 @@
+//! Who waits for a slow device, and who does not.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::ProduceRequest;
+use uringlog::broker::config::{ServerConfig, Sources};
+use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
+use uringlog::disk::faults::FaultHook;
+
+use crate::support::client::{Client, PRODUCE, only, produce_request};
+use crate::support::process::{Launch, directory};
+use crate::support::{ENGINES, batch, wait};
+
+#[test]
+fn producers_that_outrun_the_syncs_are_slowed_and_lose_nothing() {
+    const BATCHES: i64 = 40;
+    for engine in ENGINES {
+        let launch = Launch::new(engine).with(&["--durability", "page-cache"]);
+        let launch = launch.set("uringlog.unsynced.bytes.max=1");
+        let broker = launch.set("uringlog.sync.interval.ms=86400000").start();
+        let mut client = broker.connect();
+        client.create("topic", 1, &[]);
+        for offset in 0..BATCHES {
+            let value = format!("{offset:060000}").repeat(3);
+            assert_eq!(client.accepted("topic", 0, batch::of(&[value])), offset);
+        }
+        assert!(0 < broker.count("plans_held"), "{engine}");
+        // Without the limit it would be all 7 MB.
+        assert!(broker.gauge("recovery_tail_bytes") < 2_000_000, "{engine}");
+        let broker = broker.kill().start();
+        let stored = batch::consume(&mut broker.connect(), "topic", 0, 0);
+        assert!(stored.iter().map(|it| it.0).eq(0..BATCHES), "{engine}");
+    }
+}
+
+#[test]
+fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
+    for journal in [true, false] {
+        let (place, faults) = (directory(), FaultHook::new());
+        let set = ["uringlog.plain.syncs=pool", "uringlog.sync.interval.ms=0"].map(str::to_owned);
+        let set = [set.as_slice(), &[format!("journal.enable={journal}")]].concat();
+        let server = Server::start(ServerOptions {
+            config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
+            directory: place.path().to_owned(),
+            listen: Listen::resolve("127.0.0.1", 0).expect("an address"),
+            advertise: None,
+            shards: 1,
+            engine: EngineChoice::PlainFile,
+            log_levels: None,
+            faults: Some(faults.clone()),
+        });
+        let server = server.expect("it starts");
+        let port = server.addresses().next().expect("it listens").port();
+        let mut client = Client::open(port);
+        client.create("topic", 1, &[]);
+        client.accepted("topic", 0, batch::of(&["first"]));
+
+        faults.delay_syncs(1, Duration::from_secs(5));
+        let request = produce_request("topic", 0, batch::of(&["second"]).into(), -1);
+        client.post(&request, PRODUCE).expect("it is sent");
+        let log = place.path().join("topic-0/00000000000000000000.log");
+        let is_written = || std::fs::read(&log).expect("it is there").ends_with(b"second\0");
+        wait::until("the batch is written", is_written);
+        assert_eq!(Client::open(port).list_offset("topic", 0, -1).1, 1, "it is not durable yet");
+        faults.delay_syncs(0, Duration::ZERO);
+        let answer = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
+        assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+        server.stop().expect("a clean stop");
+    }
+}

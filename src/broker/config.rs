@@ -151,6 +151,8 @@ pub struct ServerConfig {
     pub journal: JournalOptions,
     /// `uringlog.sync.*`; `None` without background syncs.
     pub sync: Option<SyncPolicy>,
+    /// `uringlog.reserve.bytes`.
+    pub reserve_bytes: ByteCount,
     /// `uringlog.scrub.bytes.per.second`; 0 without the scrubber.
     pub scrub_bytes_per_second: u64,
     /// `uringlog.scrub.interval.ms`.
@@ -421,6 +423,7 @@ impl ServerConfig {
                 plan_bytes_max: values.bytes("journal.plan.bytes.max"),
             },
             sync: values.sync_policy(),
+            reserve_bytes: values.bytes("uringlog.reserve.bytes"),
             scrub_bytes_per_second: values.bytes("uringlog.scrub.bytes.per.second").0,
             scrub_interval_ms: values.bytes("uringlog.scrub.interval.ms").0,
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),

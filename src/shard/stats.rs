@@ -215,6 +215,8 @@ stats! {
         partitions_unopened,
         #[doc = "Bytes behind the durable points: what a start after a kill would read."]
         recovery_tail_bytes,
+        #[doc = "Age of the oldest acknowledged record that waits for its background sync."]
+        unsynced_age_seconds,
         #[doc = "When the newest loss in a lost.jsonl was found, also by an earlier run; or 0."]
         last_loss_timestamp_seconds,
         #[doc = "Partitions that can't be cleaned."]

@@ -6,7 +6,7 @@ use uringlog::units::{ByteCount, Offset};
 
 use crate::check::Asked;
 use crate::directed::{SMALL_BYTES, world_of};
-use crate::world::World;
+use crate::world::{START, World};
 
 const BATCH_BYTES: usize = 100_000;
 
@@ -102,6 +102,27 @@ fn a_sync_that_the_topic_asks_for_does_not_wait() {
     let mut world = world(Some(1_000_000), 10);
     assert_eq!(taken(&mut world), 10 + 2);
     assert_eq!(world.log_mut(0).cursors().durable_end, Offset(10));
+}
+
+/// Pitfall C17: nobody can tell how old the records are that a power cut would take.
+#[test]
+fn the_age_of_the_oldest_unsynced_record_is_known() {
+    let mut world = world(None, u64::MAX);
+    world.points.policy.as_mut().expect("it has one").interval_ms = 100;
+    let age_after = |world: &mut World, ms: i64| {
+        world.pass_time(ms);
+        world.pace();
+        world.turn();
+        world.shards[0].unsynced_ms(u64::try_from(world.now.0 - START.0).expect("time passes"))
+    };
+    assert_eq!(age_after(&mut world, 10), 0);
+    assert!(is_taken(&mut world, 0, SMALL_BYTES));
+    assert_eq!([10, 60, 40].map(|ms| age_after(&mut world, ms)), [0, 60, 100]);
+    // Behind the point whose sync is under way.
+    assert!(is_taken(&mut world, 0, SMALL_BYTES));
+    assert_eq!([30, 100].map(|ms| age_after(&mut world, ms)), [30, 130]);
+    world.run_dry();
+    assert_eq!(age_after(&mut world, 10), 0);
 }
 
 #[test]

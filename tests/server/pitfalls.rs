@@ -289,8 +289,30 @@ fn all_who_wait_for_a_failed_sync_get_its_error() {
     }
 }
 
-/// Pitfall D2: a start on a full disk crashes. Ours has no reserve to give up: it names the cause,
-/// and all is there once there is room.
+/// Pitfall D2: a start on a full disk crashes, until somebody deletes a file by hand.
+#[test]
+fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
+    for (engine, is_killed) in ENGINES.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let mount = Mount::tmpfs("size=8m");
+        let launch =
+            Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper()).journal(false);
+        let launch = launch.set("uringlog.reserve.bytes=1048576");
+        let (mut broker, reserve) = (launch.start(), mount.outside("data/uringlog-reserve"));
+        broker.connect().create("topic", 1, &[]);
+        broker.connect().accepted("topic", 0, of(&["one"]));
+        wait::until("it is held", || fs::metadata(&reserve).is_ok_and(|it| it.len() == 1 << 20));
+        fs::write(mount.outside("filler"), vec![1; 8 << 20]).expect_err("it fills the disk");
+        if is_killed {
+            broker = broker.kill().start();
+            assert_eq!(broker.connect().accepted("topic", 0, large(1, 100_000)), 1, "{engine}");
+        }
+        let stopped = broker.stop().0;
+        assert!(stopped.status.success() && !reserve.exists(), "{engine}: {}", stopped.output);
+        assert!(mount.outside("data/.kafka_cleanshutdown").exists(), "{engine}");
+    }
+}
+
+/// Without a reserve it names the cause, and all is there once there is room.
 #[test]
 fn a_recovery_without_space_says_so_and_costs_nothing() {
     for engine in ENGINES {

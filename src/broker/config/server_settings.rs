@@ -452,6 +452,13 @@ const BROKER: &[Setting] = &[
          background syncs: only the kernel limits them.",
     ),
     of(
+        "uringlog.reserve.bytes",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("16777216"),
+        "Size of a file that the server holds while it runs, and gives up so that it can stop, or \
+         start after a crash, on a full disk. 0 turns it off.",
+    ),
+    of(
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),

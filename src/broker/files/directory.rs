@@ -3,7 +3,7 @@
 //! Everything at the root is written here, by the control thread: `meta.properties`, the clean
 //! marker, the checkpoint files. A file is replaced as a whole (temporary file, sync, rename, sync
 //! of the directory), so that a crash leaves the old one or the new one. Nothing is ever deleted
-//! but partition directories that were renamed to `-delete` before, after their delay.
+//! but our reserve, and partition directories that were renamed to `-delete`, after their delay.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
@@ -142,6 +142,7 @@ impl DataDirectory {
             .map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
         let lock = DirectoryLock::acquire(path)?;
         let identity = identity(path, node, now)?;
+        super::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
         let was_clean = marker.exists();
         let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));

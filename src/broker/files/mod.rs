@@ -12,6 +12,8 @@ pub(crate) mod doubt;
 
 pub mod past;
 
+pub(crate) mod reserve;
+
 pub mod stale;
 
 pub mod sweep;

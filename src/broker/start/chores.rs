@@ -1,4 +1,4 @@
-//! The control thread: checkpoint files and the directories of deleted partitions.
+//! The control thread: checkpoint files, the reserve, and the directories of deleted partitions.
 //!
 //! Its own thread and plain blocking calls: none of this may make a shard wait, and nothing waits
 //! for it.
@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::config::TopicConfigs;
 use crate::broker::files::directory::{DirectoryError, PartitionReport};
+use crate::broker::files::reserve;
 use crate::broker::files::sweep::Sweep;
 use crate::broker::mail::ShardOrder;
 use crate::broker::metadata::image::Overrides;
@@ -69,6 +70,7 @@ pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
         .spawn(move || {
             // Not by the wall clock, which may be set back.
             let started = Instant::now();
+            worker.hold_reserve();
             while matches!(worker.stopped.recv_timeout(every), Err(RecvTimeoutError::Timeout)) {
                 worker.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
             }
@@ -104,6 +106,7 @@ impl Worker {
         if let Err(error) = self.sweep_deleted(uptime_ms) {
             tracing::warn!("removing deleted partitions: {error}");
         }
+        self.hold_reserve();
         if uptime_ms - self.checkpointed_ms < self.checkpoint_ms {
             return;
         }
@@ -111,6 +114,10 @@ impl Worker {
         if let Some(Err(error)) = checkpoint(&self.shared, &self.shards) {
             tracing::warn!("writing checkpoints: {error}");
         }
+    }
+
+    fn hold_reserve(&self) {
+        reserve::hold(self.shared.root.path(), self.shared.config.reserve_bytes);
     }
 
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {

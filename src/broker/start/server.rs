@@ -18,6 +18,7 @@ use crate::broker::files::capacity;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::doubt;
 use crate::broker::files::past::Past;
+use crate::broker::files::reserve;
 use crate::broker::mail::{Closed, Opened};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
@@ -309,6 +310,7 @@ impl Server {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         drop(self.acceptor);
         self.chores.order_stop();
+        reserve::release(self.shared.root.path());
         let mut all = Closed::default();
         for closed in self.shards.stop() {
             match closed {
@@ -324,6 +326,8 @@ impl Server {
         // What it was writing comes before the last word.
         self.chores.stop();
         let (root, _alone) = (&self.shared.root, self.shared.checkpointing.lock());
+        // The control thread may have been at it.
+        reserve::release(root.path());
         root.write_checkpoints(&all.reports)?;
         if !all.failed.is_empty() {
             return Err(StopError::Unclosed(all.failed));

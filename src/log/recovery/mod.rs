@@ -254,8 +254,7 @@ impl Recovery<'_> {
         let known = (directory, proven, deferred.is_some());
         let mut examined = self.examine(files, known, &mut report, &mut rebuilt)?;
         if !has_id {
-            let text = partition_metadata::print(self.spec.topic_id).into_bytes();
-            files.replace(partition_metadata::FILE_NAME, text)?;
+            write_topic_id(files, self.spec.topic_id)?;
         }
         let wanted = self.how.log_start.unwrap_or(Offset(0));
         let last = self.last_segment(files, &mut report, &mut examined, wanted)?;
@@ -289,13 +288,11 @@ impl Recovery<'_> {
         // As Kafka: by what is known of the start, not by the first segment that is there.
         rebuilt.epochs.truncate_from_start(wanted);
         let has_new_epochs = on_disk.as_ref() != Some(&rebuilt.epochs);
-        let at = Position(active.size.0);
-        let end = Target { next: log_end, segment: base, at, largest: active.largest };
         let parts = LogParts {
             cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
             sealed: VecDeque::from(examined.sealed),
+            end: end_of(&active, log_end),
             active,
-            end,
             producers: known.producers,
             aborted: known.aborted,
             snapshot: known.snapshots.last().copied(),
@@ -455,6 +452,14 @@ fn has_topic_id(
     let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
     let found = partition_metadata::parse(&bytes).map_err(OpenError::Metadata)?;
     if found == expected { Ok(true) } else { Err(OpenError::TopicId { expected, found }) }
+}
+
+fn write_topic_id(files: &mut Files<'_>, id: TopicId) -> Result<(), OpenError> {
+    files.replace(partition_metadata::FILE_NAME, partition_metadata::print(id).into_bytes())
+}
+
+fn end_of(active: &ActiveSegment, next: Offset) -> Target {
+    Target { next, segment: active.base, at: Position(active.size.0), largest: active.largest }
 }
 
 /// The leader epochs as the file has them; `None` when it is absent, empty or wrong, so that they

@@ -11,6 +11,7 @@ use std::mem::take;
 
 use super::Logs;
 use crate::format::durable_points::Frame;
+use crate::log::LogState;
 use crate::log::points::Pursuit;
 use crate::units::{ByteCount, Timestamp};
 
@@ -64,6 +65,10 @@ pub(super) struct Pace {
 pub(super) struct Since {
     point: Option<u64>,
     indexes: Option<u64>,
+    /// No acknowledged record that the device lacks is older, but for one look.
+    unsynced: Option<u64>,
+    /// When the point under way was noted.
+    noted: u64,
 }
 
 /// In the order of urgency.
@@ -118,6 +123,18 @@ impl Logs {
         ByteCount(self.entries.values().map(|it| it.log.tail_bytes().0).sum())
     }
 
+    /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
+    /// each [`Logs::pace`].
+    pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
+        let ages = self.entries.values_mut().filter_map(|entry| {
+            let (cursors, since) = (entry.log.cursors(), &mut entry.since.unsynced);
+            let is_behind = cursors.durable_end < cursors.high_watermark;
+            *since = is_behind.then(|| since.unwrap_or(uptime_ms));
+            Some(uptime_ms - (*since)?)
+        });
+        ages.max().unwrap_or(0)
+    }
+
     /// A plan of this log is over.
     pub(super) fn keep_pace(&mut self, number: u32, now: Timestamp) {
         if self.pace.under_way.contains(&number) {
@@ -129,7 +146,7 @@ impl Logs {
         let (is_idle, is_over_limit) = state;
         let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
         let due = self.entries.iter_mut().filter_map(|(number, entry)| {
-            let (lag, Since { point, indexes }) = (entry.log.lag()?, &mut entry.since);
+            let (lag, Since { point, indexes, .. }) = (entry.log.lag()?, &mut entry.since);
             let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
             // With time to spare all records come before any index.
             let wants_indexes = is_late && !(is_idle && lag.has_changed);
@@ -158,7 +175,7 @@ impl Logs {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
             entry.log.note_point(wants_indexes);
             let indexes = entry.since.indexes.filter(|_| !wants_indexes);
-            entry.since = Since { point: None, indexes };
+            entry.since = Since { point: None, indexes, noted: self.pace.looked_ms, ..entry.since };
             if self.pursue(number, now) {
                 under_way.push(number);
             }
@@ -178,6 +195,10 @@ impl Logs {
             }
             Pursuit::Syncing => drop(self.start_chore(number, now)),
             Pursuit::Over(reached) => {
+                let since = &mut entry.since;
+                if entry.log.state() == LogState::Serving {
+                    since.unsynced = since.unsynced.map(|it| it.max(since.noted));
+                }
                 self.pace.reached.extend(reached);
                 return false;
             }

@@ -226,6 +226,13 @@ impl Core {
         }
     }
 
+    /// The same, however recently a partition was tried.
+    #[cfg(feature = "server")]
+    pub fn resume_now(&self) {
+        self.cells().iter().for_each(|cell| cell.resume_not_before.set(None));
+        self.resume(now());
+    }
+
     fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let started = Instant::now();
         let resumed = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));

@@ -293,15 +293,16 @@ fn all_who_wait_for_a_failed_sync_get_its_error() {
 #[test]
 fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
     for (engine, is_killed) in ENGINES.into_iter().flat_map(|it| [(it, true), (it, false)]) {
-        let mount = Mount::tmpfs("size=8m");
+        let mount = Mount::tmpfs("size=16m");
         let launch =
             Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper()).journal(false);
-        let launch = launch.set("uringlog.reserve.bytes=1048576");
+        let launch = launch.set("uringlog.reserve.bytes=2097152");
         let (mut broker, reserve) = (launch.start(), mount.outside("data/uringlog-reserve"));
         broker.connect().create("topic", 1, &[]);
         broker.connect().accepted("topic", 0, of(&["one"]));
-        wait::until("it is held", || fs::metadata(&reserve).is_ok_and(|it| it.len() == 1 << 20));
-        fs::write(mount.outside("filler"), vec![1; 8 << 20]).expect_err("it fills the disk");
+        wait::until("it is held", || fs::metadata(&reserve).is_ok_and(|it| it.len() == 2 << 20));
+        fs::write(mount.outside("filler"), vec![1; 16 << 20]).expect_err("it fills the disk");
+        assert_ne!(broker.connect().produce("topic", 0, large(1, 100_000)).error_code, 0);
         if is_killed {
             broker = broker.kill().start();
             assert_eq!(broker.connect().accepted("topic", 0, large(1, 100_000)), 1, "{engine}");

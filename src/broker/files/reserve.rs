@@ -19,17 +19,18 @@ const ROOM_FACTOR: u64 = 4;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// Makes it, unless it is there or space is short. A server does without where that fails.
-pub(crate) fn hold(root: &Path, bytes: ByteCount) {
+/// Makes it, unless it is there or space is short.
+///
+/// # Errors
+/// As the system says; nothing is left of the file then.
+pub(crate) fn hold(root: &Path, bytes: ByteCount) -> io::Result<()> {
     let found = fs::symlink_metadata(root.join(FILE_NAME));
     // A copy may have made it sparse, or put something else in its place.
     let is_wanted = found.map_or(true, |it| it.is_file() && it.blocks() * BLOCK_BYTES < bytes.0);
     if bytes.0 == 0 || !is_wanted || is_short(root, bytes) {
-        return;
+        return Ok(());
     }
-    if let Err(error) = allocate(root, bytes) {
-        tracing::debug!("{FILE_NAME}: {error}");
-    }
+    allocate(root, bytes).inspect_err(|_| release(root))
 }
 
 /// Before a start writes anything.

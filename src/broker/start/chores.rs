@@ -19,6 +19,7 @@ use crate::broker::metadata::image::Overrides;
 use crate::broker::node::Shared;
 use crate::broker::scrubber;
 use crate::shard::Mailbox;
+use crate::units::ByteCount;
 
 /// How often the thread looks whether something is due, at most.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
@@ -61,6 +62,7 @@ pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
         checkpoint_ms,
         delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
         checkpointed_ms: 0,
+        reserve_bytes: config.reserve_bytes,
         sweep: Sweep::default(),
         stopped,
     };
@@ -95,6 +97,8 @@ struct Worker {
     checkpoint_ms: u64,
     delete_delay_ms: u64,
     checkpointed_ms: u64,
+    /// 0 once the file system has refused it.
+    reserve_bytes: ByteCount,
     sweep: Sweep,
     /// Its sender goes when the thread is to end.
     stopped: mpsc::Receiver<()>,
@@ -116,8 +120,11 @@ impl Worker {
         }
     }
 
-    fn hold_reserve(&self) {
-        reserve::hold(self.shared.root.path(), self.shared.config.reserve_bytes);
+    fn hold_reserve(&mut self) {
+        if let Err(error) = reserve::hold(self.shared.root.path(), self.reserve_bytes) {
+            tracing::info!("no space is held in reserve for a full disk: {error}");
+            self.reserve_bytes = ByteCount(0);
+        }
     }
 
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {

@@ -173,6 +173,8 @@ async fn run(start: ShardStart, post: Rc<Post<Letter>>) -> Result<Closed, Engine
         // What any connection has handed over is appended before a log closes.
         node.peers.caught_up(0..node.shared.shards).await;
         let _ = tokio::time::timeout(peers::SILENCE_MAX, start.deserted.wait()).await;
+        // The reserve has made room, and a read-only log can't be closed in order.
+        engine.core.resume_now();
     }
     Ok(node.close().await)
 }

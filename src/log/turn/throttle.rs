@@ -41,11 +41,11 @@ impl Throttle {
     pub(super) fn holds(&mut self, log: &PartitionLog, now: Timestamp) -> bool {
         let Some(granted) = self.granted.filter(|_| is_concerned(log)) else { return false };
         let bytes = log.staged_bytes().0;
-        if log.unsynced_bytes().0 + bytes < LARGE_BYTES {
+        // A due sync may have to wait for another, and would be charged in every turn.
+        if log.unsynced_bytes().0 + bytes < LARGE_BYTES || log.is_sync_due(now) {
             return false;
         }
-        let is_spent = granted <= self.debt + self.planned;
-        if is_spent && !log.has_unwritten_point() && !log.is_sync_due(now) {
+        if granted <= self.debt + self.planned && !log.has_unwritten_point() {
             self.held.push_back(log.number());
             self.plans_held += 1;
             return true;

@@ -370,3 +370,22 @@ fn a_topic_made_anew_gets_nothing_of_its_predecessor_from_the_journal() {
         assert_eq!(stored, [(0, b"new".to_vec()), (1, b"newer".to_vec())], "{engine}");
     }
 }
+
+/// A power cut may keep a later page of what was never synced, and lose an earlier one.
+#[test]
+fn a_hole_is_a_loss_for_recover_only_where_records_may_have_been_acknowledged() {
+    for (durability, is_whole) in [("device", true), ("page-cache", false)] {
+        let launch = Launch::new("auto").journal(false).set("uringlog.sync.interval.ms=0");
+        let broker = launch.start();
+        let flush = if is_whole { "1" } else { "1000000" };
+        broker.connect().create("topic", 1, &[("flush.messages", flush)]);
+        broker.connect().accepted("topic", 0, of(&["one"]));
+        broker.kill();
+        let path = launch.place().join("topic-0/00000000000000000000.log");
+        let (first, mut later) = (fs::read(&path).expect("it is there"), of(&["later"]));
+        later[..8].copy_from_slice(&5_u64.to_be_bytes());
+        fs::write(&path, [first, vec![0; 2048], later].concat()).expect("it is ours");
+        let (went_well, said) = recover(&launch);
+        assert!(said.contains("quarantine") && went_well == is_whole, "{durability}: {said}");
+    }
+}

@@ -63,11 +63,13 @@ pub enum Recovery {
 
 impl Recovery {
     /// Whether something that was stored could not be kept. A torn tail alone is what nobody was
-    /// told to be stored.
+    /// told to be stored, also one that was set aside because it has a hole.
     pub fn is_lossy(&self) -> bool {
         let Recovery::Done { journals, partitions } = self else { return false };
-        let has_lost =
-            |(_, it): &Opened| !(it.damages.is_empty() && it.gaps.is_empty() && it.kept.is_empty());
+        let has_lost = |(_, it): &Opened| {
+            let is_torn = it.damages.iter().all(|damage| damage.was_unsynced);
+            !(is_torn && it.gaps.is_empty() && it.kept.is_empty())
+        };
         journals.is_lossy() || partitions.iter().any(has_lost)
     }
 }

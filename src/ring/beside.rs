@@ -1,4 +1,4 @@
-//! Long background syncs, on threads that any core may run.
+//! Long syncs, on threads that any core may run.
 //!
 //! Whoever syncs does the writeback, about 0.4 s of CPU for each GB. The ring's workers share the
 //! shard's core, so a shard that is flat out would lose that time. Short syncs stay in the ring.
@@ -18,7 +18,7 @@ use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
 
 /// A sync is long when its file has grown by this much.
-const LONG_BYTES: u64 = 256 << 10;
+pub(super) const LONG_BYTES: u64 = 256 << 10;
 const THREADS_MAX: usize = 32;
 
 /// A slot, and how its sync went.
@@ -49,11 +49,18 @@ impl Beside {
         self.lengths.remove(&file);
     }
 
-    /// The file's descriptor and length, if a sync of it would be long.
-    fn long(&self, file: FileId, descriptor: &Arc<OwnedFd>) -> Option<(Arc<OwnedFd>, u64)> {
+    /// The file's descriptor and length, if its sync is for a thread. One that an answer waits for
+    /// is known to be long, and had better be the ring's than stand in line.
+    fn long(
+        &self,
+        file: FileId,
+        descriptor: &Arc<OwnedFd>,
+        is_awaited: bool,
+    ) -> Option<(Arc<OwnedFd>, u64)> {
         let length = u64::try_from(rustix::fs::fstat(descriptor).ok()?.st_size).ok()?;
         let grown = length.saturating_sub(self.lengths.get(&file).copied().unwrap_or(0));
-        (LONG_BYTES <= grown).then(|| (descriptor.clone(), length))
+        let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { LONG_BYTES <= grown };
+        is_taken.then(|| (descriptor.clone(), length))
     }
 }
 
@@ -69,8 +76,9 @@ impl RingDisk {
     pub(super) fn sync_beside(&mut self, index: usize) -> bool {
         let slot = self.slots.get(index);
         let Step::Sync { file } = slot.plan.steps[slot.progress.step] else { return false };
+        let is_awaited = slot.is_written_inline;
         let both = self.inline.beside.as_ref().zip(self.descriptor_of(file));
-        let long = both.and_then(|(beside, descriptor)| beside.long(file, descriptor));
+        let long = both.and_then(|(beside, descriptor)| beside.long(file, descriptor, is_awaited));
         let Some(((descriptor, length), beside)) = long.zip(self.inline.beside.as_mut()) else {
             return false;
         };

@@ -34,7 +34,7 @@ pub(crate) struct Means<'a> {
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
     /// Whether the plan's syncs may go to another thread.
-    pub(crate) is_background: bool,
+    pub(crate) may_sync_beside: bool,
     /// The buffers that durable writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -114,7 +114,7 @@ fn detour_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<Detour> 
         }
     }
     let is_sync = matches!(slot.plan.steps[step], Step::Sync { .. });
-    if is_sync && means.is_background && slot.offered.replace(step) != Some(step) {
+    if is_sync && means.may_sync_beside && slot.offered.replace(step) != Some(step) {
         return Some(Detour::Beside);
     }
     let step = &slot.plan.steps[step];
@@ -448,7 +448,7 @@ mod tests {
             links: all,
             scratch: 4,
             faults: None,
-            is_background: false,
+            may_sync_beside: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

@@ -373,9 +373,10 @@ impl RingDisk {
     fn push_chain(&mut self, index: usize, entries_max: usize) {
         let mut entries = std::mem::take(&mut self.entries);
         let scratch = self.files.scratch_of(index);
-        let is_housekeeping = self.slots.get(index).plan.tag.lane == Lane::Housekeeping;
+        let slot = self.slots.get(index);
+        let is_unlinked = slot.plan.tag.lane == Lane::Housekeeping || slot.is_written_inline;
         let mut means = Means {
-            is_background: is_housekeeping && self.inline.beside.is_some(),
+            may_sync_beside: is_unlinked && self.inline.beside.is_some(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

@@ -3,8 +3,9 @@
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
 //! worker: two switches of threads, for a copy of a few microseconds. XFS does so whenever a file's
 //! time changes, which with many partitions is nearly always. There, a plan that only appends is
-//! written by system call. A plan with a sync stays a chain, since it needs a worker anyway. The
-//! price: while the kernel holds writers back, the whole shard waits.
+//! written by system call. A plan with a sync stays a chain, since it needs a worker anyway, unless
+//! it is so large that the sync is better done [beside](super::beside) the shard. The price: while
+//! the kernel holds writers back, the whole shard waits.
 //!
 //! The same descriptors serve reads that the page cache can answer; only the others enter the ring.
 
@@ -18,8 +19,9 @@ use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
+use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
-use crate::ring::beside::Beside;
+use crate::ring::beside::{Beside, LONG_BYTES};
 use crate::ring::disk::RingDisk;
 use crate::ring::probe;
 
@@ -27,7 +29,7 @@ use crate::ring::probe;
 /// or process, as it may on NFS and FUSE.
 const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
 
-/// Who carries out appends that need no sync.
+/// Who writes appends that need no sync, and large ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Writes {
     /// The ring's thread, by `pwritev`.
@@ -68,6 +70,10 @@ pub(super) struct Inline {
 }
 
 impl Inline {
+    fn is_about_to_write(&self, file: FileId) -> bool {
+        self.plans.iter().flat_map(|plan| &plan.steps).filter_map(written).any(|it| it.0 == file)
+    }
+
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
         self.beside.iter_mut().for_each(|it| it.forget(file));
@@ -75,8 +81,8 @@ impl Inline {
 }
 
 impl RingDisk {
-    /// Has appends without a sync written on this thread from now on. Each file takes a descriptor
-    /// for that; appends to further files stay chains.
+    /// Has appends without a sync, and large ones, written on this thread from now on. Each file
+    /// takes a descriptor for that; appends to further files stay chains.
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
         // Without a descriptor for it, the ring syncs.
@@ -88,26 +94,33 @@ impl RingDisk {
         if self.inline.descriptors_max == 0 {
             return false;
         }
-        let written = |step: &Step| match step {
-            Step::Write { file, .. } => Some(*file),
-            _ => None,
-        };
-        if plan.tag.lane == Lane::Append && plan.steps.iter().all(|it| written(it).is_some()) {
+        if let Some(writes) = self.inline_writes(plan) {
             let most = self.inline.descriptors_max;
-            return plan
-                .steps
-                .iter()
-                .filter_map(written)
-                .all(|it| self.obtain_descriptor(it, most));
+            let mut files = writes.iter().filter_map(written).map(|(file, _)| file);
+            return files.all(|file| self.obtain_descriptor(file, most));
         }
         for step in &plan.steps {
             if let Step::Close { file } = step {
                 // Ours goes first: the last to let go of a deleted file frees all its pages.
-                self.run_inline();
+                if self.inline.is_about_to_write(*file) {
+                    self.run_inline();
+                }
                 self.inline.forget(*file);
             }
         }
         false
+    }
+
+    /// The writes of a plan that only appends, or that appends much and then syncs.
+    fn inline_writes<'a>(&self, plan: &'a Plan) -> Option<&'a [Step]> {
+        let (writes, rest) = plan.steps.split_at(plan.steps.iter().map_while(written).count());
+        let bytes = || writes.iter().filter_map(written).map(|(_, parts)| parts_bytes(parts));
+        let is_inline = match rest {
+            [] => true,
+            [Step::Sync { .. }] => self.inline.beside.is_some() && LONG_BYTES <= bytes().sum(),
+            _ => false,
+        };
+        (is_inline && plan.tag.lane == Lane::Append).then_some(writes)
     }
 
     /// Whether the plan is a fetch's read and has been carried out, without waiting. Its outcome is
@@ -145,17 +158,37 @@ impl RingDisk {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 
-    /// Runs the plans that wait for it, each to its end.
+    /// Runs the plans that wait for it, each to its end or to its sync.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
             // A read was carried out when it came.
-            let mut result = Ok(());
-            if plan.tag.lane == Lane::Append {
-                result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
-                self.counters.inline_plans += 1;
+            let Some(writes) = self.inline_writes(&plan) else {
+                self.finished.push_back(Finished { plan, result: Ok(()) });
+                continue;
+            };
+            let has_sync = writes.len() < plan.steps.len();
+            if has_sync && !self.slots.has_free() {
+                self.counters.waited += 1;
+                self.waiting.push_back(plan);
+                continue;
             }
-            self.finished.push_back(Finished { plan, result });
+            let result = writes.iter().enumerate().try_for_each(|it| self.write_step(it));
+            self.counters.inline_plans += 1;
+            match result {
+                Ok(()) if has_sync => self.begin_last_step(plan),
+                _ => self.finished.push_back(Finished { plan, result }),
+            }
         }
+    }
+
+    /// At once, so that the device works while the next plan is written.
+    fn begin_last_step(&mut self, plan: Plan) {
+        let index = self.slots.insert(plan);
+        let slot = self.slots.get(index);
+        (slot.progress.step, slot.is_written_inline) = (slot.plan.steps.len() - 1, true);
+        self.continued.push_back(index);
+        self.push_continued();
+        self.hand_over_pushed();
     }
 
     fn write_step(&self, (index, step): (usize, &Step)) -> Result<(), StepFailure> {
@@ -179,5 +212,12 @@ impl RingDisk {
                 Err((parts_bytes(parts).min(bytes), errors::classify(errno)))
             }
         }
+    }
+}
+
+fn written(step: &Step) -> Option<(FileId, &Parts)> {
+    match step {
+        Step::Write { file, parts, .. } => Some((*file, parts)),
+        _ => None,
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Slot {
     pub(crate) asked: usize,
     /// The fault hook was asked about the bytes of durable writes before this step.
     pub(crate) asked_bytes: usize,
+    /// It came here for its sync only.
+    pub(crate) is_written_inline: bool,
     /// The sync that was offered to a thread last; back here, it is the ring's.
     pub(crate) offered: Option<usize>,
     /// What happens instead of a step, once that step's turn has come.
@@ -73,7 +75,7 @@ pub(crate) enum Detour {
     Delay(std::time::Duration),
     /// It is carried out by a system call.
     Syscall,
-    /// It is a sync in the background, which a thread takes if it is long.
+    /// It is a sync of what was written inline, which a thread takes if it is long.
     Beside,
 }
 
@@ -89,6 +91,7 @@ impl Slot {
             retries: 0,
             asked: 0,
             asked_bytes: 0,
+            is_written_inline: false,
             offered: None,
             detour: None,
             cut: None,

@@ -559,6 +559,52 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
     assert_eq!(std::fs::read(&path).expect("the file"), b"ab");
 }
 
+/// Also when there are more such plans than slots, and whichever step fails.
+#[test]
+fn a_large_append_is_written_inline_and_synced_beside() {
+    const LARGE: usize = 256 << 10;
+    let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
+    let options = RingOptions { entries: 8, faults: Some(hook.clone()), ..RingOptions::default() };
+    let mut disk = RingDisk::new(options).expect("io_uring");
+    disk.write_inline(64);
+    let mut files = 0;
+    let mut append = |count: u32, length: usize| {
+        let numbers = files..files + count;
+        files += count;
+        let file = |owner| FileId { owner, number: 1 };
+        for owner in numbers.clone() {
+            let name = owner.to_string().into();
+            let place = Place { directory: directory.path().into(), name };
+            let created = disk.run(plan(vec![Step::Create { file: file(owner), place }]));
+            assert_eq!(created.result, Ok(()));
+        }
+        let before = disk.counters();
+        for file in numbers.map(file) {
+            let parts = [contents(length).into()].into_iter().collect();
+            let write = Step::Write { file, at: Position(0), parts };
+            disk.submit(plan(vec![write, Step::Sync { file }]));
+        }
+        disk.enter();
+        let outcomes = Vec::from_iter(std::iter::from_fn(|| disk.reap(true)));
+        assert_eq!(outcomes.len(), usize::try_from(count).expect("small"));
+        let failed = outcomes.into_iter().find_map(|it| it.result.err().map(|it| it.step));
+        let after = disk.counters();
+        let inline = after.inline_plans - before.inline_plans;
+        (failed, inline, after.syncs_beside - before.syncs_beside, after.syncs - before.syncs)
+    };
+    assert_eq!(append(1, LARGE), (None, 1, 1, 1));
+    assert_eq!(append(1, LARGE - 1), (None, 0, 0, 1));
+    assert_eq!(append(12, LARGE), (None, 8, 8, 12));
+    for name in 2..14 {
+        let stored = std::fs::read(directory.path().join(name.to_string())).expect("the file");
+        assert!(stored == contents(LARGE), "{name}");
+    }
+    hook.fail_write(1, libc::EIO);
+    assert_eq!(append(1, LARGE), (Some(0), 1, 0, 0));
+    hook.fail_sync(1, libc::EIO);
+    assert_eq!(append(1, LARGE), (Some(1), 1, 0, 0));
+}
+
 /// The ring's descriptor must wake its owner, whichever thread has synced.
 #[test]
 fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {

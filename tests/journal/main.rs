@@ -16,6 +16,7 @@ mod histories;
 mod known;
 mod points;
 mod random;
+mod riding;
 mod same_files;
 mod second_read;
 mod seeds;

@@ -137,6 +137,11 @@ impl PartitionLog {
         self.pointing.noted.as_ref().is_some_and(|it| !self.is_written(it))
     }
 
+    /// Whether a noted point waits for a sync of its records.
+    pub(super) fn has_unsynced_point(&self) -> bool {
+        self.pointing.noted.as_ref().is_some_and(|it| self.on_file_end() < it.point.next)
+    }
+
     /// From now on index entries wait for the next point. Not behind the back of one that is noted:
     /// it counts on those of the staged batches.
     pub(super) fn hold_entries(&mut self) {
@@ -160,7 +165,8 @@ impl PartitionLog {
         self.pointing.noted = Some(Box::new(noted));
     }
 
-    /// Asks for what the noted point still lacks; to be called whenever a plan of the log is over.
+    /// Asks for what the noted point still lacks; from then on to be called whenever a plan of the
+    /// log is over.
     pub(super) fn pursue_point(&mut self) -> Pursuit {
         let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
         // A segment that retention has taken is never synced, and a power cut may bring it back.

@@ -3,13 +3,16 @@
 //! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
 //! trip to the device for next to nothing, so those are rationed, the longest waiting first.
 //!
+//! A busy log of the device tier is synced anyway, by its plans or to free the journal's space.
+//! Its point *rides* on that: it is noted, and asks for no sync until the interval is over.
+//!
 //! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
 //! be index entries. There they wait for the log's next point, and the index files may stay closed.
 
 use std::collections::VecDeque;
 use std::mem::take;
 
-use super::Logs;
+use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
 use crate::log::LogState;
 use crate::log::points::Pursuit;
@@ -31,7 +34,7 @@ const MS_PER_SECOND: u64 = 1_000;
 pub struct SyncPolicy {
     /// A log is synced so long after it grew.
     pub interval_ms: u64,
-    /// Or at once, when all together have grown by this much.
+    /// Or earlier, when all together have grown by this much.
     pub bytes: ByteCount,
     /// Producers of the page-cache tier wait while so much of large tails is not synced.
     pub unsynced_max: Option<ByteCount>,
@@ -69,6 +72,8 @@ pub(super) struct Since {
     unsynced: Option<u64>,
     /// When the point under way was noted.
     noted: u64,
+    /// Whether that point waits for a sync that comes anyway.
+    is_riding: bool,
 }
 
 /// In the order of urgency.
@@ -82,6 +87,8 @@ struct Due {
     wants_indexes: bool,
     /// Of its `.log`; none if that is synced already, or has much to sync.
     rationed_syncs: u64,
+    /// Whether its point is only to be noted for now.
+    may_ride: bool,
 }
 
 impl Logs {
@@ -100,6 +107,12 @@ impl Logs {
         let passed_ms = uptime_ms - std::mem::replace(&mut self.pace.looked_ms, uptime_ms);
         let is_over_limit = self.grant(policy.unsynced_max) || policy.bytes <= self.tail_bytes();
         let due = self.due(policy, uptime_ms, (is_idle, is_over_limit));
+        let (riders, due) = due.into_iter().partition::<Vec<_>, _>(|it| it.may_ride);
+        for Due { number, .. } in riders {
+            self.change(number, |log| log.note_point(false));
+            let since = &mut self.entries.get_mut(&number).expect("it is due").since;
+            (since.noted, since.is_riding) = (uptime_ms, true);
+        }
         self.pace.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
         self.pursue_points(now);
         if is_idle && self.pace.under_way.is_empty() {
@@ -146,6 +159,9 @@ impl Logs {
         let (is_idle, is_over_limit) = state;
         let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
         let due = self.entries.iter_mut().filter_map(|(number, entry)| {
+            if entry.since.is_riding {
+                return entry.ride_over(*number, uptime_ms.checked_sub(policy.interval_ms));
+            }
             let (lag, Since { point, indexes, .. }) = (entry.log.lag()?, &mut entry.since);
             let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
             // With time to spare all records come before any index.
@@ -154,13 +170,17 @@ impl Logs {
             let is_cheap = !lag.needs_sync || LARGE_BYTES <= lag.bytes.0;
             let is_old = policy.interval_ms <= uptime_ms - since_ms;
             let is_due = lag.has_changed && (is_old || (is_over_limit && is_cheap));
-            (is_due || wants_indexes).then_some(Due {
+            let is_early = is_over_limit && lag.has_changed && !is_old && !wants_indexes;
+            let is_busy = lag.needs_sync && LARGE_BYTES.min(policy.bytes.0) <= lag.bytes.0;
+            let may_ride = is_early && is_busy && entry.log.is_device_tier();
+            (is_due || wants_indexes || may_ride).then_some(Due {
                 is_for_indexes_only: is_idle && !lag.has_changed,
                 since_ms,
                 number: *number,
                 is_due,
                 wants_indexes,
                 rationed_syncs: u64::from(!is_cheap),
+                may_ride,
             })
         });
         due.collect()
@@ -175,7 +195,11 @@ impl Logs {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
             entry.log.note_point(wants_indexes);
             let indexes = entry.since.indexes.filter(|_| !wants_indexes);
-            entry.since = Since { point: None, indexes, noted: self.pace.looked_ms, ..entry.since };
+            let Since { unsynced, noted, is_riding, .. } = entry.since;
+            // What came during a ride has been waiting since.
+            let point = is_riding.then_some(noted);
+            let noted = point.unwrap_or(self.pace.looked_ms);
+            entry.since = Since { point, indexes, unsynced, noted, is_riding: false };
             if self.pursue(number, now) {
                 under_way.push(number);
             }
@@ -213,6 +237,25 @@ impl Logs {
             journal.pass(last);
             self.is_begun |= journal.wants_seal();
         }
+    }
+}
+
+impl Entry {
+    /// A riding point is pursued once its records are synced, if they came by `old_ms`, or if the
+    /// log has left the device tier.
+    fn ride_over(&self, number: u32, old_ms: Option<u64>) -> Option<Due> {
+        let since_ms = self.since.point.expect("it was due");
+        let needs_sync = self.log.has_unsynced_point();
+        let is_over = !needs_sync || Some(since_ms) <= old_ms || !self.log.is_device_tier();
+        is_over.then(|| Due {
+            is_for_indexes_only: false,
+            since_ms,
+            number,
+            is_due: true,
+            wants_indexes: false,
+            rationed_syncs: u64::from(needs_sync && self.log.tail_bytes().0 < LARGE_BYTES),
+            may_ride: false,
+        })
     }
 }
 

@@ -37,8 +37,8 @@
 //!
 //! [`startup`], for each `startup_partitions`, `startup_bytes` and `case` (killed or stopped, warm
 //! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
-//! `longest_connect` and `longest_answer`. With `part=syncs` instead `load_rate` and the latency
-//! `load`, with background syncs and without.
+//! `longest_connect` and `longest_answer`; with `startup_repeats`, for each `repeat`. With
+//! `part=syncs` instead `load_rate` and the latency `load`, with background syncs and without.
 
 mod cases;
 mod cost;
@@ -143,6 +143,8 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "data in all of them together",
     ),
+    number("startup_repeats", same(1), (1, 100), "", "of each start, without filling anew"),
+    number("syncs_rate", same(0), (0, 1 << 40), "bytes/s", "of the load that counts; 0: flat out"),
     number(
         "syncs_warm_up_bytes",
         same(0),

@@ -42,7 +42,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     parameters: PARAMETERS,
     engines: EngineName::OURS,
     tiers: Tier::ALL,
-    file_systems: false,
+    file_systems: true,
     seconds: Scaled { quick: 3, normal: 60, full: 400 },
     run,
 };

@@ -59,9 +59,9 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Do memory, descriptors and latency of a server stay what they are, for an hour, \
                with retention on?",
     parameters: PARAMETERS,
-    engines: EngineName::ALL,
+    engines: EngineName::SERVERS,
     tiers: Tier::ALL,
-    file_systems: false,
+    file_systems: true,
     seconds: Scaled { quick: 3, normal: 66, full: 3661 },
     run,
 };

@@ -75,10 +75,15 @@ fn starts(
     let (mut acknowledged, mut more) = (0, bytes);
     let title = format!("seconds of a start: {bytes} bytes, partitions: {partitions}");
     let mut table = Table::new(&title, &[&["case"][..], &TIMES].concat());
-    for (case, is_killed, is_cold) in STARTS {
+    let repeats = context.parameters.number("startup_repeats");
+    let starts = STARTS.into_iter().flat_map(|start| (0..repeats).map(move |it| (it, start)));
+    for (repeat, (case, is_killed, is_cold)) in starts {
+        if 1 < repeats {
+            recorder.vary("repeat", repeat);
+        }
         let (address, data) = (server.address.clone(), server.data.clone());
         if is_killed {
-            acknowledged += load(context, &server, (partitions, more))?.total().len();
+            acknowledged += load(context, &server, (partitions, more), 0)?.total().len();
             more = bytes / FURTHER_SHARE;
             server.kill()?;
         } else {
@@ -101,6 +106,7 @@ fn starts(
         recorder.expect("startup_records_lost", (lost, 0), "what was acknowledged is there");
     }
     recorder.forget("case");
+    recorder.forget("repeat");
     recorder.table(table);
     discard(context, server)
 }
@@ -115,9 +121,9 @@ fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result
     for (case, settings) in cases {
         recorder.vary("case", case);
         let server = fresh(context, size.0, settings)?;
-        load(context, &server, (size.0, context.parameters.number("syncs_warm_up_bytes")))?;
-        let began = Instant::now();
-        recorder.latency("load", &load(context, &server, size)?);
+        load(context, &server, (size.0, context.parameters.number("syncs_warm_up_bytes")), 0)?;
+        let (began, offered) = (Instant::now(), context.parameters.number("syncs_rate"));
+        recorder.latency("load", &load(context, &server, size, offered)?);
         let rate = f64_of(size.1) / began.elapsed().as_secs_f64();
         recorder.figure("load_rate", rate, unit::BYTES_PER_SECOND);
         discard(context, server)?;
@@ -143,11 +149,13 @@ fn batch(value_bytes: u64) -> RecordBatch {
     batches::uniform(&[&batches::bytes(usize_of(value_bytes), 1)], now())
 }
 
-/// Batches of one record to all partitions by turns, as fast as they are acknowledged.
+/// Batches of one record to all partitions by turns, at so many bytes a second; with 0, as fast as
+/// they are acknowledged.
 fn load(
     context: &Context,
     server: &Server,
     (partitions, bytes): (u32, u64),
+    rate: u64,
 ) -> Result<Latency, Failure> {
     let length = context.parameters.number("cost_batch_bytes");
     let left = Rc::new(Cell::new(bytes.div_ceil(length)));
@@ -157,6 +165,11 @@ fn load(
         // Learns the leaders once for all producers.
         client.list_offsets(TOPIC, 0, timestamp::LATEST).await?;
         let mut producers = tokio::task::JoinSet::<Result<(), Failure>>::new();
+        let (began, all) = (Instant::now(), left.get());
+        let due = move |left: u64| {
+            let sent = f64_of((all - left) * length);
+            (rate != 0).then(|| began + Duration::from_secs_f64(sent / f64_of(rate)))
+        };
         for _ in 0..IN_FLIGHT {
             let (client, left, latency) = (client.clone(), left.clone(), latency.clone());
             let batch = batch(length.saturating_sub(batches::length(1, 0))).freeze();
@@ -164,7 +177,7 @@ fn load(
                 while let Some(number) = left.get().checked_sub(1) {
                     left.set(number);
                     let partition = i32::try_from(number % u64::from(partitions)).expect("a rest");
-                    let sent = Instant::now();
+                    let sent = start_at(due(number)).await;
                     client
                         .try_produce(
                             Target { topic: TOPIC, partition, acks: Acks::All },
@@ -184,6 +197,16 @@ fn load(
             }
         }
     })
+}
+
+/// From when a request's latency counts: a wait for earlier answers does, the timer's delay not.
+async fn start_at(due: Option<Instant>) -> Instant {
+    match due {
+        Some(due) if due <= Instant::now() => return due,
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => {}
+    }
+    Instant::now()
 }
 
 fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {

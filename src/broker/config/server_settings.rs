@@ -434,7 +434,7 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("67108864"),
         "When a shard's partitions have together grown by this much, those with 256 KiB or more \
-         are synced without waiting for the interval.",
+         get a durable point without waiting for the interval.",
     ),
     of(
         "uringlog.sync.per.second",
@@ -520,9 +520,10 @@ const BROKER: &[Setting] = &[
         "uringlog.ring.writes",
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
-        "Who writes appends that need no sync: the shard's thread (inline) or its ring (chains). \
-         auto: inline on local file systems that hand ring writes to kernel workers, as ext4 and \
-         XFS do. With chains a shard goes on answering while the kernel holds writers back.",
+        "Who writes appends that need no sync, and those of 256 KiB or more: the shard's thread \
+         (inline) or its ring (chains). auto: inline on local file systems that hand ring writes \
+         to kernel workers, as ext4 and XFS do. With chains a shard goes on answering while the \
+         kernel holds writers back.",
     ),
     of(
         "uringlog.plain.syncs",
@@ -541,7 +542,7 @@ const BROKER: &[Setting] = &[
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
         Some("32"),
-        "Kernel workers of a shard's ring for work on files; each sync under way holds one.",
+        "Kernel workers of a shard's ring for work on files; each sync in the ring holds one.",
     ),
     of(
         "uringlog.workers.unbounded.max",

@@ -45,8 +45,8 @@ impl Cell {
     }
 }
 
-/// All cells, engines by turns within each round (A B A B), rounds within each tier and file
-/// system; and what was asked for and isn't there.
+/// All cells, engines by turns within each round, rounds within each tier and file system;
+/// and what was asked for and isn't there.
 pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     let (mut cells, mut left_out) = (Vec::new(), Vec::new());
     for experiment in &choice.experiments {
@@ -65,9 +65,9 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         for file_system in 0..places {
             for tier in &tiers {
                 for round in 0..choice.rounds {
-                    let of_round = engines.iter().map(|engine| Cell {
+                    let of_round = order(engines.len(), round).into_iter().map(|number| Cell {
                         experiment,
-                        engine: *engine,
+                        engine: engines[number],
                         tier: *tier,
                         file_system,
                         round,
@@ -78,6 +78,18 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         }
     }
     (cells, left_out)
+}
+
+/// A round of a Williams design, in which each follows each other one equally often: a cell leaves
+/// work to the device and the host, and whoever always followed Kafka would pay for it.
+fn order(count: usize, round: u32) -> Vec<usize> {
+    let round = usize::try_from(round).expect("rounds are few");
+    let first = |at: usize| if at.is_multiple_of(2) { count - at / 2 } else { at.div_ceil(2) };
+    let mut order = Vec::from_iter((0..count).map(|at| (first(at) + round) % count));
+    if !count.is_multiple_of(2) && !round.is_multiple_of(2) {
+        order.reverse();
+    }
+    order
 }
 
 /// Those asked for that there are; one `None` where the experiment doesn't tell them apart.
@@ -115,6 +127,19 @@ mod tests {
     };
 
     #[test]
+    fn each_engine_follows_each_other_one_equally_often() {
+        for count in 2..=5_u8 {
+            let orders = (0..2 * count).map(|round| order(count.into(), round.into()));
+            let orders = Vec::from_iter(orders);
+            let pairs = Vec::from_iter(orders.iter().flat_map(|it| it.windows(2)));
+            for (one, other) in (0..count).flat_map(|one| (0..count).map(move |it| (one, it))) {
+                let found = pairs.iter().filter(|it| ***it == [one, other].map(usize::from));
+                assert_eq!(found.count(), if one == other { 0 } else { 2 }, "{orders:?}");
+            }
+        }
+    }
+
+    #[test]
     fn engines_take_turns_within_each_round() {
         let choice = Choice {
             experiments: vec![&EACH, &ONCE],
@@ -136,12 +161,12 @@ mod tests {
         let expected = [
             "each uring page-cache ext4 0",
             "each plain-file page-cache ext4 0",
-            "each uring page-cache ext4 1",
             "each plain-file page-cache ext4 1",
+            "each uring page-cache ext4 1",
             "each uring page-cache xfs 0",
             "each plain-file page-cache xfs 0",
-            "each uring page-cache xfs 1",
             "each plain-file page-cache xfs 1",
+            "each uring page-cache xfs 1",
             "once none none ext4 0",
             "once none none ext4 1",
         ];

@@ -1,28 +1,43 @@
-//! Long syncs, on threads that any core may run.
+//! Long syncs and large durable writes, on threads that any core may run.
 //!
 //! Whoever syncs does the writeback, about 0.4 s of CPU for each GB. The ring's workers share the
 //! shard's core, so a shard that is flat out would lose that time. Short syncs stay in the ring.
+//!
+//! Where a durable write [needs a flush](super::needs_flush), the kernel leaves that of a ring's
+//! write to a worker on the core of the device's interrupt. While that core is busy, the flush
+//! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring: they
+//! are those of a machine with time to spare, where waking a thread costs more.
 
 use std::collections::HashMap;
 use std::io;
+use std::mem::replace;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
 use io_uring::{opcode, types};
 use rustix::event::{EventfdFlags, PollFlags, eventfd};
 
+use crate::disk::plain::{parts_bytes, write_durable};
 use crate::disk::workers::Workers;
-use crate::disk::{FileId, Step};
+use crate::disk::{Aligned, DiskError, FileId, Plan, Step};
 use crate::ring::detours::classified;
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
+use crate::ring::writeback::sync_in_pieces;
+use crate::units::u64_of;
 
 /// A sync is long when its file has grown by this much.
 pub(super) const LONG_BYTES: u64 = 256 << 10;
+/// A durable write is large from here on.
+pub(super) const LARGE_BYTES: usize = 32 << 10;
 const THREADS_MAX: usize = 32;
 
-/// A slot, and how its sync went.
-type Done = (usize, rustix::io::Result<()>);
+/// How a step went, and the buffer that was taken out of it.
+type Outcome = (Result<(), DiskError>, Option<Box<Aligned>>);
+/// With its slot.
+type Done = (usize, Outcome);
 
 pub(super) struct Beside {
     workers: Workers,
@@ -32,6 +47,10 @@ pub(super) struct Beside {
     under_way: usize,
     /// The length that a file had at its last long sync.
     lengths: HashMap<FileId, u64>,
+    /// Bytes that the shard has written, for background syncs to keep up with.
+    appended: Arc<AtomicU64>,
+    /// Whether large durable writes are for these threads.
+    pub(super) takes_writes: bool,
 }
 
 impl Beside {
@@ -42,6 +61,8 @@ impl Beside {
             bell: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             under_way: 0,
             lengths: HashMap::new(),
+            appended: Arc::default(),
+            takes_writes: false,
         })
     }
 
@@ -49,18 +70,28 @@ impl Beside {
         self.lengths.remove(&file);
     }
 
-    /// The file's descriptor and length, if its sync is for a thread. One that an answer waits for
-    /// is known to be long, and had better be the ring's than stand in line.
+    pub(super) fn note_written(&self, plan: &Plan) {
+        let bytes = plan.steps.iter().map(|step| match step {
+            Step::Write { parts, .. } => parts_bytes(parts),
+            Step::WriteDurable { buffer, .. } => u64_of(buffer.length()),
+            _ => 0,
+        });
+        self.appended.fetch_add(bytes.sum(), Ordering::Relaxed);
+    }
+
+    /// The file's descriptor and what it has grown by, if its sync is for a thread. One that an
+    /// answer waits for is known to be long, and had better be the ring's than stand in line.
     fn long(
         &self,
         file: FileId,
         descriptor: &Arc<OwnedFd>,
         is_awaited: bool,
-    ) -> Option<(Arc<OwnedFd>, u64)> {
+    ) -> Option<(Arc<OwnedFd>, Range<u64>)> {
         let length = u64::try_from(rustix::fs::fstat(descriptor).ok()?.st_size).ok()?;
-        let grown = length.saturating_sub(self.lengths.get(&file).copied().unwrap_or(0));
-        let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { LONG_BYTES <= grown };
-        is_taken.then(|| (descriptor.clone(), length))
+        let before = self.lengths.get(&file).copied().unwrap_or(0);
+        let is_long = LONG_BYTES <= length.saturating_sub(before);
+        let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { is_long };
+        is_taken.then(|| (descriptor.clone(), before..length))
     }
 }
 
@@ -72,36 +103,80 @@ impl Drop for Beside {
 }
 
 impl RingDisk {
-    /// Hands the sync that is next in a slot to a thread; `false` when it is the ring's.
-    pub(super) fn sync_beside(&mut self, index: usize) -> bool {
+    /// Has threads carry out large durable writes from now on, if appends are
+    /// [written inline](RingDisk::write_inline).
+    pub fn write_durably_beside(&mut self) {
+        self.inline.beside.iter_mut().for_each(|it| it.takes_writes = true);
+    }
+
+    /// Hands the step that is next in a slot to a thread; `false` when it is the ring's.
+    pub(super) fn run_beside(&mut self, index: usize) -> bool {
         let slot = self.slots.get(index);
-        let Step::Sync { file } = slot.plan.steps[slot.progress.step] else { return false };
-        let is_awaited = slot.is_written_inline;
+        match slot.plan.steps[slot.progress.step] {
+            Step::Sync { file } => self.sync_beside(index, file),
+            Step::WriteDurable { file, .. } => self.write_beside(index, file),
+            _ => false,
+        }
+    }
+
+    fn sync_beside(&mut self, index: usize, file: FileId) -> bool {
+        let is_awaited = self.slots.get(index).is_written_inline;
         let both = self.inline.beside.as_ref().zip(self.descriptor_of(file));
         let long = both.and_then(|(beside, descriptor)| beside.long(file, descriptor, is_awaited));
-        let Some(((descriptor, length), beside)) = long.zip(self.inline.beside.as_mut()) else {
+        let Some(((descriptor, tail), beside)) = long.zip(self.inline.beside.as_mut()) else {
             return false;
         };
-        beside.lengths.insert(file, length);
+        beside.lengths.insert(file, tail.end);
+        let appended = (!is_awaited).then(|| beside.appended.clone());
+        self.hand_to_thread(index, move || {
+            let result = match appended {
+                Some(appended) => sync_in_pieces(&descriptor, tail, &appended),
+                None => rustix::fs::fdatasync(&descriptor),
+            };
+            (classified(result), None)
+        });
+        self.counters.syncs += 1;
+        self.counters.syncs_beside += 1;
+        true
+    }
+
+    fn write_beside(&mut self, index: usize, file: FileId) -> bool {
+        // An answer waits for it, so it must not stand in line.
+        let has_thread = self.inline.beside.as_ref().is_some_and(|it| it.under_way < THREADS_MAX);
+        let Some(descriptor) = self.descriptor_of(file).filter(|_| has_thread).cloned() else {
+            return false;
+        };
+        let slot = self.slots.get(index);
+        let Step::WriteDurable { at, buffer, .. } = &mut slot.plan.steps[slot.progress.step] else {
+            unreachable!("a durable write")
+        };
+        let (at, buffer) = (*at, replace(buffer, Box::new(Aligned::new(0))));
+        self.hand_to_thread(index, move || {
+            let result = write_durable(&descriptor, at, buffer.bytes());
+            (result.map_err(|(_, error)| error), Some(buffer))
+        });
+        self.counters.durable_writes += 1;
+        self.counters.writes_beside += 1;
+        true
+    }
+
+    /// The job's descriptor is gone before its plan goes on and may close the file: the last to let
+    /// go frees the file's pages.
+    fn hand_to_thread(&mut self, index: usize, job: impl FnOnce() -> Outcome + Send + 'static) {
+        let beside = self.inline.beside.as_mut().expect("it has taken the step");
         let (done, bell) = (beside.done.0.clone(), beside.bell.clone());
         beside.workers.run(move || {
-            let result = rustix::fs::fdatasync(&descriptor);
-            // Before the plan goes on and may close the file: the last to let go frees its pages.
-            drop(descriptor);
             // The disk may be gone; a count of 64 bits never fills.
-            let _ = done.send((index, result));
+            let _ = done.send((index, job()));
             let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
         });
         beside.under_way += 1;
         if beside.under_way == 1 {
             self.await_bell();
         }
-        self.counters.syncs += 1;
-        self.counters.syncs_beside += 1;
-        true
     }
 
-    /// Lets the plans go on whose syncs are over.
+    /// Lets the plans go on whose steps are over.
     pub(super) fn bell_rang(&mut self) {
         let beside = self.inline.beside.as_mut().expect("its bell was polled");
         // First: who is done from here on rings again.
@@ -111,13 +186,19 @@ impl RingDisk {
         if 0 < beside.under_way && !self.is_ending {
             self.await_bell();
         }
-        for (index, result) in done {
-            self.step_is_over(index, classified(result));
+        for (index, (result, taken)) in done {
+            let slot = self.slots.get(index);
+            if let (Step::WriteDurable { buffer, .. }, Some(taken)) =
+                (&mut slot.plan.steps[slot.progress.step], taken)
+            {
+                *buffer = taken;
+            }
+            self.step_is_over(index, result);
         }
     }
 
     fn await_bell(&mut self) {
-        let bell = self.inline.beside.as_ref().expect("a sync is under way").bell.as_raw_fd();
+        let bell = self.inline.beside.as_ref().expect("a step is under way").bell.as_raw_fd();
         let entry = opcode::PollAdd::new(types::Fd(bell), PollFlags::IN.bits().into()).build();
         self.push(&[entry.user_data(Ticket::Bell.encode())]);
     }

@@ -35,6 +35,8 @@ pub(crate) struct Means<'a> {
     pub(crate) faults: Option<&'a FaultHook>,
     /// Whether the plan's syncs may go to another thread.
     pub(crate) may_sync_beside: bool,
+    /// The same for its durable writes.
+    pub(crate) may_write_beside: bool,
     /// The buffers that durable writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -449,6 +451,7 @@ mod tests {
             scratch: 4,
             faults: None,
             may_sync_beside: false,
+            may_write_beside: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

@@ -26,7 +26,7 @@ impl RingDisk {
                 let result = self.run_by_syscall(index);
                 self.step_is_over(index, result);
             }
-            Detour::Beside if self.sync_beside(index) => {}
+            Detour::Beside if self.run_beside(index) => {}
             Detour::Beside => self.continued.push_back(index),
         }
     }

@@ -45,10 +45,12 @@ pub struct RingCounters {
     pub syncs: u64,
     /// Those of them that a thread on any core carried out.
     pub syncs_beside: u64,
-    /// Durable writes: each is one entry that carries its own sync, unless it came out short.
+    /// Durable writes: each carries its own sync. One that came out short in the ring counts again.
     pub durable_writes: u64,
     /// Those of them whose buffer is registered.
     pub fixed_writes: u64,
+    /// Those of them that a thread on any core carried out.
+    pub writes_beside: u64,
     /// Writes and reads that moved less than wanted.
     pub short_writes: u64,
     /// Entries that were not complete when their `io_uring_enter` returned: handed to a kernel
@@ -377,6 +379,7 @@ impl RingDisk {
         let is_unlinked = slot.plan.tag.lane == Lane::Housekeeping || slot.is_written_inline;
         let mut means = Means {
             may_sync_beside: is_unlinked && self.inline.beside.is_some(),
+            may_write_beside: self.inline.takes_durable_writes(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

@@ -14,6 +14,7 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::WriteFault;
 use crate::disk::{Aligned, Step};
+use crate::ring::beside::LARGE_BYTES;
 use crate::ring::chain::{ENTRY_BYTES_MAX, Means, done_of, fixed, pin};
 use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
@@ -121,6 +122,11 @@ pub(super) fn push_durable(
     let fixed = fixed(*file, means)?;
     check_alignment(*at).map_err(Detour::Fail)?;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
+    let is_for_thread = means.may_write_beside && LARGE_BYTES <= buffer.length();
+    let is_all_of_chain = entries.is_empty() && done == 0 && cut.is_none();
+    if is_for_thread && is_all_of_chain && slot.offered.replace(step) != Some(step) {
+        return Err(Detour::Beside);
+    }
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| whole_blocks(bytes));
     if let Some((_, _, errno)) = cut.filter(|_| bytes_max == 0) {
         return Err(Detour::Fail(errors::classify(errno)));

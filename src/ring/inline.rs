@@ -74,6 +74,10 @@ impl Inline {
         self.plans.iter().flat_map(|plan| &plan.steps).filter_map(written).any(|it| it.0 == file)
     }
 
+    pub(super) fn takes_durable_writes(&self) -> bool {
+        self.beside.as_ref().is_some_and(|it| it.takes_writes)
+    }
+
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
         self.beside.iter_mut().for_each(|it| it.forget(file));
@@ -94,18 +98,26 @@ impl RingDisk {
         if self.inline.descriptors_max == 0 {
             return false;
         }
+        self.inline.beside.iter().for_each(|it| it.note_written(plan));
         if let Some(writes) = self.inline_writes(plan) {
             let most = self.inline.descriptors_max;
             let mut files = writes.iter().filter_map(written).map(|(file, _)| file);
             return files.all(|file| self.obtain_descriptor(file, most));
         }
         for step in &plan.steps {
-            if let Step::Close { file } = step {
-                // Ours goes first: the last to let go of a deleted file frees all its pages.
-                if self.inline.is_about_to_write(*file) {
-                    self.run_inline();
+            match *step {
+                Step::Close { file } => {
+                    // Ours goes first: the last to let go of a deleted file frees all its pages.
+                    if self.inline.is_about_to_write(file) {
+                        self.run_inline();
+                    }
+                    self.inline.forget(file);
                 }
-                self.inline.forget(*file);
+                // A small one too, while there are descriptors left. Without, the ring writes.
+                Step::WriteDurable { file, .. } if self.inline.takes_durable_writes() => {
+                    self.obtain_descriptor(file, self.inline.descriptors_max);
+                }
+                _ => {}
             }
         }
         false

@@ -22,7 +22,8 @@
 //!   in chains), or that the fault hook acts on, stands between two chains.
 //!
 //! A chain is pushed only when all of it fits, so it never is split over two submissions. Appends
-//! that are large or have no sync may bypass the ring ([`Writes`]), and so may their long syncs.
+//! that are large or have no sync may bypass the ring ([`Writes`]), and so may their long syncs
+//! and large durable writes ([`needs_flush`]).
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
@@ -33,6 +34,10 @@ mod detours;
 mod inline;
 
 mod beside;
+
+mod writeback;
+
+mod device;
 
 mod slots;
 
@@ -65,6 +70,7 @@ pub mod probe;
 mod descriptor;
 
 pub(crate) use descriptor::duplicate;
+pub use device::needs_flush;
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
 pub use inline::Writes;

@@ -31,7 +31,7 @@ pub(crate) struct Slot {
     pub(crate) asked_bytes: usize,
     /// It came here for its sync only.
     pub(crate) is_written_inline: bool,
-    /// The sync that was offered to a thread last; back here, it is the ring's.
+    /// The step that was offered to a thread last; back here, it is the ring's.
     pub(crate) offered: Option<usize>,
     /// What happens instead of a step, once that step's turn has come.
     pub(crate) detour: Option<(usize, Detour)>,
@@ -75,7 +75,7 @@ pub(crate) enum Detour {
     Delay(std::time::Duration),
     /// It is carried out by a system call.
     Syscall,
-    /// It is a sync of what was written inline, which a thread takes if it is long.
+    /// It is a sync of what was written inline, or a durable write; a thread takes a long one.
     Beside,
 }
 
@@ -174,7 +174,7 @@ pub(crate) enum Ticket {
     Wake,
     /// A file of the table gets a descriptor.
     Lend,
-    /// A sync on another thread is over.
+    /// A step on another thread is over.
     Bell,
 }
 

@@ -270,6 +270,7 @@ impl ShardStats {
             ("ring_waited", "Plans that waited for a free slot.", ring.waited),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
+            ("ring_thread_writes", "Durable writes that a thread carried out.", ring.writes_beside),
         ]);
         counts.extend(journal_counts(self.journal.map(|it| it.counters).unwrap_or_default()));
         counts

@@ -494,6 +494,46 @@ fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
     assert_eq!(write_durably(&mut disk, file, eighth).1, (1, 1));
 }
 
+/// Its buffer comes back, registered as before, however the write ends.
+#[test]
+fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
+    const LARGE: usize = 32 << 10;
+    let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
+    let mut disk = small_ring(Some(hook.clone()));
+    disk.write_inline(4);
+    let file = direct_file(&mut disk, &directory);
+    let (mut kept, mut byte) = (Some(Box::new(Aligned::new(LARGE))), 1);
+    disk.register(kept.as_mut().expect("it is at home"));
+    let mut write = |disk: &mut RingDisk, at: u64, length: usize| {
+        let (mut buffer, before) = (kept.take().expect("it came back"), disk.counters());
+        byte += 1;
+        buffer.memory_mut().fill(byte);
+        buffer.set_length(length);
+        let finished = disk.run(plan(vec![Step::WriteDurable { file, at: Position(at), buffer }]));
+        let step = finished.plan.steps.into_iter().next().expect("one");
+        let Step::WriteDurable { buffer, .. } = step else { panic!("a durable write") };
+        assert_eq!((buffer.length(), buffer.registration()), (length, Some(0)));
+        kept = Some(buffer);
+        let stored = std::fs::read(directory.path().join("f")).expect("it is there");
+        let written = stored[4096..].iter().take_while(|it| **it == byte).count();
+        let after = disk.counters();
+        let counts =
+            [after.fixed_writes - before.fixed_writes, after.writes_beside - before.writes_beside];
+        assert_eq!(after.durable_writes - before.durable_writes, counts[0] + counts[1]);
+        (finished.result.is_ok(), written, counts)
+    };
+    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [1, 0]));
+    disk.write_durably_beside();
+    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
+    assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, [1, 0]));
+    assert_eq!(write(&mut disk, 1 << 63, LARGE), (false, 0, [0, 1]), "the kernel refuses");
+    hook.fail_sync(1, libc::EIO);
+    assert_eq!(write(&mut disk, 4096, LARGE), (false, 0, [0, 0]));
+    hook.short_write(1, 8192, libc::EIO);
+    assert_eq!(write(&mut disk, 4096, LARGE), (false, 8192, [1, 0]));
+    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
+}
+
 #[test]
 fn a_durable_write_ends_its_chain() {
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use uringlog::format::batch::BatchHeader;
 use uringlog::format::checkpoint::parse_offsets;
+use uringlog::ring::{Writes, needs_flush};
 use uringlog::units::usize_of;
 
 use crate::support::ENGINES;
@@ -49,6 +50,7 @@ fn added<const N: usize>(broker: &Broker, names: [&str; N], batches: usize) -> [
 fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
     for engine in ENGINES {
         let launch = Launch::new(engine).journal(true).set("journal.plan.bytes.max=65536");
+        let place = launch.place().to_owned();
         let broker = launch.start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
@@ -59,6 +61,10 @@ fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
         assert_eq!(syncs, 0, "{engine}: nothing asks for space yet");
         let [direct] = added(&broker, ["ring_durable_writes"], 10);
         assert_eq!(direct, if engine == "uring" { 10 } else { 0 }, "{engine}");
+        client.accepted("topic", 0, batch::large(1, 40_000));
+        let is_inline = engine == "uring" && Writes::best_in(&place) == Writes::Inline;
+        let by_thread = u64::from(is_inline && needs_flush(&place));
+        assert_eq!(broker.count("ring_thread_writes"), by_thread, "{engine}");
         let large = batch::large(1, 100_000);
         let before = broker.count("journal_plans");
         client.accepted("topic", 0, large);

@@ -93,6 +93,14 @@ impl Sink {
         }
     }
 
+    /// Its partitions in this process; none if they are a server's.
+    pub fn of_library(&self) -> &[Partition] {
+        match self {
+            Sink::Library(partitions) => partitions,
+            Sink::Wire(_) => &[],
+        }
+    }
+
     /// Appends a batch and awaits its acknowledgement.
     ///
     /// # Errors

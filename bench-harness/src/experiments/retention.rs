@@ -60,7 +60,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Which files does retention take away, in which two stages, how long do records \
                really live, and what does a pass cost appends and fetches?",
     parameters: PARAMETERS,
-    engines: EngineName::ALL,
+    engines: EngineName::SERVERS,
     tiers: Tier::ALL,
     file_systems: true,
     seconds: Scaled { quick: 5, normal: 50, full: 400 },
@@ -102,8 +102,8 @@ const PARAMETERS: &[Parameter] = &[
         name: "through",
         kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
         unit: "",
-        help: "by what the log is reached; Kafka by the wire only, the others in quick runs by the \
-               library only unless this is set",
+        help: "by what the log is reached; Kafka and the pool by the wire only, the others in \
+               quick runs by the library only unless this is set",
     },
     number(
         "lifetime_retention_ms",
@@ -135,7 +135,7 @@ const PARAMETERS: &[Parameter] = &[
         "how far ahead of the clock the record from the future is",
     ),
     number("future_record", Scaled::same(3), (0, 7), "", "its offset; each segment has two of 8"),
-    flag("cost", true, "measure what a pass costs, too"),
+    flag("cost", true, "measure what a pass costs, too; over the wire only with through=wire"),
     Parameter {
         name: "cost_segments",
         kind: Kind::Numbers {
@@ -182,7 +182,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         recorder.vary("through", "library");
         by_library(context, &runs, recorder)?;
         if parameters.flag("cost") {
-            cost::run(context, recorder)?;
+            cost::run(context, None, recorder)?;
         }
     }
     if !is_library || (through != "library" && is_asked) {
@@ -275,6 +275,10 @@ fn by_wire(
         stages.record(context, (planned.0, &planned.1), recorder);
     }
     runs[0].1.declare(recorder);
+    // Only where all engines are reached so: the library's figures lack the network.
+    if context.parameters.flag("cost") && context.parameters.choice("through") == "wire" {
+        cost::run(context, Some(&server), recorder)?;
+    }
     server.stop()
 }
 

@@ -17,7 +17,7 @@ pub struct Options {
     /// Experiments by name, or `all`.
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
-    /// Engines to compare: uring, plain-file, kafka; for end-to-end also plain-pool.
+    /// Engines to compare: uring, plain-file, kafka; for some experiments also plain-pool.
     #[arg(long, value_delimiter = ',', default_value = "uring,plain-file")]
     pub engines: Vec<EngineName>,
     /// What an acknowledgement promises: device, page-cache.

@@ -300,6 +300,8 @@ fn retention_through_the_wire_is_set_when_the_log_is_full() {
     assert_eq!(of("kept_base_offsets", "time"), [Value::from(vec![4000])]);
     assert_eq!(of("base_offsets", "size"), all);
     assert_eq!(of("deleted_base_offsets", "size"), [Value::from(vec![0])]);
+    let deleted = values(&results, "segments_deleted", &[("cost_segments", 20.into())]);
+    assert_eq!(deleted, [Value::from(20)], "the cost of a pass, over the wire");
     assert_eq!(of("kept_bytes", "size"), [Value::from(2 * 69 * 15_196 + 59 * 15_196 + 10_151)]);
     for rule in ["time", "size"] {
         let drawn = files(&out, ".svg");

@@ -358,6 +358,7 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         syncs_beside: after.syncs_beside - before.syncs_beside,
         durable_writes: after.durable_writes - before.durable_writes,
         fixed_writes: after.fixed_writes - before.fixed_writes,
+        writes_beside: after.writes_beside - before.writes_beside,
         short_writes: after.short_writes - before.short_writes,
         punts: after.punts - before.punts,
         waited: after.waited - before.waited,

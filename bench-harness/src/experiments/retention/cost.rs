@@ -4,28 +4,31 @@
 //! An append and a fetch come at even distances. One that begins late, because the shard was busy,
 //! counts from when it was to begin: a stall is felt by all that would have come meanwhile.
 
+mod host;
+
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
-use uringlog::{ByteCount, Engine, LogConfig, Offset, Partition, RecordBatch, Timestamp, now};
+use uringlog::{Partition, RecordBatch, Timestamp, now};
 
 use super::{CHECK_MS, pause};
+use crate::engines::server::{Server, block_on};
+use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
 use crate::experiments::measure::u64_of;
 use crate::experiments::{DoingTo, Failure};
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 use crate::run::Context;
+use host::Host;
 
-/// Where segments are deleted.
-const TOPIC: &str = "old";
-/// Where appends and fetches are timed.
-const OTHER: &str = "busy";
 const RULE: &str = "the programme";
 /// Records that are to go are so old, and may be this old.
 const OLD_MS: i64 = 2 * 3_600_000;
@@ -74,11 +77,15 @@ impl Point {
     }
 }
 
-/// Every point of the sweep.
+/// Every point of the sweep, on this server or else through the library.
 ///
 /// # Errors
 /// Whatever the log refuses.
-pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    server: Option<&Server>,
+    recorder: &mut Recorder,
+) -> Result<(), Failure> {
     let sweep = context.parameters.numbers("cost_segments");
     let columns =
         ["segments", "partitions", "pass, s", "append p99, us", "fetch p99, us", "slowest, us"];
@@ -86,17 +93,14 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     for segments in &sweep {
         let point = Point::new(*segments, context.parameters.number("cost_partitions"));
         recorder.vary("cost_segments", *segments);
-        let mut options = library::options(context)?;
-        options.directory = context.folder.join(format!("cost-{segments}"));
-        options.retention_check_ms = CHECK_MS;
-        options.first_retention_ms = CHECK_MS;
-        options.sealed_files_max = SEALED_FILES_MAX;
-        let measured = library::with_engine(context, options.clone(), async |engine| {
-            measure(context, engine, &point).await
-        })?;
+        let measured = match server {
+            Some(server) => {
+                let host = Host::Wire(server, format!("old-{segments}"));
+                block_on(measure(context, &host, &point))?
+            }
+            None => by_library(context, &point)?,
+        };
         record(&point, &measured, (recorder, &mut table));
-        let folder = &options.directory;
-        std::fs::remove_dir_all(folder).doing_to("remove what was measured in", folder)?;
     }
     recorder.table(table);
     pictures(recorder, &sweep);
@@ -106,6 +110,20 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          of the shard (cost_partitions), as on a broker where many logs expire together.",
     );
     Ok(())
+}
+
+fn by_library(context: &Context, point: &Point) -> Result<Measured, Failure> {
+    let folder = context.folder.join(format!("cost-{}", point.segments));
+    let mut options = library::options(context)?;
+    options.directory = folder.clone();
+    options.retention_check_ms = CHECK_MS;
+    options.first_retention_ms = CHECK_MS;
+    options.sealed_files_max = SEALED_FILES_MAX;
+    let measured = library::with_engine(context, options, async |engine| {
+        measure(context, &Host::Library(engine), point).await
+    })?;
+    std::fs::remove_dir_all(&folder).doing_to("remove what was measured in", &folder)?;
+    Ok(measured)
 }
 
 /// What came out at a point.
@@ -133,10 +151,12 @@ impl Latencies {
     }
 }
 
-async fn measure(context: &Context, engine: &Engine, point: &Point) -> Result<Measured, Failure> {
-    let old = fill(context, engine, point).await?;
+async fn measure(context: &Context, host: &Host<'_>, point: &Point) -> Result<Measured, Failure> {
+    let partitions = u32::try_from(point.partitions).expect("at most 400");
+    let old = Rc::new(host.old(context, partitions).await?);
+    fill(context, &old, point).await?;
     let there = count(&old)?;
-    let mut busy = Busy::new(context, engine).await?;
+    let mut busy = Busy::new(context, host.busy(context).await?).await?;
     let before = Duration::from_millis(context.parameters.number("cost_before_ms"));
     let (mut latencies, mut turns) = (Latencies::default(), Vec::new());
     let until = Instant::now() + before;
@@ -146,18 +166,18 @@ async fn measure(context: &Context, engine: &Engine, point: &Point) -> Result<Me
         latencies.record(&turn);
         turns.push(turn);
     }
-    for partition in &old {
-        let mut config = partition.config();
-        config.retention_ms = Some(RETENTION_MS);
-        partition.reconfigure(config);
-    }
+    host.expire(&old, RETENTION_MS).await?;
+    busy.due = Instant::now();
     let watch = Watch::start(&old, point);
     let (mut during, mut began) = (Latencies::default(), None);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
-    while !watch.is_over() {
+    let mut is_over = false;
+    while !is_over {
         context.check()?;
+        // Before the turn, so that even the quickest pass has one.
+        is_over = watch.is_over();
         let turn = busy.turn().await?;
-        if began.is_none() && old.iter().any(|it| Offset(0) < it.cursors().log_start) {
+        if began.is_none() && has_lost_a_segment(&old).await? {
             // The pass came within this turn.
             began = Some(turn.due);
         }
@@ -172,11 +192,24 @@ async fn measure(context: &Context, engine: &Engine, point: &Point) -> Result<Me
         before: latencies,
         during,
         turns,
-        pass: (began.unwrap_or(ended), ended),
+        pass: (began.map_or(ended, |it| it.min(ended)), ended),
         segments_deleted: there.segments - left.segments,
         files_removed: there.files - left.files,
         interval: busy.interval,
     })
+}
+
+async fn has_lost_a_segment(old: &Sink) -> Result<bool, Failure> {
+    for partition in 0..old.partitions() {
+        if 0 < old.start(partition).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn directories(sink: &Sink) -> Vec<PathBuf> {
+    (0..sink.partitions()).map(|it| sink.directory(it)).collect()
 }
 
 /// What lies in directories.
@@ -186,55 +219,42 @@ struct Count {
     files: u64,
 }
 
-fn count(partitions: &[Partition]) -> Result<Count, Failure> {
+fn count(sink: &Sink) -> Result<Count, Failure> {
     let mut sum = Count::default();
-    for partition in partitions {
-        sum.segments += u64_of(files::segments(partition.directory())?.len());
-        sum.files += u64_of(files::listing(partition.directory())?.len());
+    for directory in directories(sink) {
+        sum.segments += u64_of(files::segments(&directory)?.len());
+        sum.files += u64_of(files::listing(&directory)?.len());
     }
     Ok(sum)
 }
 
 /// Logs of old segments with one record each, and an active one with a record of now.
-async fn fill(
-    context: &Context,
-    engine: &Engine,
-    point: &Point,
-) -> Result<Vec<Partition>, Failure> {
-    let mut partitions = Vec::new();
-    for number in 0..u32::try_from(point.partitions).expect("at most 400") {
-        let spec = library::spec(context, (TOPIC, number), |config: &mut LogConfig| {
-            config.segment_ms = 1;
-            config.retention_ms = None;
-            config.file_delete_delay_ms = 0;
-        });
-        partitions.push(engine.open_or_create(spec).await?);
-    }
+async fn fill(context: &Context, old: &Rc<Sink>, point: &Point) -> Result<(), Failure> {
     let first = now().0 - OLD_MS;
     let progress = context.progress(point.most() + 1, "making old segments");
     for turn in 0..=point.most() {
         context.check()?;
-        let mut waiting = Vec::new();
-        for (number, partition) in (0u64..).zip(&partitions) {
-            let count = point.of_partition(number);
+        let mut appends = JoinSet::new();
+        for number in 0..old.partitions() {
+            let count = point.of_partition(number.into());
             let step = i64::try_from(turn).expect("few") * STEP_MS;
             let at = if turn < count { Timestamp(first + step) } else { now() };
             if turn <= count {
-                let due = partition.append(batches::uniform(&[b"old"], at))?.due;
-                waiting.push(partition.reached(due));
+                let (old, batch) = (old.clone(), batches::uniform(&[b"old"], at));
+                appends.spawn_local(async move { old.append(number, batch).await });
             }
         }
-        for reached in waiting {
-            reached.await?;
-        }
+        appends.join_all().await.into_iter().collect::<Result<(), _>>()?;
         if point.syncs_after(turn) {
-            for partition in &partitions {
+            for partition in old.of_library() {
                 flushed(context, partition).await?;
             }
         }
         progress.advance(1);
     }
-    Ok(partitions)
+    // A server does not say how far it has synced, and what is left would disturb the pass.
+    let folder = std::fs::File::open(&context.folder).doing_to("open", &context.folder)?;
+    rustix::fs::syncfs(folder).map_err(std::io::Error::from).doing_to("sync", &context.folder)
 }
 
 /// What has been sealed so far is on the device: its files no longer have to stay open.
@@ -262,7 +282,8 @@ struct Turn {
 
 /// A log that takes a batch at even distances, each of which is fetched then.
 struct Busy {
-    partition: Partition,
+    log: Sink,
+    appended: u64,
     batch: RecordBatch,
     due: Instant,
     interval: Duration,
@@ -270,14 +291,12 @@ struct Busy {
 
 impl Busy {
     /// The distances are those asked for, or longer ones that leave the log idle for half the time.
-    async fn new(context: &Context, engine: &Engine) -> Result<Busy, Failure> {
+    async fn new(context: &Context, log: Sink) -> Result<Busy, Failure> {
         const WARM_UP: u32 = 20;
-        let spec = library::spec(context, (OTHER, 0), |config| config.retention_ms = None);
-        let partition = engine.open_or_create(spec).await?;
         let value = batches::bytes(VALUE_BYTES, context.seed);
         let batch = batches::uniform(&[&value], now());
         let (due, interval) = (Instant::now(), Duration::ZERO);
-        let mut busy = Busy { partition, batch, due, interval };
+        let mut busy = Busy { log, appended: 0, batch, due, interval };
         let started = Instant::now();
         for _ in 0..WARM_UP {
             busy.due = Instant::now();
@@ -293,11 +312,11 @@ impl Busy {
         sleep(self.due.saturating_duration_since(Instant::now())).await;
         let due = self.due;
         let began = began(due);
-        let appended = self.partition.append(batches::copy(&self.batch))?;
-        self.partition.reached(appended.due).await?;
+        self.log.append(0, batches::copy(&self.batch)).await?;
         let (append, began) = (began.elapsed(), Instant::now());
-        let bytes_max = ByteCount(u64_of(self.batch.as_bytes().len()));
-        let read = self.partition.read(appended.base_offset, bytes_max).await?;
+        let bytes_max = u32::try_from(self.batch.as_bytes().len()).expect("one small record");
+        let read = self.log.read(0, self.appended, bytes_max).await?;
+        self.appended += 1;
         if read.len() != self.batch.as_bytes().len() {
             let text = format!("{} of {bytes_max} acknowledged bytes can be read", read.len());
             return Err(Failure::Wrong(text));
@@ -320,12 +339,11 @@ struct Watch {
 }
 
 impl Watch {
-    fn start(partitions: &[Partition], point: &Point) -> Watch {
+    fn start(old: &Sink, point: &Point) -> Watch {
         let most = u32::try_from(point.most()).unwrap_or(u32::MAX);
         let until = Instant::now() + LOOK.saturating_mul(most.saturating_mul(8)) + GRACE;
         let is_given_up = Arc::new(AtomicBool::new(false));
-        let mut left: Vec<PathBuf> =
-            partitions.iter().map(|it| it.directory().to_owned()).collect();
+        let mut left = directories(old);
         let flag = is_given_up.clone();
         let watched = move || {
             while !left.is_empty() {

@@ -2,7 +2,8 @@
 //!
 //! Where io_uring works, a shard's runtime is tokio-uring's: accept, receive and send are
 //! completions of its ring. Where io_uring is refused, tokio-uring cannot start either, and the
-//! same calls go to plain tokio. Nothing outside this module names either.
+//! same calls go to plain tokio. Nothing outside this module names either. Both wait for an empty
+//! socket by epoll, where the thread sleeps anyway: a receive of the ring would be a detour.
 //!
 //! tokio-uring 0.5 has no maintainer, which is why it ends here. Two of its traits shape the
 //! callers: a dropped receive may swallow bytes, so none is ever raced in a `select`; and a
@@ -118,7 +119,7 @@ impl Listener {
         let (stream, peer) = match self {
             Listener::Uring(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                (Stream::Uring(stream), peer)
+                (Stream::Uring(watch(stream)?), peer)
             }
             Listener::Tokio(listener) => {
                 let (stream, peer) = listener.accept().await?;
@@ -130,7 +131,7 @@ impl Listener {
 }
 
 enum Stream {
-    Uring(tokio_uring::net::TcpStream),
+    Uring(AsyncFd<tokio_uring::net::TcpStream>),
     Tokio(tokio::net::TcpStream),
 }
 
@@ -139,6 +140,22 @@ impl Stream {
         match self {
             Stream::Uring(stream) => stream.as_raw_fd(),
             Stream::Tokio(stream) => stream.as_raw_fd(),
+        }
+    }
+
+    /// Right after the socket was found empty. What the runtime has heard of it is older than
+    /// that, and is forgotten; what has come since, epoll has yet to tell.
+    async fn await_more(&self) -> io::Result<()> {
+        let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+        match self {
+            Stream::Uring(stream) => {
+                let _ = stream.try_io(Interest::READABLE, |_| empty());
+                stream.readable().await.map(|mut ready| ready.retain_ready())
+            }
+            Stream::Tokio(stream) => {
+                let _ = stream.try_io(Interest::READABLE, empty);
+                stream.readable().await
+            }
         }
     }
 }
@@ -161,7 +178,7 @@ impl Socket {
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
         Socket::new(match RUNNING.get() {
-            EdgeKind::Uring => Stream::Uring(tokio_uring::net::TcpStream::from_std(stream)),
+            EdgeKind::Uring => Stream::Uring(watch(tokio_uring::net::TcpStream::from_std(stream))?),
             EdgeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
         })
     }
@@ -186,7 +203,7 @@ impl Socket {
     pub async fn receive(&self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         assert!(buffer.len() < buffer.capacity());
         match &*self.stream {
-            Stream::Uring(stream) => receive_by_ring(stream, buffer).await,
+            Stream::Uring(stream) => receive_by_ring(stream.get_ref(), buffer).await,
             Stream::Tokio(stream) => receive_by_tokio(stream, buffer).await,
         }
     }
@@ -196,11 +213,26 @@ impl Socket {
     /// # Errors
     /// As recv(2).
     pub fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        let spare = rustix::buffer::spare_capacity(buffer);
-        match rustix::net::recv(&self.descriptor, spare, RecvFlags::DONTWAIT) {
+        let receive = || {
+            let spare = rustix::buffer::spare_capacity(buffer);
+            rustix::net::recv(&self.descriptor, spare, RecvFlags::DONTWAIT)
+        };
+        match rustix::io::retry_on_intr(receive) {
             Ok((received, _)) => Ok(Some(received)),
-            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(None),
+            Err(rustix::io::Errno::AGAIN) => Ok(None),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// As [`Socket::receive_now`], but waits until something has arrived. Says whether it had to.
+    pub(crate) async fn receive_soon(&self, buffer: &mut Vec<u8>) -> io::Result<(usize, bool)> {
+        let mut has_waited = false;
+        loop {
+            if let Some(received) = self.receive_now(buffer)? {
+                return Ok((received, has_waited));
+            }
+            self.stream.await_more().await?;
+            has_waited = true;
         }
     }
 
@@ -214,7 +246,7 @@ impl Socket {
         }
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
-                Stream::Uring(stream) => stream.write(bytes).submit().await,
+                Stream::Uring(stream) => stream.get_ref().write(bytes).submit().await,
                 Stream::Tokio(stream) => send_by_tokio(stream, bytes).await,
             };
             bytes = rest;
@@ -257,7 +289,7 @@ impl Socket {
     pub fn shut_down(&self) {
         // ENOTCONN is the peer having been faster.
         let _ = match &*self.stream {
-            Stream::Uring(stream) => stream.shutdown(Shutdown::Both),
+            Stream::Uring(stream) => stream.get_ref().shutdown(Shutdown::Both),
             Stream::Tokio(_) => {
                 rustix::net::shutdown(&self.descriptor, rustix::net::Shutdown::Both)
                     .map_err(io::Error::from)

@@ -105,16 +105,18 @@ impl Transport {
         }
     }
 
-    /// By system call as long as it is this connection's turn, which a wait begins anew. Then by
-    /// the runtime.
+    /// Without waiting as long as there is something and it is this connection's turn, by the
+    /// runtime otherwise.
     async fn receive_raw(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        if let Some(left) = self.receives_now.get().checked_sub(1) {
-            let received = self.socket.receive_soon(&mut buffer).await;
-            let has_waited = matches!(received, Ok((_, true)));
-            self.receives_now.set(if has_waited { RECEIVES_NOW_MAX } else { left });
-            return (received.map(|(count, _)| count), buffer);
-        }
-        let received = self.socket.receive(buffer).await;
+        let received = if self.receives_now.get() == 0 {
+            self.socket.receive(buffer).await
+        } else {
+            self.receives_now.update(|left| left - 1);
+            if let Some(received) = self.socket.receive_now(&mut buffer).transpose() {
+                return (received, buffer);
+            }
+            self.socket.receive_more(buffer).await
+        };
         self.receives_now.set(RECEIVES_NOW_MAX);
         received
     }

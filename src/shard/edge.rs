@@ -2,8 +2,8 @@
 //!
 //! Where io_uring works, a shard's runtime is tokio-uring's: accept, receive and send are
 //! completions of its ring. Where io_uring is refused, tokio-uring cannot start either, and the
-//! same calls go to plain tokio. Nothing outside this module names either. Both wait for an empty
-//! socket by epoll, where the thread sleeps anyway: a receive of the ring would be a detour.
+//! same calls go to plain tokio. Nothing outside this module names either. Both mostly wait for an
+//! empty socket by epoll, where the thread sleeps anyway: a receive of the ring would be a detour.
 //!
 //! tokio-uring 0.5 has no maintainer, which is why it ends here. Two of its traits shape the
 //! callers: a dropped receive may swallow bytes, so none is ever raced in a `select`; and a
@@ -40,7 +40,13 @@ const EDGE_CQ_ENTRIES: u32 = 8 * EDGE_ENTRIES;
 /// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
 const SEND_NOW_BYTES_MAX: usize = 160 << 10;
 
+/// Waits by epoll between two submissions of the ring. They could keep a busy thread from ever
+/// going idle, which is when tokio-uring submits; further ones are the ring's, so it runs dry.
+const EPOLL_WAITS_MAX: u32 = 32;
+
 thread_local! {
+    /// How often the ring is known to have been submitted, and the waits by epoll since.
+    static SUBMITS: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
     /// The face of the runtime that this thread is in.
     static RUNNING: Cell<EdgeKind> = const { Cell::new(EdgeKind::Tokio) };
 }
@@ -119,7 +125,7 @@ impl Listener {
         let (stream, peer) = match self {
             Listener::Uring(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                (Stream::Uring(watch(stream)?), peer)
+                (Stream::of_ring(stream)?, peer)
             }
             Listener::Tokio(listener) => {
                 let (stream, peer) = listener.accept().await?;
@@ -136,6 +142,10 @@ enum Stream {
 }
 
 impl Stream {
+    fn of_ring(stream: tokio_uring::net::TcpStream) -> io::Result<Stream> {
+        watch_for(stream, Interest::READABLE).map(Stream::Uring)
+    }
+
     fn raw(&self) -> RawFd {
         match self {
             Stream::Uring(stream) => stream.as_raw_fd(),
@@ -178,7 +188,7 @@ impl Socket {
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
         Socket::new(match RUNNING.get() {
-            EdgeKind::Uring => Stream::Uring(watch(tokio_uring::net::TcpStream::from_std(stream))?),
+            EdgeKind::Uring => Stream::of_ring(tokio_uring::net::TcpStream::from_std(stream))?,
             EdgeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
         })
     }
@@ -224,16 +234,16 @@ impl Socket {
         }
     }
 
-    /// As [`Socket::receive_now`], but waits until something has arrived. Says whether it had to.
-    pub(crate) async fn receive_soon(&self, buffer: &mut Vec<u8>) -> io::Result<(usize, bool)> {
-        let mut has_waited = false;
-        loop {
-            if let Some(received) = self.receive_now(buffer)? {
-                return Ok((received, has_waited));
+    /// As [`Socket::receive`], right after [`Socket::receive_now`] has found nothing.
+    pub async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        while matches!(*self.stream, Stream::Tokio(_)) || may_wait_by_epoll() {
+            let waited = self.stream.await_more().await;
+            if let Some(received) = waited.and_then(|()| self.receive_now(&mut buffer)).transpose()
+            {
+                return (received, buffer);
             }
-            self.stream.await_more().await?;
-            has_waited = true;
         }
+        self.receive(buffer).await
     }
 
     /// Sends all of `bytes`.
@@ -315,12 +325,16 @@ async fn wait(descriptor: impl AsRawFd, interest: Interest) -> io::Result<()> {
 ///
 /// # Errors
 /// As `epoll_ctl(2)`.
+pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
+    watch_for(descriptor, Interest::READABLE | Interest::WRITABLE)
+}
+
 #[expect(
     deprecated,
     reason = "its successor is for types that may lend a closed descriptor; OwnedFd never does"
 )]
-pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
-    AsyncFd::new(descriptor)
+fn watch_for<T: AsRawFd>(descriptor: T, interest: Interest) -> io::Result<AsyncFd<T>> {
+    AsyncFd::with_interest(descriptor, interest)
 }
 
 fn duplicate(stream: &Stream) -> io::Result<OwnedFd> {
@@ -335,13 +349,23 @@ fn is_would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
+fn may_wait_by_epoll() -> bool {
+    let (submits, waits) = SUBMITS.get();
+    SUBMITS.set((submits, EPOLL_WAITS_MAX.min(waits + 1)));
+    waits < EPOLL_WAITS_MAX
+}
+
 async fn receive_by_ring(
     stream: &tokio_uring::net::TcpStream,
     mut buffer: Vec<u8>,
 ) -> (io::Result<usize>, Vec<u8>) {
     loop {
-        let filled = buffer.len();
+        let (filled, (submits, _)) = (buffer.len(), SUBMITS.get());
         let (result, slice) = stream.read(buffer.slice(filled..)).await;
+        // An older receive may have been in the kernel all along.
+        if SUBMITS.get().0 == submits {
+            SUBMITS.set((submits + 1, 0));
+        }
         buffer = slice.into_inner();
         match result {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -31,3 +31,39 @@ fn a_socket_is_served_while_long_work_gives_way() {
         assert_eq!(edge::run(kind, work).expect("this host has io_uring"), 4, "{kind:?}");
     }
 }
+
+/// A turn that yields keeps tokio from going idle, and epoll brings the next request meanwhile.
+#[test]
+fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
+    for kind in [EdgeKind::Uring, EdgeKind::Tokio] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let mut client = TcpStream::connect(address).expect("it listens");
+        client.set_nodelay(true).expect("it is TCP");
+        let (stream, _) = listener.accept().expect("one has connected");
+        let arrived = stream.try_clone().expect("a descriptor");
+        let work = async {
+            let socket = Socket::from_std(stream).expect("a socket");
+            let (requests, mut longest) = (Rc::new(Cell::new(0)), 0);
+            let counted = requests.clone();
+            edge::spawn(async move {
+                while counted.get() < 1000 {
+                    client.write_all(b"x").expect("it has room");
+                    while arrived.peek(&mut [0]).is_err() {}
+                    let receive = socket.receive_more(Vec::with_capacity(16));
+                    let ((_, bytes), ()) = tokio::join!(receive, tokio::task::yield_now());
+                    assert_eq!(bytes, b"x");
+                    counted.update(|it| it + 1);
+                }
+            });
+            for _ in 0..10 {
+                let before = requests.get();
+                edge::give_way().await;
+                longest = longest.max(requests.get() - before);
+            }
+            longest
+        };
+        let longest = edge::run(kind, work).expect("this host has io_uring");
+        assert!(longest <= 34, "{kind:?}: {longest} requests came before the ring's turn");
+    }
+}

@@ -31,7 +31,7 @@
 //!
 //! Of the cost, with the parameter `cost_segments`: latencies `append_before_pass`,
 //! `append_during_pass`, `fetch_before_pass`, `fetch_during_pass` with their quantiles;
-//! `segments_deleted`, `files_removed`; `pass_time` (s) from the first segment's leaving the log
+//! `segments_deleted`, `files_removed`; `pass_time` (s) from the first segment's renaming
 //! until no file of a deleted segment is left.
 
 mod cost;

@@ -131,7 +131,7 @@ struct Measured {
     before: Latencies,
     during: Latencies,
     turns: Vec<Turn>,
-    /// From the first log start that moved until no file is left.
+    /// From the first file that was renamed until no file is left.
     pass: (Instant, Instant),
     segments_deleted: u64,
     files_removed: u64,
@@ -156,56 +156,30 @@ async fn measure(context: &Context, host: &Host<'_>, point: &Point) -> Result<Me
     let old = Rc::new(host.old(context, partitions).await?);
     fill(context, &old, point).await?;
     let there = count(&old)?;
+    host.settle().await;
     let mut busy = Busy::new(context, host.busy(context).await?).await?;
-    let before = Duration::from_millis(context.parameters.number("cost_before_ms"));
-    let (mut latencies, mut turns) = (Latencies::default(), Vec::new());
-    let until = Instant::now() + before;
-    while Instant::now() < until {
-        context.check()?;
-        let turn = busy.turn().await?;
-        latencies.record(&turn);
-        turns.push(turn);
-    }
-    host.expire(&old, RETENTION_MS).await?;
-    busy.due = Instant::now();
+    let until = Instant::now() + Duration::from_millis(context.parameters.number("cost_before_ms"));
+    let mut turns = busy.turns(context, || until <= Instant::now()).await?;
     let watch = Watch::start(&old, point);
-    let (mut during, mut began) = (Latencies::default(), None);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
-    let mut is_over = false;
-    while !is_over {
-        context.check()?;
-        // Before the turn, so that even the quickest pass has one.
-        is_over = watch.is_over();
-        let turn = busy.turn().await?;
-        if began.is_none() && has_lost_a_segment(&old).await? {
-            // The pass came within this turn.
-            began = Some(turn.due);
-        }
-        let kind = if began.is_some() { &mut during } else { &mut latencies };
-        kind.record(&turn);
-        turns.push(turn);
+    let expiry = host.expire(&old, RETENTION_MS);
+    turns.extend(tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?.1);
+    let pass = watch.end()?;
+    let (mut before, mut during) = (Latencies::default(), Latencies::default());
+    for turn in &turns {
+        if turn.ended < pass.0 { &mut before } else { &mut during }.record(turn);
     }
-    let ended = watch.end()?;
     progress.advance(point.segments);
     let left = count(&old)?;
     Ok(Measured {
-        before: latencies,
+        before,
         during,
         turns,
-        pass: (began.map_or(ended, |it| it.min(ended)), ended),
+        pass,
         segments_deleted: there.segments - left.segments,
         files_removed: there.files - left.files,
         interval: busy.interval,
     })
-}
-
-async fn has_lost_a_segment(old: &Sink) -> Result<bool, Failure> {
-    for partition in 0..old.partitions() {
-        if 0 < old.start(partition).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 fn directories(sink: &Sink) -> Vec<PathBuf> {
@@ -252,7 +226,7 @@ async fn fill(context: &Context, old: &Rc<Sink>, point: &Point) -> Result<(), Fa
         }
         progress.advance(1);
     }
-    // A server does not say how far it has synced, and what is left would disturb the pass.
+    // What is left to write would disturb the pass.
     let folder = std::fs::File::open(&context.folder).doing_to("open", &context.folder)?;
     rustix::fs::syncfs(folder).map_err(std::io::Error::from).doing_to("sync", &context.folder)
 }
@@ -276,6 +250,7 @@ async fn flushed(context: &Context, partition: &Partition) -> Result<(), Failure
 /// When an append and the fetch behind it were due, and how long they took.
 struct Turn {
     due: Instant,
+    ended: Instant,
     append: Duration,
     fetch: Duration,
 }
@@ -297,6 +272,9 @@ impl Busy {
         let batch = batches::uniform(&[&value], now());
         let (due, interval) = (Instant::now(), Duration::ZERO);
         let mut busy = Busy { log, appended: 0, batch, due, interval };
+        // Java compiles meanwhile.
+        let until = due + Duration::from_millis(context.parameters.number("cost_before_ms"));
+        busy.turns(context, || until <= Instant::now()).await?;
         let started = Instant::now();
         for _ in 0..WARM_UP {
             busy.due = Instant::now();
@@ -306,6 +284,21 @@ impl Busy {
         busy.interval = asked.max(started.elapsed() * 2 / WARM_UP);
         busy.due = Instant::now();
         Ok(busy)
+    }
+
+    /// The last one begins when it is over, so even the quickest pass has one.
+    async fn turns(
+        &mut self,
+        context: &Context,
+        is_over: impl Fn() -> bool,
+    ) -> Result<Vec<Turn>, Failure> {
+        let (mut turns, mut is_last) = (Vec::new(), false);
+        while !is_last {
+            context.check()?;
+            is_last = is_over();
+            turns.push(self.turn().await?);
+        }
+        Ok(turns)
     }
 
     async fn turn(&mut self) -> Result<Turn, Failure> {
@@ -322,7 +315,7 @@ impl Busy {
             return Err(Failure::Wrong(text));
         }
         self.due += self.interval;
-        Ok(Turn { due, append, fetch: began.elapsed() })
+        Ok(Turn { due, ended: Instant::now(), append, fetch: began.elapsed() })
     }
 }
 
@@ -334,7 +327,7 @@ fn began(due: Instant) -> Instant {
 
 /// Looks at directories from a thread of its own, so that looking takes no time of the shard's.
 struct Watch {
-    thread: Option<JoinHandle<Result<Instant, Failure>>>,
+    thread: Option<JoinHandle<Result<(Instant, Instant), Failure>>>,
     is_given_up: Arc<AtomicBool>,
 }
 
@@ -343,24 +336,36 @@ impl Watch {
         let most = u32::try_from(point.most()).unwrap_or(u32::MAX);
         let until = Instant::now() + LOOK.saturating_mul(most.saturating_mul(8)) + GRACE;
         let is_given_up = Arc::new(AtomicBool::new(false));
-        let mut left = directories(old);
+        // Each with the base of its last segment that is to go.
+        let lasts = (0..).map(|number| point.of_partition(number) - 1);
+        let mut left = Vec::from_iter(directories(old).into_iter().zip(lasts));
         let flag = is_given_up.clone();
         let watched = move || {
-            while !left.is_empty() {
+            let mut began = None;
+            loop {
+                if left.iter().any(|(path, _)| !log_of(path, 0).exists()) {
+                    began.get_or_insert_with(Instant::now);
+                }
                 let mut waiting = Vec::new();
-                for path in left {
-                    if !is_clean(&path)? {
-                        waiting.push(path);
+                for (path, last) in left {
+                    // A listing takes a core's time and the directory's lock, so it comes last.
+                    let log = log_of(&path, last);
+                    let is_there = log.exists() || log.with_added_extension("deleted").exists();
+                    if is_there || !is_clean(&path)? {
+                        waiting.push((path, last));
                     }
                 }
                 left = waiting;
+                if left.is_empty() {
+                    let ended = Instant::now();
+                    return Ok((began.unwrap_or(ended), ended));
+                }
                 if until < Instant::now() || flag.load(Ordering::Relaxed) {
                     let text = format!("{} logs still have files of deleted segments", left.len());
                     return Err(Failure::Wrong(text));
                 }
-                std::thread::sleep(Duration::from_millis(10));
+                std::thread::sleep(TIMER);
             }
-            Ok(Instant::now())
         };
         Watch { thread: Some(std::thread::spawn(watched)), is_given_up }
     }
@@ -369,8 +374,8 @@ impl Watch {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// When the last file was gone.
-    fn end(mut self) -> Result<Instant, Failure> {
+    /// When the first file was renamed, and when the last one was gone.
+    fn end(mut self) -> Result<(Instant, Instant), Failure> {
         let failed = || Failure::Wrong("the thread that looks at directories failed".to_owned());
         let thread = self.thread.take().ok_or_else(failed)?;
         thread.join().map_err(|_| failed())?
@@ -381,6 +386,10 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.is_given_up.store(true, Ordering::Relaxed);
     }
+}
+
+fn log_of(directory: &Path, base: u64) -> PathBuf {
+    directory.join(format!("{base:020}.log"))
 }
 
 /// Whether only the active segment is left, and no file of another.

@@ -1,5 +1,7 @@
 //! Who keeps the logs of a timed pass: an engine in this process, or a server.
 
+use std::time::Duration;
+
 use uringlog::client::{Alteration, Resource};
 use uringlog::{Engine, LogConfig};
 
@@ -31,6 +33,20 @@ impl Host<'_> {
                 let settings =
                     [("segment.ms", 1), ("retention.ms", NO_LIMIT), ("file.delete.delay.ms", 0)];
                 Sink::wire(server, (topic, partitions), &settings).await
+            }
+        }
+    }
+
+    /// Waits a few seconds at most until a server is idle: it does not say how far it has synced.
+    pub async fn settle(&self) {
+        const LOOK: Duration = Duration::from_millis(200);
+        const LOOKS_MAX: usize = 25;
+        let Host::Wire(server, _) = self else { return };
+        for _ in 0..LOOKS_MAX {
+            let before = server.cpu();
+            tokio::time::sleep(LOOK).await;
+            if server.cpu().saturating_sub(before) < LOOK / 5 {
+                return;
             }
         }
     }

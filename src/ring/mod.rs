@@ -31,13 +31,10 @@ mod disk;
 
 mod detours;
 
-mod inline;
-
 mod beside;
-
-mod writeback;
-
 mod device;
+mod inline;
+mod writeback;
 
 mod slots;
 

@@ -67,6 +67,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::restart::EXPERIMENT,
     &experiments::uring::EXPERIMENT,
     &experiments::end_to_end::EXPERIMENT,
+    &experiments::grid::EXPERIMENT,
     &experiments::scale::EXPERIMENT,
     &experiments::soak::EXPERIMENT,
     &experiments::self_test::EXPERIMENT,

@@ -19,6 +19,7 @@ use crate::run::{Context, Endings};
 /// The setting for more shards than one.
 pub const SHARDS: &str = "uringlog.shards";
 
+const ANY_PORT: &str = "127.0.0.1:0";
 /// Where the project has it.
 const KAFKA_SCRIPT: &str = "scripts/kafka";
 /// How long an orderly stop may take before the process is killed.
@@ -61,7 +62,7 @@ impl Server {
         name: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
-        Server::start_on(context, (name, "127.0.0.1:0"), settings)
+        Server::start_on(context, (name, ANY_PORT), settings)
     }
 
     /// The same with uringlog on this address; Kafka keeps the port that its folder has.
@@ -70,10 +71,31 @@ impl Server {
     /// As [`Server::start`].
     pub fn start_on(
         context: &Context,
-        (name, address): (&str, &str),
+        at: (&str, &str),
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
+        Server::launch(context, engine, at, settings)
+    }
+
+    /// The same for a cell that has several engines, each in a folder of its name.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn start_as(
+        context: &Context,
+        engine: EngineName,
+        settings: &[(&str, &str)],
+    ) -> Result<Server, Failure> {
+        Server::launch(context, engine, (engine.name(), ANY_PORT), settings)
+    }
+
+    fn launch(
+        context: &Context,
+        engine: EngineName,
+        (name, address): (&str, &str),
+        settings: &[(&str, &str)],
+    ) -> Result<Server, Failure> {
         let folder = context.folder.join(name);
         let folder = folder.as_path();
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
@@ -112,6 +134,32 @@ impl Server {
         let path = format!("/proc/{}/stat", self.pid().as_raw_nonzero());
         let text = fs::read_to_string(path).unwrap_or_default();
         cpu_of(&text).unwrap_or_default()
+    }
+
+    /// Whether the files of a topic are there, deleted or not.
+    ///
+    /// # Errors
+    /// When its directory can't be read.
+    pub fn has_folders_of(&self, topic: &str) -> Result<bool, Failure> {
+        let entries = fs::read_dir(&self.data).doing_to("read", &self.data)?;
+        let prefix = format!("{topic}-");
+        Ok(entries.flatten().any(|it| it.file_name().to_string_lossy().starts_with(&prefix)))
+    }
+
+    /// It does nothing until [`Server::resume`].
+    ///
+    /// # Errors
+    /// When its process is gone.
+    pub fn pause(&self) -> Result<(), Failure> {
+        kill_process(self.pid(), Signal::STOP).doing("pause the server")
+    }
+
+    /// It goes on after [`Server::pause`].
+    ///
+    /// # Errors
+    /// When its process is gone.
+    pub fn resume(&self) -> Result<(), Failure> {
+        kill_process(self.pid(), Signal::CONT).doing("resume the server")
     }
 
     /// How it ended without having been told to, when it has within that time: for people, with

@@ -11,7 +11,6 @@ pub mod run;
 mod shard;
 mod sizes;
 mod steps;
-mod warm;
 
 use std::fs::File;
 use std::io::Write;

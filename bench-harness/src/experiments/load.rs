@@ -24,7 +24,7 @@ use super::measure::{self, f64_of};
 use super::{Doing, Failure};
 pub use drive::{Kind, Pace, Plan, Reach};
 pub use send::STAMP_BYTES;
-pub use tally::Tally;
+pub use tally::{Measured, Tally};
 
 /// Which load.
 #[derive(clap::Subcommand)]

@@ -2,6 +2,7 @@
 
 pub mod batch_on_disk;
 pub mod end_to_end;
+pub mod grid;
 pub mod journal;
 pub mod limits;
 pub mod load;
@@ -18,6 +19,7 @@ pub mod self_test;
 pub mod soak;
 pub mod sparse_index;
 pub mod uring;
+mod warm;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! Medians and ranges.
+//! Medians and ranges, and means of ratios.
+
+use crate::experiments::measure::{f64_of, u64_of};
 
 /// Median with the least and the greatest of some values.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -19,6 +21,15 @@ pub fn spread(values: &[f64]) -> Option<Spread> {
     Some(Spread { min, median: median_of_sorted(&sorted), max })
 }
 
+/// With its standard error; of at least two positive values.
+pub fn geometric_mean(ratios: &[f64]) -> Option<(f64, f64)> {
+    let count = f64_of(u64_of(ratios.len()));
+    let mean = ratios.iter().map(|it| it.ln()).sum::<f64>() / count;
+    let squares: f64 = ratios.iter().map(|it| (it.ln() - mean).powi(2)).sum();
+    let error = (squares / (count - 1.0) / count).sqrt();
+    (1 < ratios.len()).then(|| (mean.exp(), mean.exp() * error))
+}
+
 fn median_of_sorted(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len() % 2 == 1 {
@@ -31,6 +42,13 @@ fn median_of_sorted(sorted: &[f64]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ratio_and_its_inverse_cancel() {
+        assert_eq!((geometric_mean(&[]), geometric_mean(&[2.0])), (None, None));
+        let (mean, error) = geometric_mean(&[0.5, 2.0]).expect("two values");
+        assert!((mean - 1.0).abs() < 1e-12 && (error - 2.0_f64.ln()).abs() < 1e-12);
+    }
 
     #[test]
     fn medians_have_their_range() {

@@ -82,7 +82,7 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
 
 /// A round of a Williams design, in which each follows each other one equally often: a cell leaves
 /// work to the device and the host, and whoever always followed Kafka would pay for it.
-fn order(count: usize, round: u32) -> Vec<usize> {
+pub fn order(count: usize, round: u32) -> Vec<usize> {
     let round = usize::try_from(round).expect("rounds are few");
     let first = |at: usize| if at.is_multiple_of(2) { count - at / 2 } else { at.div_ceil(2) };
     let mut order = Vec::from_iter((0..count).map(|at| (first(at) + round) % count));

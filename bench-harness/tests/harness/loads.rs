@@ -289,6 +289,22 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
 }
 
 #[test]
+fn the_grid_has_every_engine_at_every_point() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["batch_records=30", "partitions=1,5"];
+    let output = command(&out, &["grid", "--quick", "--durability", "device"], &set).output();
+    let output = output.expect("it starts");
+    assert!(output.status.success(), "{}", said(&output));
+    let cases = [("produce", 1, 3), ("produce", 5, 3), ("round-trip", 1, 3), ("fetch", 5, 2)];
+    for (load, partitions, engines) in cases {
+        let point = [("load", Value::from(load)), ("partitions", Value::from(partitions))];
+        let speeds = numbers(&out, "throughput", &point);
+        assert_eq!(speeds.iter().filter(|it| 0.0 < **it).count(), engines, "{point:?}");
+    }
+}
+
+#[test]
 fn scale_offers_every_case_the_same_load() {
     let folder = folder();
     let out = folder.path().join("out");

@@ -102,6 +102,26 @@ fn every_point_of_the_grid_is_held_against_plain_files() {
 }
 
 #[test]
+fn engines_in_turns_are_judged_for_each_number_of_partitions() {
+    let mut all = Vec::new();
+    for (partitions, ours) in [(1, 200), (64, 50)] {
+        for (engine, value) in [("uring", ours), ("plain-file", 20), ("plain-pool", 100)] {
+            for (figure, value) in [("throughput", value), ("server_cpu_per_gb", 1000 / value)] {
+                all.extend((0..5).map(|round| {
+                    json!({"experiment": "grid", "engine": engine, "tier": "device",
+                        "round": round, "file_system": "xfs", "figure": figure,
+                        "parameters": {"load": "produce", "batch_records": 50,
+                            "partitions": partitions},
+                        "unit": "bytes/s", "better": "higher", "value": value})
+                }));
+            }
+        }
+    }
+    let one = "50 records a batch, 1 partition | **2×** ▲ (2..2) | 2.00 ± 0.00 | 0.50 ± 0.00 |";
+    check(&all, &["below 0.97 in 1 of 2 cells", one, "64 partitions | **0.5×** ▼"]);
+}
+
+#[test]
 fn what_was_not_measured_is_not_judged() {
     check(&[], &["There is no verdict"]);
     let mut all = figures("xfs", 5, 2.0);

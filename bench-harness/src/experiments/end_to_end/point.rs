@@ -10,6 +10,7 @@ use crate::experiments::Failure;
 use crate::experiments::load::served::{Observed, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Reach, Tally};
 use crate::experiments::measure::f64_of;
+use crate::experiments::warm::Warm;
 use crate::record::{Recorder, unit};
 use crate::run::Context;
 use crate::run::terminal::Task;
@@ -209,6 +210,20 @@ impl Steps<'_> {
         if self.sweep.kind == Kind::Fetch { Ok(()) } else { delete(self.server, topic) }
     }
 
+    fn bytes_expected(&self, plan: &Plan) -> u64 {
+        /// More than one shard writes.
+        const BYTES_PER_MS_MAX: u64 = 1_500_000;
+        let length = plan.warm_up + plan.counted;
+        let batch = programme::batch_bytes(&self.sweep.shape, &self.context.parameters);
+        match plan.pace {
+            Pace::Rate(rate) => programme::scheduled(rate, length) * batch,
+            Pace::Closed { requests_max } => {
+                let ms = u64::try_from(length.as_millis()).expect("bounded by the table");
+                (ms * BYTES_PER_MS_MAX).min(requests_max * batch)
+            }
+        }
+    }
+
     fn observed(
         &mut self,
         plan: Plan,
@@ -220,11 +235,15 @@ impl Steps<'_> {
         let every = (plan.warm_up + plan.counted) / LOOKS;
         let every = every.clamp(Duration::from_millis(20), Duration::from_secs(1));
         let event = format!("{} {label}", programme::name(self.sweep.kind));
+        let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(self.bytes_expected(&plan)));
         let begun = recorder.elapsed();
         recorder.event_at("load", begun, &event);
         recorder.flush();
         let mut before: Option<Usage> = None;
-        let mut each = |elapsed: Duration, _: &mut Tally, samples: &[Usage]| {
+        let mut each = |elapsed: Duration, tally: &mut Tally, samples: &[Usage]| {
+            if let Some(warm) = &warm {
+                warm.used(tally.bytes_ever());
+            }
             for usage in samples {
                 record::sample(recorder, begun + elapsed, (before, usage));
                 before = Some(*usage);

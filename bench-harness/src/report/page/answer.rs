@@ -1,5 +1,7 @@
 //! What one run says to a question. Ratios are taken within a round, where engines took turns.
 
+use std::collections::BTreeSet;
+
 use super::questions::Question;
 use crate::record::Figure;
 use crate::report::chart::{Scale, digits, unique};
@@ -90,6 +92,18 @@ impl<'a> Answer<'a> {
         Answer { figures, file_systems, point, ..*self }
     }
 
+    /// One answer for each value that a numeric parameter has, rising.
+    pub fn by(&self, parameter: &str) -> Vec<(u64, Answer<'a>)> {
+        let of = |figure: &Figure| figure.parameters.get(parameter)?.as_u64();
+        let values = BTreeSet::from_iter(self.figures.iter().filter_map(|it| of(it)));
+        let part = |value| {
+            let mut part = self.at(self.point);
+            part.figures.retain(|it| of(it) == Some(value));
+            (value, part)
+        };
+        values.into_iter().map(part).collect()
+    }
+
     /// Chosen for each file system: the best one on one may be far behind on the next.
     fn rival_on(&self, file_system: &str) -> Option<&'static str> {
         let merits = self.question.rivals.iter().filter_map(|rival| {
@@ -148,9 +162,14 @@ impl<'a> Answer<'a> {
         self.values(self.question.ours, file_system).into_iter().filter_map(ratio).collect()
     }
 
+    /// The same for all file systems.
+    pub fn all_ratios(&self) -> Vec<f64> {
+        self.file_systems.iter().flat_map(|it| self.ratios(it)).collect()
+    }
+
     /// Of the ratios of all file systems.
     pub fn ratio(&self) -> Option<Spread> {
-        spread(&self.file_systems.iter().flat_map(|it| self.ratios(it)).collect::<Vec<_>>())
+        spread(&self.all_ratios())
     }
 
     pub fn verdict_on(&self, file_system: &str) -> Option<Verdict> {

@@ -170,6 +170,28 @@ pub const GRID: &[Question] = &[
     Question { only: FETCH_WIDTHS, sweep: WIDTHS, ..CACHED_FETCH },
 ];
 
+const IN_TURNS: Question = Question {
+    experiment: "grid",
+    figure: "throughput",
+    only: &[("load", "produce")],
+    sweep: SIZES,
+    ..DURABLE
+};
+const TRIPS_IN_TURNS: Question =
+    Question { work: "Durable round trips", only: &[("load", "round-trip")], ..IN_TURNS };
+const FETCH_IN_TURNS: Question =
+    Question { work: FETCH.work, only: &[("load", "fetch")], ..IN_TURNS };
+
+/// The same, once for each number of partitions.
+pub const GRID_IN_TURNS: &[Question] = &[
+    IN_TURNS,
+    TRIPS_IN_TURNS,
+    FETCH_IN_TURNS,
+    Question { work: CACHED.work, tier: CACHED.tier, ..IN_TURNS },
+    Question { work: "Page-cache round trips", tier: CACHED.tier, ..TRIPS_IN_TURNS },
+    Question { work: CACHED_FETCH.work, tier: CACHED.tier, ..FETCH_IN_TURNS },
+];
+
 impl Question {
     const fn drawn(self, picture: &'static str) -> Question {
         Question { picture, ..self }
@@ -179,7 +201,7 @@ impl Question {
         Question { measure, figure, sweep: AT_RATES, ..self }
     }
 
-    const fn cost(self, figure: &'static str) -> Question {
+    pub const fn cost(self, figure: &'static str) -> Question {
         Question { measure: Measure::Cpu, figure, ..self }
     }
 

@@ -4,19 +4,51 @@
 //! times what a copy to it costs, whoever makes it. So as much as the run will write is touched
 //! before, and given back just ahead of the files.
 
+use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::experiments::measure;
+use memmap2::{Advice, MmapMut};
 
-const PIECE_BYTES: u32 = 1 << 20;
+use crate::experiments::measure::{self, usize_of};
+
+/// Huge pages are touched and given back in a fraction of the time.
+const PIECE_BYTES: u64 = 8 << 20;
+const PAGE_BYTES: usize = 4096;
 /// Free memory that the files find ahead of them.
 const AHEAD_BYTES: u64 = 256 << 20;
-/// Never touches more than this: machines are small.
+/// Never touches more than this, or than a quarter of the memory.
 const BYTES_MAX: u64 = 4 << 30;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// For work that is over before the host takes the memory back.
+pub fn touch_and_free(bytes: u64) {
+    drop(touched(bytes.min(bytes_max())));
+}
+
+fn bytes_max() -> u64 {
+    let number = |path: &str| {
+        let text = fs::read_to_string(path).ok()?;
+        text.split_whitespace().find_map(|it| it.parse::<u64>().ok())
+    };
+    let machine = number("/proc/meminfo").map(|kib| kib << 10);
+    let container = number("/sys/fs/cgroup/memory.max");
+    [machine, container].into_iter().flatten().map(|it| it / 4).fold(BYTES_MAX, u64::min)
+}
+
+/// As much of it as can be had.
+fn touched(bytes: u64) -> Vec<MmapMut> {
+    let piece = |_| {
+        let mut piece = MmapMut::map_anon(usize_of(PIECE_BYTES)).ok()?;
+        // Without huge pages it only takes longer.
+        let _ = piece.advise(Advice::HugePage);
+        piece.iter_mut().step_by(PAGE_BYTES).for_each(|it| *it = 1);
+        Some(piece)
+    };
+    (0..bytes.div_ceil(PIECE_BYTES)).map_while(piece).collect()
+}
 
 struct Shared {
     used: AtomicU64,
@@ -33,10 +65,8 @@ pub struct Warm {
 impl Warm {
     /// Touches memory for `bytes` of files.
     pub fn touch(bytes: u64) -> Warm {
-        let total = (bytes + AHEAD_BYTES).min(BYTES_MAX);
-        let piece = usize::try_from(PIECE_BYTES).expect("usize is 64 bits");
-        let count = total / u64::from(PIECE_BYTES);
-        let mut pieces: Vec<Vec<u8>> = (0..count).map(|_| vec![1; piece]).collect();
+        let total = (bytes + AHEAD_BYTES).min(bytes_max());
+        let mut pieces = touched(total);
         let shared = Shared {
             used: AtomicU64::new(0),
             is_over: AtomicBool::new(false),
@@ -47,8 +77,7 @@ impl Warm {
         let thread = thread::spawn(move || {
             while !its.is_over.load(Ordering::Relaxed) {
                 let used = its.used.load(Ordering::Relaxed) + AHEAD_BYTES;
-                let left = total.saturating_sub(used) / u64::from(PIECE_BYTES);
-                pieces.truncate(usize::try_from(left).expect("usize is 64 bits"));
+                pieces.truncate(usize_of(total.saturating_sub(used) / PIECE_BYTES));
                 *its.cpu.lock().expect("nobody panics with it") = measure::thread_cpu();
                 thread::sleep(LOOK_EVERY);
             }

@@ -1,0 +1,300 @@
+//! Is the ring engine the slower one anywhere: at any batch size, partition count, tier or file
+//! system?
+//!
+//! The speed of a shared machine drifts by a third within seconds, which hides a difference of 3 %
+//! between engines that have a cell each. So here all engines' servers run in one cell and take
+//! turns, a tenth of a second each. Those whose turn it is not are stopped (`SIGSTOP`), so work
+//! that a server puts off is done in its own time.
+//!
+//! `load` is `produce` or `fetch`, both flat out and one batch a request, or `round-trip`: produce
+//! with one request under way, to the first of `partitions` only.
+//!
+//! # Figures
+//!
+//! For each engine, `load`, `batch_records` and `partitions`:
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `throughput` | bytes/s of records, until a turn's last answer; geometric mean of the turns |
+//! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes of all turns |
+//! | `generator_busy` | share of its core that the load generator needed, in the mean |
+
+use std::time::Duration;
+
+use uringlog::client::Acks;
+
+use super::load::drive::drive;
+use super::load::{Kind, Measured, Pace, Plan, Reach};
+use super::measure::{f64_of, u64_of, usize_of};
+use super::{Failure, warm};
+use crate::engines::server::{Server, block_on};
+use crate::engines::{EngineName, Tier, batches};
+use crate::parameters::{Parameter, Scaled, number, numbers, scaled};
+use crate::record::picture::{self, names};
+use crate::record::{Picture, Recorder, Table, unit};
+use crate::registry::Experiment;
+use crate::run::{Context, cells};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "grid",
+    question: "Is the ring engine slower than plain files at any batch size or partition count?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: Tier::ALL,
+    file_systems: true,
+    seconds: Scaled { quick: 2, normal: 50, full: 400 },
+    run,
+};
+
+const PARAMETERS: &[Parameter] = &[
+    numbers("batch_records", sweep(&[1, 20], &[1, 50, 1000]), (1, 1000), "", "of 1,000 bytes each"),
+    numbers("partitions", sweep(&[2], &[1, 64]), (1, 1000), "", "of the topic"),
+    number("turns", scaled(2, 10, 40), (1, 1000), "", "of each engine at each point"),
+    number("turn_ms", scaled(10, 80, 200), (10, 1000), "ms", "for which requests are sent"),
+];
+
+const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static [u64]> {
+    Scaled { quick, normal, full: normal }
+}
+
+const RECORD_BYTES: u64 = 1000;
+const CONNECTIONS: i32 = 4;
+/// Of a connection. More would only lengthen the wait for a turn's last answers.
+const IN_FLIGHT_BYTES: u64 = 2 << 20;
+const IN_FLIGHT_MAX: u64 = 64;
+/// Of what fetches read from, at least.
+const FETCH_DATA_BYTES: u64 = 16 << 20;
+/// What is written beforehand takes as long as it takes.
+const FILL_MAX: Duration = Duration::from_secs(3600);
+/// Deleted topics go at once, so that no point's data weighs on the next one.
+const SETTINGS: &[(&str, &str)] = &[("log.segment.delete.delay.ms", "0")];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Produce,
+    RoundTrip,
+    Fetch,
+}
+
+impl Load {
+    fn name(self) -> &'static str {
+        match self {
+            Load::Produce => "produce",
+            Load::RoundTrip => "round-trip",
+            Load::Fetch => "fetch",
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Point {
+    load: Load,
+    batch_records: u64,
+    partitions: u64,
+}
+
+/// An engine's server, paused between its turns.
+struct Contender {
+    engine: EngineName,
+    server: Server,
+}
+
+/// What an engine's turns at a point add up to.
+#[derive(Clone, Default)]
+struct Turns {
+    bytes_per_second: Vec<f64>,
+    bytes: u64,
+    cpu: Duration,
+    generator_busy: f64,
+}
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    let mut contenders = start(context)?;
+    let points = points(context);
+    let progress = context.progress(u64_of(points.len()), "points of the grid");
+    let columns = ["load", "records a batch", "partitions", "engine", "MB/s", "CPU s/GB"];
+    let mut table = Table::new("the engines in turns", &columns);
+    for point in points {
+        recorder.vary("load", point.load.name());
+        recorder.vary("batch_records", point.batch_records);
+        recorder.vary("partitions", point.partitions);
+        // The pool only syncs, so elsewhere it is the plain-file engine once more.
+        let has_syncs = point.load != Load::Fetch && context.tier() == Some(Tier::Device);
+        let takes_part = |it: &&mut Contender| has_syncs || it.engine != EngineName::PlainPool;
+        let mut present = Vec::from_iter(contenders.iter_mut().filter(takes_part));
+        let measured = measure(context, &mut present, point)?;
+        for (contender, turns) in present.iter().zip(measured) {
+            record(recorder, &mut table, (point, contender.engine), &turns);
+        }
+        recorder.flush();
+        progress.advance(1);
+    }
+    recorder.table(table);
+    declare_pictures(context, recorder);
+    contenders.into_iter().try_for_each(|it| it.server.kill())
+}
+
+fn start(context: &Context) -> Result<Vec<Contender>, Failure> {
+    let engines = [EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool];
+    let start = |number: usize| {
+        let engine = engines[number];
+        let server = Server::start_as(context, engine, SETTINGS)?;
+        server.pause()?;
+        Ok(Contender { engine, server })
+    };
+    // Who starts first gets the first blocks of the device for its journal.
+    cells::order(engines.len(), context.round).into_iter().map(start).collect()
+}
+
+fn points(context: &Context) -> Vec<Point> {
+    let mut points = Vec::new();
+    for load in [Load::Produce, Load::RoundTrip, Load::Fetch] {
+        let mut widths = context.parameters.numbers("partitions");
+        if load == Load::RoundTrip {
+            widths.truncate(1);
+        }
+        for partitions in widths {
+            let sizes = context.parameters.numbers("batch_records").into_iter();
+            points.extend(sizes.map(|batch_records| Point { load, batch_records, partitions }));
+        }
+    }
+    points
+}
+
+fn measure(
+    context: &Context,
+    contenders: &mut [&mut Contender],
+    point: Point,
+) -> Result<Vec<Turns>, Failure> {
+    let plan = plan(context, point);
+    let mut turn_bytes = 0;
+    for Contender { server, .. } in contenders.iter().map(|it| &**it) {
+        if point.load == Load::Fetch {
+            turn(context, server, fill(&plan, point))?;
+        }
+        // This one doesn't count: it meets new partitions, and buffers of another size.
+        turn_bytes = turn(context, server, plan.clone())?.tally.bytes_ever().max(turn_bytes);
+    }
+    let mut all = vec![Turns::default(); contenders.len()];
+    for number in (context.round..).take(context.parameters.length("turns")) {
+        for at in cells::order(contenders.len(), number) {
+            let (server, turns) = (&contenders[at].server, &mut all[at]);
+            if point.load != Load::Fetch {
+                warm::touch_and_free(2 * turn_bytes);
+            }
+            let cpu = server.cpu();
+            let measured = turn(context, server, plan.clone())?;
+            let bytes = measured.tally.bytes_ever();
+            turns.cpu += server.cpu().saturating_sub(cpu);
+            turns.bytes += bytes;
+            turns.bytes_per_second.push(f64_of(bytes) / measured.after.as_secs_f64());
+            turns.generator_busy += measured.busy();
+        }
+    }
+    for Contender { server, .. } in contenders.iter().map(|it| &**it) {
+        server.resume()?;
+        block_on(async { Ok(server.client().await?.delete_topic(&plan.topic).await?) })?;
+        await_removal(context, server, &plan.topic)?;
+        server.pause()?;
+    }
+    Ok(all)
+}
+
+fn turn(context: &Context, server: &Server, plan: Plan) -> Result<Measured, Failure> {
+    context.check()?;
+    server.resume()?;
+    let plan = Plan { bootstrap: server.address.clone(), ..plan };
+    let mut measured = block_on(drive(plan, &mut |_, _| context.check()))?;
+    server.pause()?;
+    measured.broken_off.take().map_or(Ok(()), Err)?;
+    if let Some(error) = measured.tally.first_error() {
+        return Err(Failure::Wrong(format!("a request failed: {error}")));
+    }
+    match measured.tally.open() {
+        0 => Ok(measured),
+        open => Err(Failure::Wrong(format!("{open} requests were not answered"))),
+    }
+}
+
+/// Otherwise the files would go in the turns of the next point.
+fn await_removal(context: &Context, server: &Server, topic: &str) -> Result<(), Failure> {
+    const LOOK_EVERY: Duration = Duration::from_millis(5);
+    const LOOKS_MAX: u32 = 12_000;
+    for _ in 0..LOOKS_MAX {
+        context.check()?;
+        if !server.has_folders_of(topic)? {
+            return Ok(());
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Err(Failure::Wrong(format!("the files of {topic} are there a minute after its deletion")))
+}
+
+/// Without a server's address.
+fn plan(context: &Context, point: Point) -> Plan {
+    let batch = batches::length(point.batch_records, RECORD_BYTES);
+    let in_flight = (IN_FLIGHT_BYTES / batch).clamp(1, IN_FLIGHT_MAX);
+    let is_alone = point.load == Load::RoundTrip;
+    Plan {
+        kind: if point.load == Load::Fetch { Kind::Fetch } else { Kind::Produce },
+        bootstrap: String::new(),
+        topic: format!("{}-{}-{}", point.load.name(), point.batch_records, point.partitions),
+        topic_settings: Vec::new(),
+        partitions: i32::try_from(point.partitions).expect("bounded by the table"),
+        pace: Pace::Closed { requests_max: u64::MAX },
+        connections: if is_alone { 1 } else { CONNECTIONS },
+        reach: Reach::ItsShare,
+        in_flight: if is_alone { 1 } else { usize_of(in_flight) },
+        batch_records: usize_of(point.batch_records),
+        record_bytes: usize_of(RECORD_BYTES),
+        acks: Acks::All,
+        fetch_bytes: i32::try_from(batch).expect("bounded by the table"),
+        warm_up: Duration::ZERO,
+        counted: Duration::from_millis(context.parameters.number("turn_ms")),
+    }
+}
+
+/// Leaves no partition empty, where a fetch would wait.
+fn fill(plan: &Plan, point: Point) -> Plan {
+    let batches = FETCH_DATA_BYTES / batches::length(point.batch_records, RECORD_BYTES);
+    let whole_turns = point.partitions.next_multiple_of(CONNECTIONS.unsigned_abs().into());
+    let pace = Pace::Closed { requests_max: batches.max(whole_turns) };
+    Plan { kind: Kind::Produce, pace, counted: FILL_MAX, ..plan.clone() }
+}
+
+fn record(
+    recorder: &mut Recorder,
+    table: &mut Table,
+    (point, engine): (Point, EngineName),
+    turns: &Turns,
+) {
+    let count = f64_of(u64_of(turns.bytes_per_second.len()));
+    let throughput = (turns.bytes_per_second.iter().map(|it| it.ln()).sum::<f64>() / count).exp();
+    let cpu = turns.cpu.as_secs_f64() / (f64_of(turns.bytes.max(1)) / 1e9);
+    recorder.as_engine(engine.name());
+    recorder.figure("throughput", throughput, unit::BYTES_PER_SECOND);
+    recorder.figure("server_cpu_per_gb", cpu, unit::CPU_SECONDS_PER_GB);
+    recorder.figure("generator_busy", turns.generator_busy / count, unit::RATIO);
+    table.row(vec![
+        point.load.name().to_owned(),
+        point.batch_records.to_string(),
+        point.partitions.to_string(),
+        engine.to_string(),
+        format!("{:.0}", throughput / 1e6),
+        format!("{cpu:.2}"),
+    ]);
+}
+
+fn declare_pictures(context: &Context, recorder: &mut Recorder) {
+    let see = "Where a line of plain files lies above that of the ring engine, the ring loses.";
+    for partitions in context.parameters.numbers("partitions") {
+        for load in [Load::Produce.name(), Load::Fetch.name()] {
+            let against = "batch_records".to_owned();
+            let draw = picture::Kind::Scaling { figures: names(&["throughput"]), against };
+            let title = format!("Throughput of {load} by batch size, partitions: {partitions}");
+            let picture = Picture::new(&format!("{load}-{partitions}"), &title, see, draw);
+            recorder.picture(picture.only("load", load).only("partitions", partitions));
+        }
+    }
+}

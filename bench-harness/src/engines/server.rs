@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::thread::{CpuSet, sched_setaffinity};
 use uringlog::client::{Client, ClientOptions};
 
 use super::{EngineName, Tier};
@@ -82,12 +83,8 @@ impl Server {
     ///
     /// # Errors
     /// As [`Server::start`].
-    pub fn start_as(
-        context: &Context,
-        engine: EngineName,
-        settings: &[(&str, &str)],
-    ) -> Result<Server, Failure> {
-        Server::launch(context, engine, (engine.name(), ANY_PORT), settings)
+    pub fn start_as(context: &Context, engine: EngineName) -> Result<Server, Failure> {
+        Server::launch(context, engine, (engine.name(), ANY_PORT), &[])
     }
 
     fn launch(
@@ -136,22 +133,26 @@ impl Server {
         cpu_of(&text).unwrap_or_default()
     }
 
-    /// Whether the files of a topic are there, deleted or not.
+    /// uringlog gives its sync threads the cores of its main thread; its shards stay put.
     ///
     /// # Errors
-    /// When its directory can't be read.
-    pub fn has_folders_of(&self, topic: &str) -> Result<bool, Failure> {
-        let entries = fs::read_dir(&self.data).doing_to("read", &self.data)?;
-        let prefix = format!("{topic}-");
-        Ok(entries.flatten().any(|it| it.file_name().to_string_lossy().starts_with(&prefix)))
+    /// When its process is gone.
+    pub fn allow_new_threads_on(&self, cores: &[usize]) -> Result<(), Failure> {
+        let mut set = CpuSet::new();
+        cores.iter().for_each(|it| set.set(*it));
+        sched_setaffinity(Some(self.pid()), &set).doing("give the server its cores")
     }
 
-    /// It does nothing until [`Server::resume`].
+    /// uringlog does nothing until [`Server::resume`]. System calls under way, such as a sync, are
+    /// waited for.
     ///
     /// # Errors
     /// When its process is gone.
     pub fn pause(&self) -> Result<(), Failure> {
-        kill_process(self.pid(), Signal::STOP).doing("pause the server")
+        kill_process(self.pid(), Signal::STOP).doing("pause the server")?;
+        let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let wait = || waitid(WaitId::Pid(self.pid()), until).map(drop);
+        rustix::io::retry_on_intr(wait).doing("wait for the server to pause")
     }
 
     /// It goes on after [`Server::pause`].

@@ -2,9 +2,12 @@
 //! system?
 //!
 //! The speed of a shared machine drifts by a third within seconds, which hides a difference of 3 %
-//! between engines that have a cell each. So here all engines' servers run in one cell and take
-//! turns, a tenth of a second each. Those whose turn it is not are stopped (`SIGSTOP`), so work
-//! that a server puts off is done in its own time.
+//! between engines that have a cell each. So here all engines' servers run at once and take turns,
+//! a tenth of a second each. Those whose turn it is not are stopped (`SIGSTOP`), so work that a
+//! server puts off is done in its own time. Every point has new servers.
+//!
+//! Every server's shard runs on the first core, and the load generator on the last one. Left alone,
+//! each server would claim another core, and cores differ: one takes the device's interrupts.
 //!
 //! `load` is `produce` or `fetch`, both flat out and one batch a request, or `round-trip`: produce
 //! with one request under way, to the first of `partitions` only.
@@ -19,17 +22,19 @@
 //! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes of all turns |
 //! | `generator_busy` | share of its core that the load generator needed, in the mean |
 
+use std::fs;
 use std::time::Duration;
 
 use uringlog::client::Acks;
+use uringlog::ring::affinity::allowed_cores;
 
 use super::load::drive::drive;
 use super::load::{Kind, Measured, Pace, Plan, Reach};
-use super::measure::{f64_of, u64_of, usize_of};
-use super::{Failure, warm};
+use super::measure::{f64_of, pin, u64_of, usize_of};
+use super::{DoingTo, Failure, warm};
 use crate::engines::server::{Server, block_on};
 use crate::engines::{EngineName, Tier, batches};
-use crate::parameters::{Parameter, Scaled, number, numbers, scaled};
+use crate::parameters::{self, Parameter, Scaled, number, numbers, scaled};
 use crate::record::picture::{self, names};
 use crate::record::{Picture, Recorder, Table, unit};
 use crate::registry::Experiment;
@@ -48,6 +53,15 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
+    Parameter {
+        name: "loads",
+        kind: parameters::Kind::Choice {
+            default: "all",
+            of: &["all", "produce", "round-trip", "fetch"],
+        },
+        unit: "",
+        help: "which of them",
+    },
     numbers("batch_records", sweep(&[1, 20], &[1, 50, 1000]), (1, 1000), "", "of 1,000 bytes each"),
     numbers("partitions", sweep(&[2], &[1, 64]), (1, 1000), "", "of the topic"),
     number("turns", scaled(2, 10, 40), (1, 1000), "", "of each engine at each point"),
@@ -67,8 +81,6 @@ const IN_FLIGHT_MAX: u64 = 64;
 const FETCH_DATA_BYTES: u64 = 16 << 20;
 /// What is written beforehand takes as long as it takes.
 const FILL_MAX: Duration = Duration::from_secs(3600);
-/// Deleted topics go at once, so that no point's data weighs on the next one.
-const SETTINGS: &[(&str, &str)] = &[("log.segment.delete.delay.ms", "0")];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
@@ -110,37 +122,44 @@ struct Turns {
 }
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let mut contenders = start(context)?;
-    let points = points(context);
+    warm::keep_heap();
+    let (cores, points) = (allowed_cores(), points(context));
     let progress = context.progress(u64_of(points.len()), "points of the grid");
     let columns = ["load", "records a batch", "partitions", "engine", "MB/s", "CPU s/GB"];
     let mut table = Table::new("the engines in turns", &columns);
+    declare_pictures(context, recorder);
     for point in points {
         recorder.vary("load", point.load.name());
         recorder.vary("batch_records", point.batch_records);
         recorder.vary("partitions", point.partitions);
-        // The pool only syncs, so elsewhere it is the plain-file engine once more.
-        let has_syncs = point.load != Load::Fetch && context.tier() == Some(Tier::Device);
-        let takes_part = |it: &&mut Contender| has_syncs || it.engine != EngineName::PlainPool;
-        let mut present = Vec::from_iter(contenders.iter_mut().filter(takes_part));
-        let measured = measure(context, &mut present, point)?;
-        for (contender, turns) in present.iter().zip(measured) {
-            record(recorder, &mut table, (point, contender.engine), &turns);
+        let contenders = start(context, point, &cores)?;
+        pin(cores[cores.len() - 1])?;
+        let measured = measure(context, &contenders, point)?;
+        for (Contender { engine, server }, turns) in contenders.into_iter().zip(measured) {
+            record(recorder, &mut table, (point, engine), &turns);
+            let data = server.data.clone();
+            server.kill()?;
+            fs::remove_dir_all(&data).doing_to("remove", &data)?;
         }
         recorder.flush();
         progress.advance(1);
     }
     recorder.table(table);
-    declare_pictures(context, recorder);
-    contenders.into_iter().try_for_each(|it| it.server.kill())
+    Ok(())
 }
 
-fn start(context: &Context) -> Result<Vec<Contender>, Failure> {
-    let engines = [EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool];
+fn start(context: &Context, point: Point, cores: &[usize]) -> Result<Vec<Contender>, Failure> {
+    pin(cores[0])?;
+    let mut engines = EngineName::OURS.to_vec();
+    // The pool only syncs, so elsewhere it is the plain-file engine once more.
+    if point.load != Load::Fetch && context.tier() == Some(Tier::Device) {
+        engines.push(EngineName::PlainPool);
+    }
     let start = |number: usize| {
         let engine = engines[number];
-        let server = Server::start_as(context, engine, SETTINGS)?;
+        let server = Server::start_as(context, engine)?;
         server.pause()?;
+        server.allow_new_threads_on(cores)?;
         Ok(Contender { engine, server })
     };
     // Who starts first gets the first blocks of the device for its journal.
@@ -149,7 +168,9 @@ fn start(context: &Context) -> Result<Vec<Contender>, Failure> {
 
 fn points(context: &Context) -> Vec<Point> {
     let mut points = Vec::new();
-    for load in [Load::Produce, Load::RoundTrip, Load::Fetch] {
+    let chosen = context.parameters.choice("loads");
+    let loads = [Load::Produce, Load::RoundTrip, Load::Fetch].into_iter();
+    for load in loads.filter(|it| chosen == "all" || chosen == it.name()) {
         let mut widths = context.parameters.numbers("partitions");
         if load == Load::RoundTrip {
             widths.truncate(1);
@@ -164,12 +185,12 @@ fn points(context: &Context) -> Vec<Point> {
 
 fn measure(
     context: &Context,
-    contenders: &mut [&mut Contender],
+    contenders: &[Contender],
     point: Point,
 ) -> Result<Vec<Turns>, Failure> {
     let plan = plan(context, point);
     let mut turn_bytes = 0;
-    for Contender { server, .. } in contenders.iter().map(|it| &**it) {
+    for Contender { server, .. } in contenders {
         if point.load == Load::Fetch {
             turn(context, server, fill(&plan, point))?;
         }
@@ -192,12 +213,6 @@ fn measure(
             turns.generator_busy += measured.busy();
         }
     }
-    for Contender { server, .. } in contenders.iter().map(|it| &**it) {
-        server.resume()?;
-        block_on(async { Ok(server.client().await?.delete_topic(&plan.topic).await?) })?;
-        await_removal(context, server, &plan.topic)?;
-        server.pause()?;
-    }
     Ok(all)
 }
 
@@ -217,20 +232,6 @@ fn turn(context: &Context, server: &Server, plan: Plan) -> Result<Measured, Fail
     }
 }
 
-/// Otherwise the files would go in the turns of the next point.
-fn await_removal(context: &Context, server: &Server, topic: &str) -> Result<(), Failure> {
-    const LOOK_EVERY: Duration = Duration::from_millis(5);
-    const LOOKS_MAX: u32 = 12_000;
-    for _ in 0..LOOKS_MAX {
-        context.check()?;
-        if !server.has_folders_of(topic)? {
-            return Ok(());
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-    Err(Failure::Wrong(format!("the files of {topic} are there a minute after its deletion")))
-}
-
 /// Without a server's address.
 fn plan(context: &Context, point: Point) -> Plan {
     let batch = batches::length(point.batch_records, RECORD_BYTES);
@@ -239,7 +240,7 @@ fn plan(context: &Context, point: Point) -> Plan {
     Plan {
         kind: if point.load == Load::Fetch { Kind::Fetch } else { Kind::Produce },
         bootstrap: String::new(),
-        topic: format!("{}-{}-{}", point.load.name(), point.batch_records, point.partitions),
+        topic: "load".to_owned(),
         topic_settings: Vec::new(),
         partitions: i32::try_from(point.partitions).expect("bounded by the table"),
         pace: Pace::Closed { requests_max: u64::MAX },

@@ -1,4 +1,4 @@
-//! Memory that a run's files may take.
+//! Memory that a run's files and buffers may take.
 //!
 //! A virtual machine's host takes freed memory back, and the first touch of such a page costs ten
 //! times what a copy to it costs, whoever makes it. So as much as the run will write is touched
@@ -26,6 +26,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// For work that is over before the host takes the memory back.
 pub fn touch_and_free(bytes: u64) {
     drop(touched(bytes.min(bytes_max())));
+}
+
+/// Keeps glibc from giving the buffers of large answers back to the kernel after each burst, which
+/// would be half of a consumer's time: it raises its thresholds to the largest block yet freed.
+pub fn keep_heap() {
+    const BLOCK_BYTES: usize = 31 << 20;
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
 }
 
 fn bytes_max() -> u64 {

@@ -20,6 +20,7 @@ use crate::engines::batches;
 use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::measure::{f64_of, usize_of};
+use crate::experiments::warm::Warm;
 use crate::experiments::{DoingTo, Failure, page_cache};
 use crate::record::{Latency, Recorder, Table, unit};
 use crate::run::Context;
@@ -83,7 +84,7 @@ fn starts(
         }
         let (address, data) = (server.address.clone(), server.data.clone());
         if is_killed {
-            acknowledged += load(context, &server, (partitions, more), 0)?.total().len();
+            acknowledged += load(context, &server, (partitions, more), (0, None))?.total().len();
             more = bytes / FURTHER_SHARE;
             server.kill()?;
         } else {
@@ -121,9 +122,15 @@ fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result
     for (case, settings) in cases {
         recorder.vary("case", case);
         let server = fresh(context, size.0, settings)?;
-        load(context, &server, (size.0, context.parameters.number("syncs_warm_up_bytes")), 0)?;
+        load(
+            context,
+            &server,
+            (size.0, context.parameters.number("syncs_warm_up_bytes")),
+            (0, None),
+        )?;
+        let warm = Warm::touch(size.1);
         let (began, offered) = (Instant::now(), context.parameters.number("syncs_rate"));
-        recorder.latency("load", &load(context, &server, size, offered)?);
+        recorder.latency("load", &load(context, &server, size, (offered, Some(&warm)))?);
         let rate = f64_of(size.1) / began.elapsed().as_secs_f64();
         recorder.figure("load_rate", rate, unit::BYTES_PER_SECOND);
         discard(context, server)?;
@@ -155,7 +162,7 @@ fn load(
     context: &Context,
     server: &Server,
     (partitions, bytes): (u32, u64),
-    rate: u64,
+    (rate, warm): (u64, Option<&Warm>),
 ) -> Result<Latency, Failure> {
     let length = context.parameters.number("cost_batch_bytes");
     let left = Rc::new(Cell::new(bytes.div_ceil(length)));
@@ -190,6 +197,7 @@ fn load(
             });
         }
         loop {
+            warm.inspect(|it| it.used((all - left.get()) * length));
             match tokio::time::timeout(Duration::from_millis(100), producers.join_next()).await {
                 Ok(Some(ended)) => ended.expect("none panics")?,
                 Ok(None) => return Ok(latency.replace(Latency::new())),

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -12,7 +13,7 @@ use smallvec::SmallVec;
 use crate::net::sendfile;
 use crate::net::transport::Transport;
 use crate::ring::SendError;
-use crate::shard::edge::Socket;
+use crate::shard::edge::{self, Socket};
 use crate::shard::{ReadError, ReadSlice};
 use crate::units::{byte_count, usize_of};
 
@@ -151,7 +152,7 @@ pub async fn send(
                 if slice.is_spliced() && !transport.is_encrypted() {
                     send_gathered(transport, std::mem::take(&mut gathered), true).await?;
                     bytes = 0;
-                    if splice(&transport.socket, &slice, &progress).await? {
+                    if splice(&transport.socket, &mut slice, &progress).await? {
                         progress();
                         continue;
                     }
@@ -181,16 +182,22 @@ pub async fn send(
     Ok(())
 }
 
-/// `false` when the engine can't splice now, and nothing was sent.
+/// `false` when the engine can't splice now; what is left of the slice has to be copied then.
 async fn splice(
     socket: &Socket,
-    slice: &ReadSlice,
+    slice: &mut ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, AnswerError> {
-    match slice.core.send_slice(slice, socket.descriptor()) {
-        Some(sent) => sent.await.expect("the engine answers every splice")?,
-        None if sendfile::send(socket, slice, progress).await? => {}
-        None => return Ok(false),
+    let sent = slice.send_cached(socket.descriptor().as_fd());
+    if sent < slice.length {
+        slice.split_to(sent).count_sent();
+        match slice.core.send_slice(slice, socket.descriptor()) {
+            Some(sent) => sent.await.expect("the engine answers every splice")?,
+            None if sendfile::send(socket, slice, progress).await? => {}
+            None => return Ok(false),
+        }
+    } else if !slice.is_small() {
+        edge::give_way().await;
     }
     slice.core.stats.slices_spliced.add(1);
     slice.count_sent();

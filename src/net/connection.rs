@@ -171,6 +171,7 @@ impl Connection {
 
     fn sent(&self) {
         self.unsent.set(self.unsent.get() - 1);
+        self.transport.nap.answer_left(self.unsent.get());
         self.departed.notify_one();
     }
 
@@ -196,22 +197,6 @@ impl Connection {
 pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
     edge::spawn(answers(server.clone(), connection.clone()));
     edge::spawn(requests(server, connection, head));
-}
-
-/// Only what the client has done wrong is worth a line that everyone sees.
-fn turn_away<S: Service>(server: &Server<S>, connection: &Connection, error: &FrameError) {
-    let peer = connection.info.peer;
-    match error {
-        FrameError::Length { .. }
-        | FrameError::BeforeLogin { .. }
-        | FrameError::Tls
-        | FrameError::NoMemory(_) => {
-            server.service.turned_away(peer, &error.to_string());
-        }
-        FrameError::Cut { .. } | FrameError::Socket(_) => {
-            tracing::info!(target: LOGGER, %peer, %error, "connection closed");
-        }
-    }
 }
 
 async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
@@ -242,7 +227,7 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
             Ok(Some(frame)) => frame,
             Ok(None) => break,
             Err(error) => {
-                turn_away(&server, &connection, &error);
+                server.turn_away(connection.info.peer, &error);
                 server.engine.core.stats.connections_refused.add(1);
                 connection.give_up();
                 break;
@@ -313,6 +298,7 @@ async fn take<S: Service>(
     if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
         return false;
     }
+    connection.transport.nap.request_taken(frame.len());
     let started = Instant::now();
     let reply = server.service.call(frame, &connection.info);
     if pipelined {

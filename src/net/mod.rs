@@ -6,6 +6,7 @@ mod entrance;
 
 mod limits;
 
+mod nap;
 mod transport;
 
 mod accept;

@@ -17,6 +17,7 @@ use crate::net::answer::Reply;
 use crate::net::budget::Budget;
 use crate::net::connection::{self, Connection};
 use crate::net::entrance::Admission;
+use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
@@ -129,6 +130,19 @@ pub async fn serve<S: Service>(
 }
 
 impl<S: Service> Server<S> {
+    /// Only what the client has done wrong is worth a line that everyone sees.
+    pub(super) fn turn_away(&self, peer: SocketAddr, error: &FrameError) {
+        match error {
+            FrameError::Length { .. }
+            | FrameError::BeforeLogin { .. }
+            | FrameError::Tls
+            | FrameError::NoMemory(_) => self.service.turned_away(peer, &error.to_string()),
+            FrameError::Cut { .. } | FrameError::Socket(_) => {
+                tracing::info!(target: LOGGER, %peer, %error, "connection closed");
+            }
+        }
+    }
+
     fn new(
         engine: Engine,
         (shard, dealer): (usize, Dealer),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rustix::net::SendFlags;
 use rustls::ServerConnection;
 
+use crate::net::nap::Nap;
 use crate::shard::edge::Socket;
 
 /// What is received at a time: little for a connection that may be idle, more for one that streams.
@@ -24,6 +25,7 @@ const RECEIVES_NOW_MAX: u32 = 64;
 /// One task receives by it, and one sends.
 pub struct Transport {
     pub socket: Socket,
+    pub nap: Nap,
     is_encrypted: bool,
     /// `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
@@ -42,7 +44,8 @@ pub struct TlsSession {
 
 impl Transport {
     pub fn new(socket: Socket, tls: Option<Box<TlsSession>>) -> Transport {
-        Transport { socket, is_encrypted: tls.is_some(), tls: tls.into(), receives_now: 0.into() }
+        let (nap, is_encrypted) = (Nap::default(), tls.is_some());
+        Transport { socket, nap, is_encrypted, tls: tls.into(), receives_now: 0.into() }
     }
 
     /// If so, nothing may be spliced into the socket.
@@ -115,9 +118,23 @@ impl Transport {
             if let Some(received) = self.socket.receive_now(&mut buffer).transpose() {
                 return (received, buffer);
             }
-            self.socket.receive_more(buffer).await
+            self.receive_more(buffer).await
         };
         self.receives_now.set(RECEIVES_NOW_MAX);
+        received
+    }
+
+    /// Right after the socket was found empty.
+    async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        if self.nap.is_due() {
+            let napped = self.nap.take(&self.socket).await;
+            let received = napped.and_then(|()| self.socket.receive_now(&mut buffer));
+            if let Some(received) = received.transpose() {
+                return (received, buffer);
+            }
+        }
+        let received = self.socket.receive_more(buffer).await;
+        self.nap.woken();
         received
     }
 }

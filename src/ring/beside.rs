@@ -1,12 +1,12 @@
 //! Long syncs and large durable writes, on threads that any core may run.
 //!
 //! Whoever syncs does the writeback, about 0.4 s of CPU for each GB. The ring's workers share the
-//! shard's core, so a shard that is flat out would lose that time. Short syncs stay in the ring.
+//! shard's core, so a shard that is flat out would lose that time. Tiny syncs stay in the ring.
 //!
 //! Where a durable write [needs a flush](super::needs_flush), the kernel leaves that of a ring's
 //! write to a worker on the core of the device's interrupt. While that core is busy, the flush
-//! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring: they
-//! are those of a machine with time to spare, where waking a thread costs more.
+//! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring, where
+//! waking a thread costs more, unless large ones around them show that the machine is busy.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,10 +28,12 @@ use crate::ring::slots::Ticket;
 use crate::ring::writeback::sync_in_pieces;
 use crate::units::u64_of;
 
-/// A sync is long when its file has grown by this much.
+/// A plan that appends this much is written inline, and its sync is for a thread.
 pub(super) const LONG_BYTES: u64 = 256 << 10;
-/// A durable write is large from here on.
-pub(super) const LARGE_BYTES: usize = 32 << 10;
+/// From here on a durable write is for a thread, and so is the background sync of a file's growth.
+const LARGE_BYTES: u64 = 32 << 10;
+/// So many durable writes after a large plan are for threads too. A burst begins with a small one.
+const BUSY_WRITES: u32 = 8;
 const THREADS_MAX: usize = 32;
 
 /// How a step went, and the buffer that was taken out of it.
@@ -49,6 +51,8 @@ pub(super) struct Beside {
     lengths: HashMap<FileId, u64>,
     /// Bytes that the shard has written, for background syncs to keep up with.
     appended: Arc<AtomicU64>,
+    /// Durable writes since the last large plan, the one at hand included.
+    writes_since_large: u32,
     /// Whether large durable writes are for these threads.
     pub(super) takes_writes: bool,
 }
@@ -62,6 +66,7 @@ impl Beside {
             under_way: 0,
             lengths: HashMap::new(),
             appended: Arc::default(),
+            writes_since_large: u32::MAX,
             takes_writes: false,
         })
     }
@@ -70,13 +75,23 @@ impl Beside {
         self.lengths.remove(&file);
     }
 
-    pub(super) fn note_written(&self, plan: &Plan) {
+    pub(super) fn note_written(&mut self, plan: &Plan) {
         let bytes = plan.steps.iter().map(|step| match step {
             Step::Write { parts, .. } => parts_bytes(parts),
             Step::WriteDurable { buffer, .. } => u64_of(buffer.length()),
             _ => 0,
         });
-        self.appended.fetch_add(bytes.sum(), Ordering::Relaxed);
+        let bytes = bytes.sum();
+        self.appended.fetch_add(bytes, Ordering::Relaxed);
+        if LARGE_BYTES <= bytes {
+            self.writes_since_large = 0;
+        } else if plan.steps.iter().any(|it| matches!(it, Step::WriteDurable { .. })) {
+            self.writes_since_large = self.writes_since_large.saturating_add(1);
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.writes_since_large <= BUSY_WRITES
     }
 
     /// The file's descriptor and what it has grown by, if its sync is for a thread. One that an
@@ -89,7 +104,7 @@ impl Beside {
     ) -> Option<(Arc<OwnedFd>, Range<u64>)> {
         let length = u64::try_from(rustix::fs::fstat(descriptor).ok()?.st_size).ok()?;
         let before = self.lengths.get(&file).copied().unwrap_or(0);
-        let is_long = LONG_BYTES <= length.saturating_sub(before);
+        let is_long = LARGE_BYTES <= length.saturating_sub(before);
         let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { is_long };
         is_taken.then(|| (descriptor.clone(), before..length))
     }

@@ -1,7 +1,7 @@
-//! Descriptors that a library lends only as numbers.
+//! What the libraries leave to be done on bare descriptors.
 
 use std::io;
-use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 /// A descriptor of one's own for the same open file.
 ///
@@ -16,4 +16,18 @@ pub(crate) fn duplicate(raw: RawFd) -> io::Result<OwnedFd> {
     // borrowed for the length of one system call only.
     let lent = unsafe { BorrowedFd::borrow_raw(raw) };
     lent.try_clone_to_owned()
+}
+
+/// A socket counts as readable only with so many bytes (`SO_RCVLOWAT`), or at its end.
+///
+/// # Errors
+/// As setsockopt(2).
+pub(crate) fn set_receive_low_water(socket: &OwnedFd, bytes: u16) -> io::Result<()> {
+    let (socket, bytes) = (socket.as_raw_fd(), libc::c_int::from(bytes));
+    let (value, length) = ((&raw const bytes).cast(), libc::c_int::BITS / 8);
+    // SAFETY: the kernel reads one `int`, which outlives the call; the socket is borrowed.
+    match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }

@@ -60,6 +60,8 @@ pub struct RingCounters {
     pub waited: u64,
     /// Plans that were written by system call instead of a chain.
     pub inline_plans: u64,
+    /// Cached ranges that went to their socket by system call, whole or in part.
+    pub inline_sends: u64,
 }
 
 /// A [`Disk`] on one io_uring. It must be used on the thread that made it.
@@ -379,7 +381,7 @@ impl RingDisk {
         let is_unlinked = slot.plan.tag.lane == Lane::Housekeeping || slot.is_written_inline;
         let mut means = Means {
             may_sync_beside: is_unlinked && self.inline.beside.is_some(),
-            may_write_beside: self.inline.takes_durable_writes(),
+            may_write_beside: self.inline.takes_durable_writes() && self.inline.is_busy(),
             scratch,
             files: &mut self.files,
             mode: self.mode,
@@ -442,9 +444,9 @@ impl RingDisk {
 }
 
 impl Disk for RingDisk {
-    fn submit(&mut self, mut plan: Plan) {
+    fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        if self.read_inline(&mut plan) || self.prepare_inline(&plan) {
+        if self.prepare_inline(&plan) {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {
             let index = self.slots.insert(plan);

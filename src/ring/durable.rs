@@ -14,7 +14,6 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::WriteFault;
 use crate::disk::{Aligned, Step};
-use crate::ring::beside::LARGE_BYTES;
 use crate::ring::chain::{ENTRY_BYTES_MAX, Means, done_of, fixed, pin};
 use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
@@ -122,9 +121,8 @@ pub(super) fn push_durable(
     let fixed = fixed(*file, means)?;
     check_alignment(*at).map_err(Detour::Fail)?;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
-    let is_for_thread = means.may_write_beside && LARGE_BYTES <= buffer.length();
     let is_all_of_chain = entries.is_empty() && done == 0 && cut.is_none();
-    if is_for_thread && is_all_of_chain && slot.offered.replace(step) != Some(step) {
+    if means.may_write_beside && is_all_of_chain && slot.offered.replace(step) != Some(step) {
         return Err(Detour::Beside);
     }
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| whole_blocks(bytes));

@@ -23,7 +23,8 @@ use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::beside::{Beside, LONG_BYTES};
 use crate::ring::disk::RingDisk;
-use crate::ring::probe;
+use crate::ring::{cached, probe};
+use crate::units::Position;
 
 /// ext2 to ext4, XFS, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine
 /// or process, as it may on NFS and FUSE.
@@ -67,6 +68,10 @@ pub(super) struct Inline {
     descriptors_max: usize,
     /// Who syncs much of what was written here.
     pub(super) beside: Option<Beside>,
+    /// Whether [cached](super::cached) ranges are sent from here.
+    pub(super) sends_cached: bool,
+    /// Of the ranges of each file; the files of other shards count as one.
+    pub(super) cached_in_a_row: HashMap<Option<FileId>, u32>,
 }
 
 impl Inline {
@@ -78,8 +83,14 @@ impl Inline {
         self.beside.as_ref().is_some_and(|it| it.takes_writes)
     }
 
+    /// Whether the durable write at hand is large, or follows something large.
+    pub(super) fn is_busy(&self) -> bool {
+        self.beside.as_ref().is_some_and(Beside::is_busy)
+    }
+
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
+        self.cached_in_a_row.remove(&Some(file));
         self.beside.iter_mut().for_each(|it| it.forget(file));
     }
 }
@@ -91,6 +102,7 @@ impl RingDisk {
         self.inline.descriptors_max = descriptors_max;
         // Without a descriptor for it, the ring syncs.
         self.inline.beside = self.inline.beside.take().or_else(|| Beside::new().ok());
+        self.inline.sends_cached = cached::can_be_asked();
     }
 
     /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
@@ -98,7 +110,7 @@ impl RingDisk {
         if self.inline.descriptors_max == 0 {
             return false;
         }
-        self.inline.beside.iter().for_each(|it| it.note_written(plan));
+        self.inline.beside.iter_mut().for_each(|it| it.note_written(plan));
         if let Some(writes) = self.inline_writes(plan) {
             let most = self.inline.descriptors_max;
             let mut files = writes.iter().filter_map(written).map(|(file, _)| file);
@@ -116,6 +128,10 @@ impl RingDisk {
                 // A small one too, while there are descriptors left. Without, the ring writes.
                 Step::WriteDurable { file, .. } if self.inline.takes_durable_writes() => {
                     self.obtain_descriptor(file, self.inline.descriptors_max);
+                }
+                // For the next one. Sealed segments must leave descriptors for appends.
+                Step::Read { file, .. } if plan.tag.lane == Lane::Read => {
+                    self.obtain_descriptor(file, self.inline.descriptors_max / 2);
                 }
                 _ => {}
             }
@@ -135,27 +151,10 @@ impl RingDisk {
         (is_inline && plan.tag.lane == Lane::Append).then_some(writes)
     }
 
-    /// Whether the plan is a fetch's read and has been carried out, without waiting. Its outcome is
-    /// left to [`RingDisk::run_inline`]: one that is there before costs an entry to wake the ring.
-    pub(super) fn read_inline(&mut self, plan: &mut Plan) -> bool {
-        let (Lane::Read, [Step::Read { file, at, bytes }]) = (plan.tag.lane, &mut plan.steps[..])
-        else {
-            return false;
-        };
-        // Sealed segments must leave descriptors for appends.
-        let (most, length) = (self.inline.descriptors_max / 2, bytes.len());
-        // A real error comes again in the ring.
-        let mut read = |descriptor: &Arc<OwnedFd>| {
-            preadv2(descriptor, &mut [IoSliceMut::new(bytes)], at.0, ReadWriteFlags::NOWAIT)
-                == Ok(length)
-        };
-        match self.descriptor_of(*file) {
-            _ if most == 0 => false,
-            Some(descriptor) => read(descriptor),
-            None => {
-                self.obtain_descriptor(*file, most) && self.descriptor_of(*file).is_some_and(read)
-            }
-        }
+    /// Whether the file has a descriptor, and the page cache had all of these bytes.
+    pub fn read_cached(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+        let descriptor = self.descriptor_of(file).filter(|_| 0 < self.inline.descriptors_max);
+        descriptor.is_some_and(|it| read_without_waiting(it, at.0, bytes))
     }
 
     fn obtain_descriptor(&mut self, file: FileId, most: usize) -> bool {
@@ -173,11 +172,7 @@ impl RingDisk {
     /// Runs the plans that wait for it, each to its end or to its sync.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
-            // A read was carried out when it came.
-            let Some(writes) = self.inline_writes(&plan) else {
-                self.finished.push_back(Finished { plan, result: Ok(()) });
-                continue;
-            };
+            let writes = self.inline_writes(&plan).expect("only such plans are queued");
             let has_sync = writes.len() < plan.steps.len();
             if has_sync && !self.slots.has_free() {
                 self.counters.waited += 1;
@@ -225,6 +220,11 @@ impl RingDisk {
             }
         }
     }
+}
+
+pub(super) fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
+    let length = bytes.len();
+    preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(length)
 }
 
 fn written(step: &Step) -> Option<(FileId, &Parts)> {

@@ -32,6 +32,7 @@ mod disk;
 mod detours;
 
 mod beside;
+mod cached;
 mod device;
 mod inline;
 mod writeback;
@@ -45,12 +46,10 @@ mod durable;
 mod verdict;
 
 mod files;
+mod lend;
 
 mod pipes;
-
 mod splice;
-
-mod lend;
 
 mod links;
 
@@ -66,7 +65,7 @@ pub mod probe;
 
 mod descriptor;
 
-pub(crate) use descriptor::duplicate;
+pub(crate) use descriptor::{duplicate, set_receive_low_water};
 pub use device::needs_flush;
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};

@@ -23,6 +23,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{Interest, Ready};
 use tokio_uring::buf::BoundedBuf;
 
+use crate::ring::set_receive_low_water;
+
 /// Which face a shard's runtime has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EdgeKind {
@@ -236,7 +238,7 @@ impl Socket {
 
     /// As [`Socket::receive`], right after [`Socket::receive_now`] has found nothing.
     pub async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        while matches!(*self.stream, Stream::Tokio(_)) || may_wait_by_epoll() {
+        while self.may_wait_by_epoll() {
             let waited = self.stream.await_more().await;
             if let Some(received) = waited.and_then(|()| self.receive_now(&mut buffer)).transpose()
             {
@@ -244,6 +246,24 @@ impl Socket {
             }
         }
         self.receive(buffer).await
+    }
+
+    /// Waits for so many bytes, the stream's end or `otherwise`, right after the socket was found
+    /// empty; fewer bytes don't wake the thread. It may end earlier, and must not be cancelled.
+    pub(crate) async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
+        if !self.may_wait_by_epoll() || set_receive_low_water(&self.descriptor, count).is_err() {
+            return Ok(());
+        }
+        let waited = tokio::select! {
+            biased;
+            waited = self.stream.await_more() => waited,
+            _ = otherwise => Ok(()),
+        };
+        set_receive_low_water(&self.descriptor, 1).and(waited)
+    }
+
+    fn may_wait_by_epoll(&self) -> bool {
+        matches!(*self.stream, Stream::Tokio(_)) || is_epoll_wait_left()
     }
 
     /// Sends all of `bytes`.
@@ -349,7 +369,7 @@ fn is_would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-fn may_wait_by_epoll() -> bool {
+fn is_epoll_wait_left() -> bool {
     let (submits, waits) = SUBMITS.get();
     SUBMITS.set((submits, EPOLL_WAITS_MAX.min(waits + 1)));
     waits < EPOLL_WAITS_MAX

@@ -34,7 +34,7 @@ use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::turn;
-use crate::units::{ByteCount, LeaderEpoch, PartitionId, Timestamp, TopicId};
+use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
 /// How one shard's engine is set up.
 #[derive(Clone)]
@@ -475,6 +475,18 @@ impl Core {
         let finished = self.start(plan);
         self.enter_and_reap();
         async move { finished.await.expect("the engine answers every plan") }
+    }
+
+    /// Whether a read could do without a plan, which costs as much as copying kilobytes. An
+    /// error comes again in the plan.
+    pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+        let mut storage = self.storage.borrow_mut();
+        if !storage.hold(file) {
+            return false;
+        }
+        let is_read = storage.below().read_at_once(file, at, bytes);
+        storage.release(file);
+        is_read
     }
 
     /// Runs plans to their end on this thread, for straight-line code over the disk.

@@ -371,8 +371,13 @@ impl Core {
         &self,
         file: FileId,
         at: Position,
-        bytes: BytesMut,
+        mut bytes: BytesMut,
     ) -> Result<BytesMut, ReadError> {
+        if self.read_at_once(file, at, &mut bytes) {
+            // A long scan would hold the shard.
+            tokio::task::coop::consume_budget().await;
+            return Ok(bytes);
+        }
         let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
         finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
         match finished.plan.steps.pop() {

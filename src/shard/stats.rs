@@ -268,6 +268,7 @@ impl ShardStats {
                 ring.inline_plans,
             ),
             ("ring_waited", "Plans that waited for a free slot.", ring.waited),
+            ("ring_inline_sends", "Cached ranges sent by system call.", ring.inline_sends),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
             ("ring_thread_writes", "Durable writes that a thread carried out.", ring.writes_beside),

@@ -5,9 +5,10 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::disk::plain::PlainDisk;
-use crate::disk::{Aligned, Disk, DiskError, Finished, Lane, Listed, Plan};
+use crate::disk::plain::{PlainDisk, read_at};
+use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::RingDisk;
+use crate::units::Position;
 
 /// Which engine runs the plans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +46,16 @@ impl Storage {
         match self {
             Storage::Ring(ring) => ring.descriptor().try_clone_to_owned(),
             Storage::Plain(plain) => plain.work_in_background(),
+        }
+    }
+
+    /// Whether all of the bytes were read: by the ring only if that takes no waiting.
+    pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+        match self {
+            Storage::Ring(ring) => ring.read_cached(file, at, bytes),
+            Storage::Plain(plain) => {
+                plain.share(file).is_some_and(|it| read_at(&it, at, bytes).is_ok())
+            }
         }
     }
 

@@ -1,0 +1,94 @@
+//! Fewer wake-ups for a client that sends many small requests ahead of their answers.
+//!
+//! While the device works on one plan, nothing that arrives can be written. A shard that wakes for
+//! each request all the same spends a third of its time on that, and makes the client pay for each
+//! wake-up too. So such a connection is left alone until there is much to read, or an answer has
+//! left: the next plan is made after that.
+
+use std::cell::Cell;
+use std::io;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::shard::edge::Socket;
+
+/// More than the five that an idempotent producer may have under way.
+const UNANSWERED_MIN: usize = 8;
+/// Larger requests are worth a wake-up each.
+const REQUEST_BYTES_MAX: usize = 4 << 10;
+/// So much ends a nap: the shard keeps receiving while the device works. With a mark near the
+/// size of the socket's buffer, some kernels would narrow its window.
+const WAKING_BYTES: u16 = 16 << 10;
+/// The answer may be long in coming, and the next request be for another partition. Timers
+/// round up, so a nap may take twice that.
+const LENGTH_MAX: Duration = Duration::from_millis(1);
+
+#[derive(Default)]
+pub struct Nap {
+    /// How many of the newest requests are small and unanswered.
+    unanswered: Cell<usize>,
+    /// Whether bytes ended the last wait before the answers were out. Where those come within the
+    /// turn, a nap would only cost its system calls.
+    is_woken_early: Cell<bool>,
+    answered: Notify,
+}
+
+impl Nap {
+    pub fn request_taken(&self, bytes: usize) {
+        self.unanswered.update(|it| if bytes <= REQUEST_BYTES_MAX { it + 1 } else { 0 });
+    }
+
+    pub fn answer_left(&self, unsent: usize) {
+        // Only a connection that may be napping pays for the lock.
+        if UNANSWERED_MIN <= self.unanswered.get() {
+            self.answered.notify_waiters();
+        }
+        self.unanswered.update(|it| it.min(unsent));
+    }
+
+    /// An ordinary wait for the socket is over.
+    pub fn woken(&self) {
+        self.is_woken_early.set(0 < self.unanswered.get());
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.is_woken_early.get() && UNANSWERED_MIN <= self.unanswered.get()
+    }
+
+    /// Right after the socket was found empty.
+    pub async fn take(&self, socket: &Socket) -> io::Result<()> {
+        let answered = tokio::time::timeout(LENGTH_MAX, self.answered.notified());
+        socket.await_bytes(WAKING_BYTES, answered).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(requests: &[usize]) -> Nap {
+        let nap = Nap::default();
+        requests.iter().for_each(|it| nap.request_taken(*it));
+        nap.woken();
+        nap
+    }
+
+    #[test]
+    fn only_many_small_requests_lead_to_a_nap() {
+        assert!(after(&[4096; 8]).is_due());
+        assert!(!after(&[4096; 7]).is_due());
+        assert!(!after(&[4097; 64]).is_due());
+        assert!(!after(&[&[100; 64][..], &[1 << 20, 100]].concat()).is_due());
+    }
+
+    #[test]
+    fn there_is_no_nap_where_answers_come_before_more_requests() {
+        let nap = after(&[100; 64]);
+        nap.answer_left(0);
+        assert!(!nap.is_due());
+        nap.woken();
+        (0..64).for_each(|_| nap.request_taken(100));
+        assert!(!nap.is_due());
+    }
+}

@@ -188,6 +188,10 @@ async fn splice(
     slice: &mut ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, AnswerError> {
+    // Not afterwards: the client would wake once more for the answer's last bytes.
+    if !slice.is_small() {
+        edge::give_way().await;
+    }
     let sent = slice.send_cached(socket.descriptor().as_fd());
     if sent < slice.length {
         slice.split_to(sent).count_sent();
@@ -196,8 +200,6 @@ async fn splice(
             None if sendfile::send(socket, slice, progress).await? => {}
             None => return Ok(false),
         }
-    } else if !slice.is_small() {
-        edge::give_way().await;
     }
     slice.core.stats.slices_spliced.add(1);
     slice.count_sent();

@@ -65,7 +65,11 @@ impl Nap {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
     use super::*;
+    use crate::shard::edge::{self, EdgeKind};
 
     fn after(requests: &[usize]) -> Nap {
         let nap = Nap::default();
@@ -80,6 +84,36 @@ mod tests {
         assert!(!after(&[4096; 7]).is_due());
         assert!(!after(&[4097; 64]).is_due());
         assert!(!after(&[&[100; 64][..], &[1 << 20, 100]].concat()).is_due());
+    }
+
+    /// Whether the bytes that come meanwhile end a wait for 1,000 before its time is up.
+    async fn is_woken_by(socket: &Socket, peer: &mut TcpStream, bytes: usize, ms: u64) -> bool {
+        let is_up = Cell::new(false);
+        let meanwhile = async {
+            peer.write_all(&vec![0; bytes]).expect("room");
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+            is_up.set(true);
+        };
+        socket.await_bytes(1_000, meanwhile).await.expect("a wait");
+        !is_up.get()
+    }
+
+    #[test]
+    fn few_bytes_wake_nobody_during_a_nap_and_do_after_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut peer = TcpStream::connect(listener.local_addr().expect("one")).expect("it listens");
+        peer.set_nodelay(true).expect("an option");
+        let work = async {
+            let socket = Socket::from_std(listener.accept().expect("the peer").0).expect("one");
+            assert!(!is_woken_by(&socket, &mut peer, 999, 50).await);
+            assert!(is_woken_by(&socket, &mut peer, 1, 60_000).await);
+            assert_eq!(socket.receive_now(&mut Vec::with_capacity(2_000)).ok(), Some(Some(1_000)));
+            peer.write_all(b"x").expect("room");
+            let receive = socket.receive_more(Vec::with_capacity(2_000));
+            let received = tokio::time::timeout(Duration::from_secs(60), receive).await;
+            assert_eq!(received.expect("one byte wakes it again").1, b"x");
+        };
+        edge::run(EdgeKind::Tokio, work).expect("a runtime");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::shard::ReadSlice;
 use crate::shard::edge::{self, Socket};
 use crate::units::usize_of;
 
-/// Other connections get their turn before each call: a cold file holds the shard while it is read.
+/// Other connections get their turn between calls: a cold file holds the shard while it is read.
 const CALL_BYTES_MAX: u64 = 2 << 20;
 
 /// `false` when the slice has to be copied, and nothing was sent.
@@ -21,7 +21,9 @@ pub(super) async fn send(
     let Some(file) = slice.hold() else { return Ok(false) };
     let (mut at, end) = (slice.at.0, (slice.at + slice.length).0);
     while at < end {
-        edge::give_way().await;
+        if slice.at.0 < at {
+            edge::give_way().await;
+        }
         let count = usize_of((end - at).min(CALL_BYTES_MAX));
         match rustix::fs::sendfile(socket, &file.descriptor, Some(&mut at), count) {
             Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),

@@ -525,7 +525,10 @@ fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [1, 0]));
     disk.write_durably_beside();
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
-    assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, [1, 0]));
+    // Small ones follow a large one for a while.
+    for by in [[0, 1]; 8].into_iter().chain([[1, 0]; 2]) {
+        assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, by));
+    }
     assert_eq!(write(&mut disk, 1 << 63, LARGE), (false, 0, [0, 1]), "the kernel refuses");
     hook.fail_sync(1, libc::EIO);
     assert_eq!(write(&mut disk, 4096, LARGE), (false, 0, [0, 0]));
@@ -681,6 +684,7 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
     };
     assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Housekeeping), 1);
     assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 0);
+    assert_eq!(syncs_beside(&mut disk, 31 << 10, Lane::Housekeeping), 1, "32 KiB by now");
     assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Append), 0);
     assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 1);
 }

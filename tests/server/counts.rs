@@ -2,13 +2,16 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use kafka_protocol::messages::ProduceRequest;
+use rustix::fs::Advice;
 use uringlog::units::Timestamp;
 
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, PRODUCE, only, produce_request};
 use crate::support::process::{Broker, Launch};
+use crate::support::wait;
 
 const COUNTED: [&str; 8] = [
     "batches",
@@ -185,6 +188,49 @@ fn a_small_warm_fetch_does_not_enter_the_ring() {
 fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
     check_spliced("uring", 2);
     check_spliced("plain-file", 0);
+}
+
+/// The larger answer does not fit into a socket at once, so the ring sends its rest.
+#[test]
+fn a_file_whose_ranges_keep_being_cached_is_sent_inline_until_one_is_not() {
+    let launch = Launch::new("uring").set("uringlog.ring.writes=inline");
+    let log = launch.place().join("topic-0/00000000000000000000.log");
+    let broker = launch.start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    for seed in 0..10 {
+        client.accepted("topic", 0, batch::large(seed, 500_000));
+    }
+    let stored = fs::read(&log).expect("the segment");
+    let mut inline_sends = |fetches: usize, batches: usize| {
+        let (before, length) = (broker.count("ring_inline_sends"), stored.len() / 10 * batches);
+        for _ in 0..fetches {
+            let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
+            assert!(answer.records.expect("records") == stored[..length]);
+        }
+        broker.count("ring_inline_sends") - before
+    };
+    assert_eq!(inline_sends(16, 1), 0);
+    let each = u64::from(tells_what_is_cached(&log));
+    assert_eq!([inline_sends(5, 1), inline_sends(3, 10)], [5 * each, 3 * each]);
+    assert_eq!(broker.count("bytes_out"), u64::try_from(stored.len() / 10 * 51).expect("small"));
+    // A socket may hold on to pages that it has sent.
+    wait::until("a range is found cold", || {
+        let file = fs::File::open(&log).expect("the segment");
+        file.sync_all().expect("a sync");
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
+        inline_sends(1, 10) == 0
+    });
+    assert_eq!(inline_sends(8, 1), 0);
+}
+
+/// `cachestat` is of Linux 6.5, a container may forbid it, and overlayfs knows of no pages.
+fn tells_what_is_cached(file: &Path) -> bool {
+    let ask = "import ctypes, os, sys
+pages, whole = (ctypes.c_uint64 * 5)(), (ctypes.c_uint64 * 2)()
+ctypes.CDLL(None).syscall(451, os.open(sys.argv[1], os.O_RDWR), whole, pages, 0)
+sys.exit(pages[0] == 0)";
+    Command::new("python3").args(["-c", ask]).arg(file).status().expect("python3").success()
 }
 
 /// `hops` are the entries of the ring that one answer takes at the least.

@@ -523,7 +523,8 @@ const BROKER: &[Setting] = &[
         "Who writes appends that need no sync, and those of 256 KiB or more: the shard's thread \
          (inline) or its ring (chains). auto: inline on local file systems that hand ring writes \
          to kernel workers, as ext4 and XFS do. With chains a shard goes on answering while the \
-         kernel holds writers back, and its ring writes all journal records.",
+         kernel holds writers back, and its ring writes all journal records and splices all \
+         large answers.",
     ),
     of(
         "uringlog.plain.syncs",

@@ -2,7 +2,7 @@
 //! the controller.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use rustc_hash::FxHashMap;
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
 use crate::broker::authorization::audit::Denials;
@@ -102,7 +103,7 @@ impl Shared {
 }
 
 /// The partitions of one topic that are open on this shard, by number.
-type Own = HashMap<PartitionId, Partition>;
+type Own = FxHashMap<PartitionId, Partition>;
 
 /// One shard's share of the broker; lives on the shard's thread.
 pub struct Node {
@@ -119,7 +120,7 @@ pub struct Node {
     image: RefCell<Arc<Image>>,
     /// The settings with what was changed at run time.
     config: RefCell<Arc<ServerConfig>>,
-    partitions: RefCell<HashMap<TopicId, Own>>,
+    partitions: RefCell<FxHashMap<TopicId, Own>>,
     controller: Mailbox<ControllerOrder>,
     serving: Cell<bool>,
     told_serving: Notify,

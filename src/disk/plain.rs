@@ -9,13 +9,14 @@
 mod background;
 mod listing;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
@@ -44,7 +45,7 @@ pub const DIRECTORY_MODE: u32 = 0o755;
 /// Runs plans with ordinary system calls.
 #[derive(Debug)]
 pub struct PlainDisk {
-    files: HashMap<FileId, Arc<OwnedFd>>,
+    files: FxHashMap<FileId, Arc<OwnedFd>>,
     /// Never more entries in `files` than this.
     files_max: usize,
     finished: VecDeque<Finished>,
@@ -72,7 +73,7 @@ impl PlainDisk {
     pub fn new(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
         assert!(0 < files_max, "a disk without files is of no use");
         PlainDisk {
-            files: HashMap::new(),
+            files: FxHashMap::default(),
             files_max,
             finished: VecDeque::new(),
             held: Vec::new(),

@@ -8,7 +8,6 @@
 //! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring, where
 //! waking a thread costs more, unless large ones around them show that the machine is busy.
 
-use std::collections::HashMap;
 use std::io;
 use std::mem::replace;
 use std::ops::Range;
@@ -17,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
 use io_uring::{opcode, types};
+use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, PollFlags, eventfd};
 
 use crate::disk::plain::{parts_bytes, write_durable};
@@ -48,7 +48,7 @@ pub(super) struct Beside {
     bell: Arc<OwnedFd>,
     under_way: usize,
     /// The length that a file had at its last long sync.
-    lengths: HashMap<FileId, u64>,
+    lengths: FxHashMap<FileId, u64>,
     /// Bytes that the shard has written, for background syncs to keep up with.
     appended: Arc<AtomicU64>,
     /// Durable writes since the last large plan, the one at hand included.
@@ -64,7 +64,7 @@ impl Beside {
             done: mpsc::channel(),
             bell: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             under_way: 0,
-            lengths: HashMap::new(),
+            lengths: FxHashMap::default(),
             appended: Arc::default(),
             writes_since_large: u32::MAX,
             takes_writes: false,

@@ -1,6 +1,6 @@
 //! The ring disk: plans in, chains to the kernel, outcomes back.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode};
+use rustc_hash::FxHashMap;
 use rustix::io::Errno;
 
 use crate::disk::plain::list_directory;
@@ -80,7 +81,7 @@ pub struct RingDisk {
     pub(super) links: Links,
     pub(super) flags: SetupFlags,
     /// Descriptors of the table's files, when system calls open and cut them.
-    pub(super) descriptors: HashMap<FileId, Arc<OwnedFd>>,
+    pub(super) descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     /// What the kernel has said to [`RingDisk::lend`].
     pub(super) lent: Option<i32>,
     pub(super) inline: Inline,
@@ -148,7 +149,7 @@ impl RingDisk {
             mode,
             links,
             flags,
-            descriptors: HashMap::new(),
+            descriptors: FxHashMap::default(),
             lent: None,
             inline: Inline::default(),
             buffers: Buffers::default(),

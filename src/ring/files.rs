@@ -3,7 +3,7 @@
 //! An entry in the kernel names a slot, not a file, and looks it up when its turn comes. So a slot
 //! is given to another file only when no entry under way names it: each such entry is a *pin*.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use crate::disk::FileId;
 use crate::units::usize_of;
@@ -13,7 +13,7 @@ pub(crate) type FileSlot = u32;
 
 #[derive(Debug)]
 pub(crate) struct FileTable {
-    slots: HashMap<FileId, FileSlot>,
+    slots: FxHashMap<FileId, FileSlot>,
     uses: Vec<Use>,
     /// Slots that nobody uses; the last one is given next.
     free: Vec<FileSlot>,
@@ -33,7 +33,7 @@ struct Use {
 impl FileTable {
     pub(crate) fn new(files_max: u32, scratches_max: u32) -> FileTable {
         FileTable {
-            slots: HashMap::new(),
+            slots: FxHashMap::default(),
             uses: vec![Use::default(); usize_of(u64::from(files_max))],
             free: (0..files_max).rev().collect(),
             scratches_from: files_max,

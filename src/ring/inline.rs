@@ -9,12 +9,13 @@
 //!
 //! The same descriptors serve reads that the page cache can answer; only the others enter the ring.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
@@ -64,14 +65,14 @@ impl Writes {
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
     /// Of files of the table, from their first such plan until they are to be closed.
-    descriptors: HashMap<FileId, Arc<OwnedFd>>,
+    descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
     /// Who syncs much of what was written here.
     pub(super) beside: Option<Beside>,
     /// Whether [cached](super::cached) ranges are sent from here.
     pub(super) sends_cached: bool,
     /// Of the ranges of each file; the files of other shards count as one.
-    pub(super) cached_in_a_row: HashMap<Option<FileId>, u32>,
+    pub(super) cached_in_a_row: FxHashMap<Option<FileId>, u32>,
 }
 
 impl Inline {

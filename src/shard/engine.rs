@@ -2,7 +2,6 @@
 //! Everything here runs on one thread; nothing mutable is held across a wait.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::future::Future;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -10,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
 use crate::disk::faults::FaultHook;
@@ -128,15 +128,15 @@ pub(crate) struct Core {
     pub options: EngineOptions,
     pub(super) storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
-    partitions: RefCell<HashMap<u32, Rc<PartitionCell>>>,
+    partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
     numbers: Cell<u32>,
     /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
     pub logs: Rc<RefCell<Logs>>,
     pub turn_begun: Notify,
     /// Plans that somebody waits for.
-    runs: RefCell<HashMap<PlanTag, oneshot::Sender<Finished>>>,
+    runs: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
     /// Splices that somebody waits for, by token.
-    sends: RefCell<HashMap<u64, Sending>>,
+    sends: RefCell<FxHashMap<u64, Sending>>,
     next_token: Cell<u64>,
     pub stats: Stats,
     pub sealed: RefCell<crate::shard::sealed::SealedFiles>,

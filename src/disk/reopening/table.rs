@@ -1,9 +1,10 @@
 //! Which files are open below, which are parked, and under which names they are found again.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use crate::disk::plain::path_of;
@@ -31,7 +32,7 @@ pub(super) enum Obstacle {
 
 #[derive(Debug)]
 pub(super) struct Table {
-    files: HashMap<FileId, File>,
+    files: FxHashMap<FileId, File>,
     names: BTreeSet<(Place, FileId)>,
     /// Files that are open below, by [`File::turn`]: the first one is asked to go next.
     clock: BTreeMap<u64, FileId>,

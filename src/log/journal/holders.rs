@@ -1,7 +1,8 @@
 //! Which logs still need which records: their files were not synced since.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
+use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 
 use crate::units::Offset;
@@ -34,13 +35,13 @@ struct Holder {
 /// All logs that need records.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    by_owner: HashMap<u32, Holder>,
+    by_owner: FxHashMap<u32, Holder>,
     /// First record that each needs, and whether a sync is worth asking for.
     order: BTreeSet<(u64, u32)>,
     /// Logs that have a sync's worth of bytes; those that are gone or synced meanwhile count not.
     heavy: VecDeque<u32>,
     /// Who stands there: everyone once.
-    listed: HashSet<u32>,
+    listed: FxHashSet<u32>,
     syncing: usize,
 }
 

@@ -1,5 +1,7 @@
 //! The engine on its own: many partitions of one shard, on a real ring.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -45,19 +47,21 @@ async fn woken<F: Future<Output: 'static> + 'static>(what: &str, wait: F) -> F::
     within(what, tokio::task::spawn_local(wait)).await.expect("it doesn't panic")
 }
 
+fn spec(number: u32, config: LogConfig) -> PartitionSpec {
+    PartitionSpec {
+        topic: TopicName::new("topic").expect("a legal name"),
+        partition: PartitionId(number),
+        topic_id: TopicId([7; 16]),
+        config,
+        leader_epoch: LeaderEpoch(0),
+    }
+}
+
 async fn partitions(engine: &Engine) -> Vec<Partition> {
     let mut partitions = Vec::new();
     for number in 0..PARTITIONS {
-        let spec = PartitionSpec {
-            topic: TopicName::new("topic").expect("a legal name"),
-            partition: PartitionId(number),
-            topic_id: TopicId([7; 16]),
-            config: LogConfig {
-                segment_bytes: ByteCount(4_000),
-                ..LogConfig::defaults(Durability::Device)
-            },
-            leader_epoch: LeaderEpoch(0),
-        };
+        let config = LogConfig { segment_bytes: ByteCount(4_000), ..LogConfig::defaults(DEVICE) };
+        let spec = spec(number, config);
         partitions.push(within("creating", engine.create(spec)).await.expect("created"));
     }
     partitions
@@ -260,4 +264,37 @@ fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
         tokio::join!(engine.close(), reader).0
     });
     assert_eq!(unclosed.expect("a runtime"), []);
+}
+
+/// No read of a warm file waits, so a search that reads many would have the shard to itself.
+#[test]
+fn other_tasks_run_during_a_long_search_of_cached_batches() {
+    const BATCHES: u64 = 1_000;
+    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = edge::run(EdgeKind::Uring, async {
+            let engine = Engine::start(EngineOptions::new(directory.path(), kind)).expect("one");
+            let defaults = LogConfig::defaults(Durability::PageCache);
+            let config = LogConfig { index_interval_bytes: ByteCount(1 << 30), ..defaults };
+            let partition = within("creating", engine.create(spec(0, config))).await.expect("made");
+            // Each header takes a read of its own.
+            for _ in 0..BATCHES {
+                let appended = partition.append(batch(9_000)).expect("serving");
+                within("an append", partition.reached(appended.due)).await.expect("serving");
+            }
+            let turns = Rc::new(Cell::new(0));
+            let counted = turns.clone();
+            let other = tokio::task::spawn_local(async move {
+                loop {
+                    counted.update(|it| it + 1);
+                    edge::give_way().await;
+                }
+            });
+            let found = partition.locate(Offset(BATCHES - 1), ByteCount(1), true).await;
+            assert!(found.expect("readable").is_some());
+            assert!(0 < turns.get(), "{kind:?}");
+            other.abort();
+        });
+        run.expect("a runtime");
+    }
 }

@@ -133,14 +133,27 @@ impl Server {
         cpu_of(&text).unwrap_or_default()
     }
 
-    /// uringlog gives its sync threads the cores of its main thread; its shards stay put.
+    /// Puts a paused uringlog that was started on one core as if it had had these: only its shard,
+    /// and the threads that keep to a shard's core, stay. New threads take after the main one.
     ///
     /// # Errors
     /// When its process is gone.
-    pub fn allow_new_threads_on(&self, cores: &[usize]) -> Result<(), Failure> {
+    pub fn spread_over(&self, cores: &[usize]) -> Result<(), Failure> {
         let mut set = CpuSet::new();
         cores.iter().for_each(|it| set.set(*it));
-        sched_setaffinity(Some(self.pid()), &set).doing("give the server its cores")
+        let threads = PathBuf::from(format!("/proc/{}/task", self.pid().as_raw_nonzero()));
+        for thread in fs::read_dir(&threads).doing_to("list", &threads)?.flatten() {
+            // A thread may have been ending when the others stopped.
+            let Ok(name) = fs::read_to_string(thread.path().join("comm")) else { continue };
+            let id = thread.file_name().to_str().and_then(|it| Pid::from_raw(it.parse().ok()?));
+            if id.is_some() && !name.starts_with("shard-") && !name.starts_with("iou-") {
+                match sched_setaffinity(id, &set) {
+                    Err(rustix::io::Errno::SRCH) => {}
+                    other => other.doing("give the server its cores")?,
+                }
+            }
+        }
+        Ok(())
     }
 
     /// uringlog does nothing until [`Server::resume`]. System calls under way, such as a sync, are

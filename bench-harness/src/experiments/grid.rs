@@ -8,6 +8,7 @@
 //!
 //! Every server's shard runs on the first core, and the load generator on the last one. Left alone,
 //! each server would claim another core, and cores differ: one takes the device's interrupts.
+//! Threads that any core may run are left free.
 //!
 //! `load` is `produce` or `fetch`, both flat out and one batch a request, or `round-trip`: produce
 //! with one request under way, to the first of `partitions` only.
@@ -159,7 +160,7 @@ fn start(context: &Context, point: Point, cores: &[usize]) -> Result<Vec<Contend
         let engine = engines[number];
         let server = Server::start_as(context, engine)?;
         server.pause()?;
-        server.allow_new_threads_on(cores)?;
+        server.spread_over(cores)?;
         Ok(Contender { engine, server })
     };
     // Who starts first gets the first blocks of the device for its journal.

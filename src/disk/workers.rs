@@ -20,8 +20,16 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Workers {
     name: &'static str,
     threads_max: usize,
-    is_modest: bool,
+    manner: Manner,
     pool: Arc<Pool>,
+}
+
+/// Where and how eagerly a thread runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Manner {
+    Free,
+    Modest,
+    Near,
 }
 
 #[derive(Default)]
@@ -41,13 +49,18 @@ struct State {
 impl Workers {
     /// No thread yet.
     pub fn new(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, is_modest: false, pool: Arc::default() }
+        Workers { name, threads_max, manner: Manner::Free, pool: Arc::default() }
     }
 
     /// The same for work that must not keep a shard from its core. The process has to be allowed
     /// to lower a priority: a seccomp filter may kill it for that.
     pub fn modest(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, is_modest: true, pool: Arc::default() }
+        Workers { name, threads_max, manner: Manner::Modest, pool: Arc::default() }
+    }
+
+    /// The same for threads that stay on the cores of whoever hands them their jobs.
+    pub fn near(name: &'static str, threads_max: usize) -> Workers {
+        Workers { name, threads_max, manner: Manner::Near, pool: Arc::default() }
     }
 
     /// Has a job done; on this thread if the process may have no other.
@@ -55,8 +68,11 @@ impl Workers {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
             let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
-            let is_nice = self.is_modest && EQUALS_MAX <= state.threads;
-            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(is_nice));
+            let manner = match self.manner {
+                Manner::Modest if state.threads < EQUALS_MAX => Manner::Free,
+                manner => manner,
+            };
+            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(manner));
             state.threads += usize::from(spawned.is_ok());
         }
         if state.threads == 0 {
@@ -83,9 +99,11 @@ impl std::fmt::Debug for Workers {
 }
 
 impl Pool {
-    fn work(&self, is_nice: bool) {
-        unpin();
-        if is_nice {
+    fn work(&self, manner: Manner) {
+        if manner != Manner::Near {
+            unpin();
+        }
+        if manner == Manner::Modest {
             // On Linux it concerns this thread alone.
             let _ = rustix::process::nice(NICE);
         }
@@ -126,6 +144,7 @@ mod tests {
     use std::sync::{Barrier, mpsc};
 
     use rustix::process::getpriority_process;
+    use rustix::thread::CpuSet;
 
     use super::*;
 
@@ -146,6 +165,21 @@ mod tests {
         let mut priorities: Vec<i32> = priorities.try_iter().collect();
         priorities.sort_unstable();
         priorities
+    }
+
+    #[test]
+    fn only_near_workers_keep_to_the_core_of_a_pinned_thread() {
+        let all = sched_getaffinity(None).expect("a thread has cores");
+        let mut one = CpuSet::new();
+        one.set((0..CpuSet::MAX_CPU).find(|it| all.is_set(*it)).expect("at least one"));
+        let cores_of = move |workers: Workers| {
+            sched_setaffinity(None, &one).expect("an allowed core");
+            let (told, cores) = mpsc::channel();
+            workers.run(move || told.send(sched_getaffinity(None)).expect("the test listens"));
+            cores.recv().expect("the job ends").expect("a thread has cores")
+        };
+        let both = move || [Workers::near("test", 1), Workers::new("test", 1)].map(cores_of);
+        assert_eq!(std::thread::spawn(both).join().expect("it ends"), [one, all]);
     }
 
     #[test]

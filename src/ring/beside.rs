@@ -1,4 +1,4 @@
-//! Long syncs and large durable writes, on threads that any core may run.
+//! Long syncs and large durable writes, on threads beside the shard.
 //!
 //! Whoever syncs does the writeback, about 0.4 s of CPU for each GB. The ring's workers share the
 //! shard's core, so a shard that is flat out would lose that time. Tiny syncs stay in the ring.
@@ -6,7 +6,8 @@
 //! Where a durable write [needs a flush](super::needs_flush), the kernel leaves that of a ring's
 //! write to a worker on the core of the device's interrupt. While that core is busy, the flush
 //! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring, where
-//! waking a thread costs more, unless large ones around them show that the machine is busy.
+//! waking a thread costs more, unless large ones around them show that the machine is busy. The
+//! thread computes little, and stays on the shard's core unless the shard has much left to write.
 
 use std::io;
 use std::mem::replace;
@@ -34,6 +35,8 @@ pub(super) const LONG_BYTES: u64 = 256 << 10;
 const LARGE_BYTES: u64 = 32 << 10;
 /// So many durable writes after a large plan are for threads too. A burst begins with a small one.
 const BUSY_WRITES: u32 = 8;
+/// With no more plans left to write, the shard's core is about to be free for a durable write.
+const NEAR_PLANS_MAX: usize = 4;
 const THREADS_MAX: usize = 32;
 
 /// How a step went, and the buffer that was taken out of it.
@@ -41,8 +44,17 @@ type Outcome = (Result<(), DiskError>, Option<Box<Aligned>>);
 /// With its slot.
 type Done = (usize, Outcome);
 
+/// Where a step's thread may run.
+#[derive(Clone, Copy)]
+enum Cores {
+    Own,
+    Any,
+}
+
 pub(super) struct Beside {
     workers: Workers,
+    /// On the shard's core; `workers` run on any.
+    near: Workers,
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     /// The ring polls it while `under_way` is not 0.
     bell: Arc<OwnedFd>,
@@ -61,6 +73,7 @@ impl Beside {
     pub(super) fn new() -> io::Result<Beside> {
         Ok(Beside {
             workers: Workers::new("sync", THREADS_MAX),
+            near: Workers::near("shard-sync", THREADS_MAX),
             done: mpsc::channel(),
             bell: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             under_way: 0,
@@ -143,7 +156,7 @@ impl RingDisk {
         };
         beside.lengths.insert(file, tail.end);
         let appended = (!is_awaited).then(|| beside.appended.clone());
-        self.hand_to_thread(index, move || {
+        self.hand_to_thread(index, Cores::Any, move || {
             let result = match appended {
                 Some(appended) => sync_in_pieces(&descriptor, tail, &appended),
                 None => rustix::fs::fdatasync(&descriptor),
@@ -166,7 +179,8 @@ impl RingDisk {
             unreachable!("a durable write")
         };
         let (at, buffer) = (*at, replace(buffer, Box::new(Aligned::new(0))));
-        self.hand_to_thread(index, move || {
+        let cores = if self.inline.plans.len() <= NEAR_PLANS_MAX { Cores::Own } else { Cores::Any };
+        self.hand_to_thread(index, cores, move || {
             let result = write_durable(&descriptor, at, buffer.bytes());
             (result.map_err(|(_, error)| error), Some(buffer))
         });
@@ -177,10 +191,19 @@ impl RingDisk {
 
     /// The job's descriptor is gone before its plan goes on and may close the file: the last to let
     /// go frees the file's pages.
-    fn hand_to_thread(&mut self, index: usize, job: impl FnOnce() -> Outcome + Send + 'static) {
+    fn hand_to_thread(
+        &mut self,
+        index: usize,
+        cores: Cores,
+        job: impl FnOnce() -> Outcome + Send + 'static,
+    ) {
         let beside = self.inline.beside.as_mut().expect("it has taken the step");
         let (done, bell) = (beside.done.0.clone(), beside.bell.clone());
-        beside.workers.run(move || {
+        let workers = match cores {
+            Cores::Own => &beside.near,
+            Cores::Any => &beside.workers,
+        };
+        workers.run(move || {
             // The disk may be gone; a count of 64 bits never fills.
             let _ = done.send((index, job()));
             let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());

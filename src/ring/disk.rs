@@ -447,6 +447,11 @@ impl RingDisk {
 impl Disk for RingDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
+        // Begun before the appends are written, its sync would reach the device together with the
+        // journal's record, which answers wait for.
+        if plan.tag.lane == Lane::Housekeeping && !self.inline.plans.is_empty() {
+            self.enter();
+        }
         if self.prepare_inline(&plan) {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {

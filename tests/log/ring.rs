@@ -648,6 +648,20 @@ fn a_large_append_is_written_inline_and_synced_beside() {
     assert_eq!(append(1, LARGE), (Some(1), 1, 0, 0));
 }
 
+#[test]
+fn appends_are_written_before_the_housekeeping_behind_them_begins() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut disk = ring(directory.path(), b"");
+    disk.write_inline(4);
+    let mut sync = plan(vec![Step::Sync { file: FILE }]);
+    sync.tag.lane = Lane::Housekeeping;
+    disk.submit(plan(vec![write(0, &[b"ab"])]));
+    assert_eq!(disk.counters().inline_plans, 0);
+    disk.submit(sync);
+    assert_eq!((disk.counters().inline_plans, disk.counters().syncs), (1, 0));
+    assert_eq!([(); 2].map(|()| disk.reap(true).map(|it| it.result)), [Some(Ok(())); 2]);
+}
+
 /// The ring's descriptor must wake its owner, whichever thread has synced.
 #[test]
 fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {

@@ -50,7 +50,7 @@ pub struct RingCounters {
     pub durable_writes: u64,
     /// Those of them whose buffer is registered.
     pub fixed_writes: u64,
-    /// Those of them that a thread on any core carried out.
+    /// Those of them that another thread carried out.
     pub writes_beside: u64,
     /// Writes and reads that moved less than wanted.
     pub short_writes: u64,

@@ -290,7 +290,7 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
                     edge::give_way().await;
                 }
             });
-            let found = partition.locate(Offset(BATCHES - 1), ByteCount(1), true).await;
+            let found = partition.locate(Offset(BATCHES / 2), ByteCount(1), true).await;
             assert!(found.expect("readable").is_some());
             assert!(0 < turns.get(), "{kind:?}");
             other.abort();

@@ -153,6 +153,8 @@ pub struct ServerConfig {
     pub sync: Option<SyncPolicy>,
     /// `uringlog.reserve.bytes`.
     pub reserve_bytes: ByteCount,
+    /// `uringlog.cache.bytes.max`; 0 without a budget.
+    pub cache_bytes_max: ByteCount,
     /// `uringlog.scrub.bytes.per.second`; 0 without the scrubber.
     pub scrub_bytes_per_second: u64,
     /// `uringlog.scrub.interval.ms`.
@@ -424,6 +426,7 @@ impl ServerConfig {
             },
             sync: values.sync_policy(),
             reserve_bytes: values.bytes("uringlog.reserve.bytes"),
+            cache_bytes_max: values.bytes("uringlog.cache.bytes.max"),
             scrub_bytes_per_second: values.bytes("uringlog.scrub.bytes.per.second").0,
             scrub_interval_ms: values.bytes("uringlog.scrub.interval.ms").0,
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),

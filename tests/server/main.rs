@@ -7,6 +7,7 @@ mod amplified;
 mod background;
 mod batches;
 mod broker;
+mod cache_budget;
 mod clock_jumps;
 mod commits;
 mod compaction;

@@ -459,6 +459,13 @@ const BROKER: &[Setting] = &[
          start after a crash, on a full disk. 0 turns it off.",
     ),
     of(
+        "uringlog.cache.bytes.max",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("0"),
+        "So many bytes of the newest records may stay in the page cache, for the whole server. 0 \
+         leaves that to the kernel.",
+    ),
+    of(
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),

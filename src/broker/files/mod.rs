@@ -1,4 +1,6 @@
-//! The files at the root of the data directory, and how many may be open.
+//! The files at the root of the data directory, how many may be open, and how much be cached.
+
+pub(crate) mod cache;
 
 pub mod capacity;
 

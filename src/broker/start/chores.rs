@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 
 use crate::broker::config::TopicConfigs;
 use crate::broker::files::directory::{DirectoryError, PartitionReport};
-use crate::broker::files::reserve;
 use crate::broker::files::sweep::Sweep;
+use crate::broker::files::{cache, reserve};
 use crate::broker::mail::ShardOrder;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::node::Shared;
@@ -27,7 +27,7 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
 /// And at least.
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// The running thread, and the scrubber's.
+/// The running thread, and those of the scrubber and the cache budget.
 pub struct Chores {
     stops: Vec<mpsc::Sender<()>>,
     threads: Vec<JoinHandle<()>>,
@@ -44,6 +44,16 @@ impl Chores {
         self.order_stop();
         // It ends by itself; a panic in it has been reported by then.
         self.threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    /// A further thread, which the server can do without.
+    fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
+        let (stop, stopped) = mpsc::channel();
+        match std::thread::Builder::new().name(name.to_owned()).spawn(move || run(stopped)) {
+            Ok(thread) => self.threads.push(thread),
+            Err(error) => tracing::warn!("there is no thread for the {name}: {error}"),
+        }
+        self.stops.push(stop);
     }
 }
 
@@ -80,13 +90,12 @@ pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
         .expect("a broker that has its shards gets one thread more");
     let mut chores = Chores { stops: vec![stop], threads: vec![thread] };
     if 0 < config.scrub_bytes_per_second {
-        let (shared, (stop, stopped)) = (shared.clone(), mpsc::channel());
-        let thread = std::thread::Builder::new().name("scrubber".to_owned());
-        match thread.spawn(move || scrubber::run(shared, shards, stopped)) {
-            Ok(thread) => chores.threads.push(thread),
-            Err(error) => tracing::warn!("there is no thread for the scrubber: {error}"),
-        }
-        chores.stops.push(stop);
+        let shared = shared.clone();
+        chores.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
+    }
+    if 0 < config.cache_bytes_max.0 {
+        let (root, budget) = (shared.root.path().to_owned(), config.cache_bytes_max);
+        chores.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
     chores
 }

@@ -1,0 +1,129 @@
+//! A budget for the page cache, which a container is charged for: the newest records may stay in
+//! it, and the kernel is told again and again to drop all others.
+//!
+//! It goes by the files alone, so it does not matter who has filled the cache: producers, consumers
+//! of old records, the cleaner or an earlier server. Dirty pages go at a look after their write.
+
+use std::cmp::Reverse;
+use std::fs;
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
+use std::time::{Duration, SystemTime};
+
+use rustix::fs::{Advice, Mode, OFlags, fadvise};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::units::{ByteCount, u64_of};
+
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A pause is so many times the CPU time of the look before it.
+const PAUSE_FACTOR: u32 = 10;
+/// An active segment that has grown within this time may have consumers at its end.
+const GROWING: Duration = Duration::from_secs(30);
+
+struct Segment {
+    path: PathBuf,
+    length: u64,
+    claim: Claim,
+}
+
+/// To the budget, the strongest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Growing,
+    ByAge(Reverse<SystemTime>),
+    Deleted,
+}
+
+/// The thread; ends when the sender of `stopped` goes.
+pub fn run(root: &Path, budget: ByteCount, stopped: &Receiver<()>) {
+    let goes_on = || stopped.try_recv() != Err(TryRecvError::Disconnected);
+    let mut pause = PAUSE_MIN;
+    while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+        let began = thread_cpu();
+        let folders = entries(root, |name| PartitionDirectory::parse(name).ok());
+        let folders = folders.take_while(|_| goes_on());
+        let segments = folders.flat_map(|(_, folder)| segments_in(&folder)).collect();
+        for (path, bytes) in beyond(segments, budget).take_while(|_| goes_on()) {
+            // It may have been deleted meanwhile; the next look tries again.
+            let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
+            let file = rustix::fs::open(path, flags, Mode::empty());
+            let _ = file.and_then(|file| fadvise(file, 0, Some(bytes), Advice::DontNeed));
+        }
+        pause = ((thread_cpu() - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+    }
+}
+
+fn thread_cpu() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().expect("it is not negative")
+}
+
+/// How much of each file's beginning is beyond the budget. Growing segments share it evenly, and
+/// what they leave goes to the newest of the others.
+fn beyond(
+    mut segments: Vec<Segment>,
+    budget: ByteCount,
+) -> impl Iterator<Item = (PathBuf, NonZeroU64)> {
+    segments.sort_unstable_by_key(|it| (it.claim, it.length));
+    let (growing, mut left) = (segments.partition_point(|it| it.claim == Claim::Growing), budget.0);
+    segments.into_iter().enumerate().filter_map(move |(number, it)| {
+        let kept = it.length.min(left / u64_of(growing.saturating_sub(number).max(1)));
+        left -= kept;
+        Some((it.path, NonZeroU64::new(it.length - kept)?))
+    })
+}
+
+fn segments_in(folder: &Path) -> Vec<Segment> {
+    let logs = entries(folder, |it| SegmentFile::parse(it).filter(|it| it.kind == FileKind::Log));
+    let logs = Vec::from_iter(logs);
+    let active = logs.iter().map(|it| it.0).max();
+    let segment = |(name, path): (SegmentFile, PathBuf)| {
+        let file = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        let modified = file.modified().ok()?;
+        let claim = if name.suffix == Suffix::Deleted {
+            Claim::Deleted
+        } else if Some(name) == active && modified.elapsed().unwrap_or_default() < GROWING {
+            Claim::Growing
+        } else {
+            Claim::ByAge(Reverse(modified))
+        };
+        Some(Segment { path, length: file.len(), claim })
+    };
+    logs.into_iter().filter_map(segment).collect()
+}
+
+/// Those whose names parse.
+fn entries<T>(folder: &Path, parse: fn(&str) -> Option<T>) -> impl Iterator<Item = (T, PathBuf)> {
+    let all = fs::read_dir(folder).into_iter().flatten().map_while(Result::ok);
+    all.filter_map(move |it| Some((parse(it.file_name().to_str()?)?, it.path())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(budget: u64) -> String {
+        let at = |seconds| Claim::ByAge(Reverse(std::time::UNIX_EPOCH + GROWING * seconds));
+        let segments = [
+            ("deleted", 10, Claim::Deleted),
+            ("old", 50, at(1)),
+            ("new", 60, at(2)),
+            ("busy", 200, Claim::Growing),
+            ("brisk", 100, Claim::Growing),
+            ("quiet", 10, Claim::Growing),
+        ];
+        let segment = |(name, length, claim)| Segment { path: PathBuf::from(name), length, claim };
+        let dropped = beyond(segments.map(segment).into(), ByteCount(budget));
+        Vec::from_iter(dropped.map(|(path, bytes)| format!("{} {bytes}", path.display()))).join(" ")
+    }
+
+    #[test]
+    fn growing_segments_share_the_budget_and_the_newest_get_the_rest() {
+        assert_eq!(check(90), "brisk 60 busy 160 new 60 old 50 deleted 10");
+        assert_eq!(check(375), "old 45 deleted 10");
+        assert_eq!(check(430), "");
+    }
+}

@@ -8,9 +8,10 @@
 //! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring, where
 //! waking a thread costs more, unless large ones around them show that the machine is busy. The
 //! thread computes little, and stays on the shard's core unless the shard has much left to write.
+//! A producer that sends one batch at a time keeps no core busy, so its writes stay in the ring.
 
 use std::io;
-use std::mem::replace;
+use std::mem::{replace, take};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,7 @@ use rustix::event::{EventfdFlags, PollFlags, eventfd};
 
 use crate::disk::plain::{parts_bytes, write_durable};
 use crate::disk::workers::Workers;
-use crate::disk::{Aligned, DiskError, FileId, Plan, Step};
+use crate::disk::{Aligned, DiskError, FileId, Lane, Plan, Step};
 use crate::ring::detours::classified;
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
@@ -65,6 +66,10 @@ pub(super) struct Beside {
     appended: Arc<AtomicU64>,
     /// Durable writes since the last large plan, the one at hand included.
     writes_since_large: u32,
+    /// Batches appended since the last durable write, which is submitted before those it covers.
+    batches: usize,
+    /// Durable writes in a row before that one that had a single batch.
+    lone_writes: u32,
     /// Whether large durable writes are for these threads.
     pub(super) takes_writes: bool,
 }
@@ -80,6 +85,8 @@ impl Beside {
             lengths: FxHashMap::default(),
             appended: Arc::default(),
             writes_since_large: u32::MAX,
+            batches: 0,
+            lone_writes: 0,
             takes_writes: false,
         })
     }
@@ -101,10 +108,19 @@ impl Beside {
         } else if plan.steps.iter().any(|it| matches!(it, Step::WriteDurable { .. })) {
             self.writes_since_large = self.writes_since_large.saturating_add(1);
         }
+        match (plan.tag.lane, &plan.steps[0]) {
+            (Lane::Append, Step::Write { parts, .. }) => self.batches += parts.len(),
+            (_, Step::WriteDurable { .. }) => {
+                let was_lone = take(&mut self.batches) == 1;
+                self.lone_writes = if was_lone { self.lone_writes.saturating_add(1) } else { 0 };
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.writes_since_large <= BUSY_WRITES
+        let is_lone = self.batches == 1 && BUSY_WRITES <= self.lone_writes;
+        self.writes_since_large <= BUSY_WRITES && !is_lone
     }
 
     /// The file's descriptor and what it has grown by, if its sync is for a thread. One that an

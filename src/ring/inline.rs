@@ -84,7 +84,7 @@ impl Inline {
         self.beside.as_ref().is_some_and(|it| it.takes_writes)
     }
 
-    /// Whether the durable write at hand is large, or follows something large.
+    /// Whether the durable write at hand is large, or follows something large, and is not alone.
     pub(super) fn is_busy(&self) -> bool {
         self.beside.as_ref().is_some_and(Beside::is_busy)
     }

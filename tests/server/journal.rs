@@ -15,7 +15,7 @@ use uringlog::units::usize_of;
 
 use crate::support::ENGINES;
 use crate::support::batch::{self, of};
-use crate::support::client::Client;
+use crate::support::client::{Client, PRODUCE, produce_request};
 use crate::support::files::{contents, journals, logs, names};
 use crate::support::load::{Load, Random, leaders};
 use crate::support::process::{Broker, Launch, directory};
@@ -47,10 +47,33 @@ fn added<const N: usize>(broker: &Broker, names: [&str; N], batches: usize) -> [
 }
 
 #[test]
+fn threads_write_large_records_unless_batches_keep_coming_alone() {
+    let launch = Launch::new("uring").journal(true).set("uringlog.sync.interval.ms=0");
+    let (place, broker) = (launch.place().to_owned(), launch.start());
+    let each = u64::from(Writes::best_in(&place) == Writes::Inline && needs_flush(&place));
+    let mut client = broker.connect();
+    client.create("topic", 2, &[]);
+    let one = produce_request("topic", 0, batch::large(1, 40_000).into(), -1);
+    let mut two = one.clone();
+    let second = one.topic_data[0].partition_data[0].clone().with_index(1);
+    two.topic_data[0].partition_data.push(second);
+    let mut by_thread = |request, times| {
+        let before = broker.count("ring_thread_writes");
+        (0..times).for_each(|_| drop(client.call(request, PRODUCE)));
+        broker.count("ring_thread_writes") - before
+    };
+    // The first batch of a partition makes files, and goes past the journal.
+    by_thread(&two, 1);
+    for _ in 0..2 {
+        let counts = [by_thread(&two, 3), by_thread(&one, 8), by_thread(&one, 5)];
+        assert_eq!(counts, [3 * each, 8 * each, 0]);
+    }
+}
+
+#[test]
 fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
     for engine in ENGINES {
         let launch = Launch::new(engine).journal(true).set("journal.plan.bytes.max=65536");
-        let place = launch.place().to_owned();
         let broker = launch.start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
@@ -61,10 +84,6 @@ fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
         assert_eq!(syncs, 0, "{engine}: nothing asks for space yet");
         let [direct] = added(&broker, ["ring_durable_writes"], 10);
         assert_eq!(direct, if engine == "uring" { 10 } else { 0 }, "{engine}");
-        client.accepted("topic", 0, batch::large(1, 40_000));
-        let is_inline = engine == "uring" && Writes::best_in(&place) == Writes::Inline;
-        let by_thread = u64::from(is_inline && needs_flush(&place));
-        assert_eq!(broker.count("ring_thread_writes"), by_thread, "{engine}");
         let large = batch::large(1, 100_000);
         let before = broker.count("journal_plans");
         client.accepted("topic", 0, large);

@@ -17,7 +17,9 @@ use crate::counting;
 const REQUESTS: u64 = 2_000;
 /// Allocations that one Produce request may cost in steady state, from its first byte to the last
 /// of its answer.
-const PER_REQUEST_MAX: u64 = 4;
+const PER_REQUEST_MAX: u64 = 3;
+/// For all requests together: the index grows, and timers fire.
+const BESIDES_MAX: u64 = REQUESTS / 10;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 const LARGEST_BYTES_MAX: u64 = 16 << 10;
 
@@ -111,7 +113,7 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     let largest = counting::take_largest();
     drop(stream);
     server.stop().expect("a clean stop");
-    (during.div_ceil(REQUESTS), largest)
+    (during.saturating_sub(BESIDES_MAX).div_ceil(REQUESTS), largest)
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //!
 //! The speed of a shared machine drifts by a third within seconds, which hides a difference of 3 %
 //! between engines that have a cell each. So here all engines' servers run at once and take turns,
-//! a tenth of a second each. Those whose turn it is not are stopped (`SIGSTOP`), so work that a
+//! each of `turn_ms`. Those whose turn it is not are stopped (`SIGSTOP`), so work that a
 //! server puts off is done in its own time. Every point has new servers.
 //!
 //! Every server's shard runs on the first core, and the load generator on the last one. Left alone,
@@ -19,7 +19,8 @@
 //!
 //! | figure | holds |
 //! |---|---|
-//! | `throughput` | bytes/s of records, until a turn's last answer; geometric mean of the turns |
+//! | `throughput` | bytes/s of records, until a turn's last answer; see [`typical`] |
+//! | `throughput_with_stalls` | the same as the geometric mean of all turns |
 //! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes of all turns |
 //! | `generator_busy` | share of its core that the load generator needed, in the mean |
 
@@ -65,8 +66,8 @@ const PARAMETERS: &[Parameter] = &[
     },
     numbers("batch_records", sweep(&[1, 20], &[1, 50, 1000]), (1, 1000), "", "of 1,000 bytes each"),
     numbers("partitions", sweep(&[2], &[1, 64]), (1, 1000), "", "of the topic"),
-    number("turns", scaled(2, 10, 40), (1, 1000), "", "of each engine at each point"),
-    number("turn_ms", scaled(10, 80, 200), (10, 1000), "ms", "for which requests are sent"),
+    number("turns", scaled(2, 16, 40), (1, 1000), "", "of each engine at each point"),
+    number("turn_ms", scaled(10, 40, 200), (10, 1000), "ms", "for which requests are sent"),
 ];
 
 const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static [u64]> {
@@ -117,6 +118,7 @@ struct Contender {
 #[derive(Clone, Default)]
 struct Turns {
     bytes_per_second: Vec<f64>,
+    typical: f64,
     bytes: u64,
     cpu: Duration,
     generator_busy: f64,
@@ -214,7 +216,28 @@ fn measure(
             turns.generator_busy += measured.busy();
         }
     }
+    let rates = Vec::from_iter(all.iter().map(|it| it.bytes_per_second.clone()));
+    for (turns, own) in all.iter_mut().zip(&rates) {
+        turns.typical = typical(own, &rates);
+    }
     Ok(all)
+}
+
+/// An engine's rate without the machine's drift and stalls. A virtual disk stands still for longer
+/// than a turn now and then, whoever has it. So each turn is held against the fastest engine's turn
+/// beside it, and only the middle half of these ratios counts.
+fn typical(own: &[f64], all: &[Vec<f64>]) -> f64 {
+    let fastest = (0..own.len()).map(|turn| all.iter().map(|it| it[turn]).fold(0.0, f64::max));
+    let middle = |mut values: Vec<f64>| {
+        values.sort_by(f64::total_cmp);
+        geometric_mean(&values[values.len() / 4..values.len() - values.len() / 4])
+    };
+    middle(own.iter().zip(fastest.clone()).map(|(own, it)| own / it).collect())
+        * middle(fastest.collect())
+}
+
+fn geometric_mean(values: &[f64]) -> f64 {
+    (values.iter().map(|it| it.ln()).sum::<f64>() / f64_of(u64_of(values.len()))).exp()
 }
 
 fn turn(context: &Context, server: &Server, plan: Plan) -> Result<Measured, Failure> {
@@ -272,10 +295,11 @@ fn record(
     turns: &Turns,
 ) {
     let count = f64_of(u64_of(turns.bytes_per_second.len()));
-    let throughput = (turns.bytes_per_second.iter().map(|it| it.ln()).sum::<f64>() / count).exp();
+    let (throughput, with_stalls) = (turns.typical, geometric_mean(&turns.bytes_per_second));
     let cpu = turns.cpu.as_secs_f64() / (f64_of(turns.bytes.max(1)) / 1e9);
     recorder.as_engine(engine.name());
     recorder.figure("throughput", throughput, unit::BYTES_PER_SECOND);
+    recorder.figure("throughput_with_stalls", with_stalls, unit::BYTES_PER_SECOND);
     recorder.figure("server_cpu_per_gb", cpu, unit::CPU_SECONDS_PER_GB);
     recorder.figure("generator_busy", turns.generator_busy / count, unit::RATIO);
     table.row(vec![
@@ -298,5 +322,19 @@ fn declare_pictures(context: &Context, recorder: &mut Recorder) {
             let picture = Picture::new(&format!("{load}-{partitions}"), &title, see, draw);
             recorder.picture(picture.only("load", load).only("partitions", partitions));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_steady_gap_shows_through_drift_and_a_stall_of_either_engine() {
+        let drifting = [100.0, 140.0, 90.0, 200.0, 120.0, 80.0, 150.0, 110.0];
+        let mut all = [drifting.map(|it| 0.95 * it).to_vec(), drifting.to_vec()];
+        (all[0][3], all[1][5]) = (9.0, 2.0);
+        let ratio = typical(&all[0], &all) / typical(&all[1], &all);
+        assert_eq!(format!("{ratio:.4}"), "0.9500");
     }
 }

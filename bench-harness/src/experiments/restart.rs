@@ -144,6 +144,7 @@ const PARAMETERS: &[Parameter] = &[
         "data in all of them together",
     ),
     number("startup_repeats", same(1), (1, 100), "", "of each start, without filling anew"),
+    super::warm::REST,
     number("syncs_rate", same(0), (0, 1 << 40), "bytes/s", "of the load that counts; 0: flat out"),
     number(
         "syncs_warm_up_bytes",

@@ -25,6 +25,7 @@ use super::load::drive::drive;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Reach};
 use super::measure::f64_of;
+use super::warm::{self, Warm};
 use super::{DoingTo, Failure, page_cache};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::{EngineName, Tier};
@@ -43,7 +44,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: EngineName::OURS,
     tiers: Tier::ALL,
     file_systems: true,
-    seconds: Scaled { quick: 3, normal: 60, full: 400 },
+    seconds: Scaled { quick: 3, normal: 80, full: 400 },
     run,
 };
 
@@ -57,6 +58,7 @@ const PARAMETERS: &[Parameter] = &[
     numbers("connections", sweep(&[64], &[1000]), (1, 10_000), "", "the same"),
     number("cold_batches", scaled(400, 100_000, 1_000_000), (16, 1 << 32), "", "of cold data"),
     number("cold_rate", same(200), (1, 1_000_000), "requests/s", "fetches of 64 KiB from it"),
+    warm::REST,
 ];
 
 const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static [u64]> {
@@ -133,6 +135,7 @@ fn points(context: &Context) -> Vec<(String, Point)> {
 
 fn measure(context: &Context, point: Point, recorder: &mut Recorder) -> Result<Cost, Failure> {
     let mut server = Server::start(context, SERVER, &[(SHARDS, &point.shards.to_string())])?;
+    warm::rest(context);
     let plan = plan(context, &server, point);
     let observed = match point.has_cold_readers {
         true => beside_cold_readers(context, &mut server, plan, recorder)?,
@@ -155,7 +158,12 @@ fn measure(context: &Context, point: Point, recorder: &mut Recorder) -> Result<C
 }
 
 fn carry_out(context: &Context, server: &mut Server, plan: Plan) -> Result<Observed, Failure> {
-    let mut observed = observe(context, server, (plan, LOOK_EVERY), &mut |_, _, _| ())?;
+    let parameters = &context.parameters;
+    let rate = ["rate", "batch_records", "record_bytes"].map(|it| parameters.number(it));
+    let seconds = (2 * parameters.number("point_ms")).div_ceil(1000);
+    let warm = Warm::touch(rate.iter().product::<u64>() * seconds);
+    let mut observed =
+        observe(context, server, (plan, LOOK_EVERY), &mut |_, it, _| warm.used(it.bytes_ever()))?;
     observed.measured.broken_off.take().map_or(Ok(observed), Err)
 }
 

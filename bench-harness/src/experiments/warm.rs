@@ -13,15 +13,32 @@ use std::time::Duration;
 use memmap2::{Advice, MmapMut};
 
 use crate::experiments::measure::{self, usize_of};
+use crate::parameters::{Parameter, number, scaled};
+use crate::run::Context;
 
 /// Huge pages are touched and given back in a fraction of the time.
 const PIECE_BYTES: u64 = 8 << 20;
 const PAGE_BYTES: usize = 4096;
-/// Free memory that the files find ahead of them.
-const AHEAD_BYTES: u64 = 256 << 20;
+/// Free memory that the files find ahead of them: a quarter of all, within these bounds. What waits
+/// for seconds goes back to the host.
+const AHEAD_BYTES: (u64, u64) = (32 << 20, 256 << 20);
 /// Never touches more than this, or than a quarter of the memory.
 const BYTES_MAX: u64 = 4 << 30;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The host takes memory back 2 s after files are deleted, and its disk stands still meanwhile.
+pub const REST: Parameter = number(
+    "rest_ms",
+    scaled(0, 2500, 5000),
+    (0, 60_000),
+    "ms",
+    "pause before a load whose p99 counts",
+);
+
+/// For a quiet machine, as long as [`REST`] says.
+pub fn rest(context: &Context) {
+    thread::sleep(Duration::from_millis(context.parameters.number(REST.name)));
+}
 
 /// For work that is over before the host takes the memory back.
 pub fn touch_and_free(bytes: u64) {
@@ -72,7 +89,8 @@ pub struct Warm {
 impl Warm {
     /// Touches memory for `bytes` of files.
     pub fn touch(bytes: u64) -> Warm {
-        let total = (bytes + AHEAD_BYTES).min(bytes_max());
+        let ahead = (bytes / 4).clamp(AHEAD_BYTES.0, AHEAD_BYTES.1);
+        let total = (bytes + ahead).min(bytes_max());
         let mut pieces = touched(total);
         let shared = Shared {
             used: AtomicU64::new(0),
@@ -83,7 +101,7 @@ impl Warm {
         let its = shared.clone();
         let thread = thread::spawn(move || {
             while !its.is_over.load(Ordering::Relaxed) {
-                let used = its.used.load(Ordering::Relaxed) + AHEAD_BYTES;
+                let used = its.used.load(Ordering::Relaxed) + ahead;
                 pieces.truncate(usize_of(total.saturating_sub(used) / PIECE_BYTES));
                 *its.cpu.lock().expect("nobody panics with it") = measure::thread_cpu();
                 thread::sleep(LOOK_EVERY);

@@ -20,7 +20,7 @@ use crate::engines::batches;
 use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::measure::{f64_of, usize_of};
-use crate::experiments::warm::Warm;
+use crate::experiments::warm::{self, Warm};
 use crate::experiments::{DoingTo, Failure, page_cache};
 use crate::record::{Latency, Recorder, Table, unit};
 use crate::run::Context;
@@ -122,13 +122,11 @@ fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result
     for (case, settings) in cases {
         recorder.vary("case", case);
         let server = fresh(context, size.0, settings)?;
-        load(
-            context,
-            &server,
-            (size.0, context.parameters.number("syncs_warm_up_bytes")),
-            (0, None),
-        )?;
+        warm::rest(context);
+        // Before the warm-up: a pause behind it would let the device catch up.
         let warm = Warm::touch(size.1);
+        let warm_up = (size.0, context.parameters.number("syncs_warm_up_bytes"));
+        load(context, &server, warm_up, (0, None))?;
         let (began, offered) = (Instant::now(), context.parameters.number("syncs_rate"));
         recorder.latency("load", &load(context, &server, size, (offered, Some(&warm)))?);
         let rate = f64_of(size.1) / began.elapsed().as_secs_f64();

@@ -33,7 +33,8 @@ pub fn section(runs: &[Run]) -> String {
     let mut text = format!(
         "## Batch sizes and partitions\n\nThroughput over the wire, io_uring ÷ the better form of \
          plain files. {} The last two columns are geometric means of all rounds and file systems, \
-         with two standard errors.\n\n| work | {} | all | CPU per GB |\n|{}\n",
+         with two standard errors. The `grid` experiment counts the middle half of its \
+         turns, so rare stalls do not show.\n\n| work | {} | all | CPU per GB |\n|{}\n",
         finding(&rows),
         Vec::from_iter(file_systems.iter().map(|it| plain(it))).join(" | "),
         "---|".repeat(file_systems.len() + 3),

@@ -2,7 +2,7 @@
 //!
 //! A sync of megabytes computes for milliseconds without a pause, and whoever wants that core
 //! waits. A piece at a time, the thread sleeps in between. That leaves the device idle too, so it
-//! is done only while the pieces go faster than the shard appends, and not for long.
+//! is done only while the shard appends slowly, and slower than the pieces go, and not for long.
 
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -20,6 +20,8 @@ const PIECE_BYTES: u64 = 256 << 10;
 const TAIL_BYTES: Range<u64> = 1 << 20..256 << 20;
 /// Appends come in bursts; so much may they be ahead of the pieces.
 const LEAD_BYTES_MAX: u64 = 1 << 20;
+/// Beside faster appends, the wake-ups of the pieces cost throughput.
+const APPENDED_BYTES_PER_US_MAX: u128 = 256;
 /// The shard may append nothing because its producers wait for this very sync.
 const TIME_MAX: Duration = Duration::from_millis(50);
 
@@ -45,7 +47,9 @@ fn write_back(
     let [from, to] = [tail.start, tail.end].map(|at| at - at % PIECE_BYTES);
     for at in (from..to).step_by(usize_of(PIECE_BYTES)) {
         let (appended, passed) = since();
-        if at - from + LEAD_BYTES_MAX < appended || TIME_MAX <= passed {
+        let lead = appended.saturating_sub(LEAD_BYTES_MAX);
+        let is_fast = APPENDED_BYTES_PER_US_MAX * passed.as_micros() < lead.into();
+        if at - from < lead || is_fast || TIME_MAX <= passed {
             break;
         }
         // The kernel reports a failed write once: `fdatasync` would not know of it any more.
@@ -99,9 +103,11 @@ mod tests {
     }
 
     #[test]
-    fn pieces_end_when_appends_outrun_them_or_time_is_up() {
-        assert_eq!(begins(0..64 << 10, (256, 0)).len(), 256);
-        assert_eq!(begins(0..64 << 10, (512, 0)).len(), 5);
+    fn pieces_end_when_appends_outrun_them_or_are_fast_or_time_is_up() {
+        assert_eq!(begins(0..64 << 10, (0, 0)).len(), 256);
+        assert_eq!(begins(0..64 << 10, (128, 0)).len(), 9);
+        assert_eq!(begins(0..64 << 10, (256, 1)).len(), 50);
+        assert_eq!(begins(0..64 << 10, (512, 4)).len(), 5);
         assert_eq!(begins(0..64 << 10, (2048, 0)).len(), 1);
         assert_eq!(begins(0..64 << 10, (0, 10)).len(), 5);
     }

@@ -1,6 +1,8 @@
 //! The one module of the harness that holds `unsafe`: rings that own all memory their operations
 //! point at, mapped files, tracepoint counters, the placement of kernel workers, and the allocator.
 
+pub mod cpu;
+
 pub mod mapping;
 
 pub mod write_ring;

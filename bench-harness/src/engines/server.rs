@@ -28,8 +28,6 @@ const STOP_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A connection may fail that long before the server's process is seen to have ended.
 const END_AFTER_FAILURE: Duration = Duration::from_millis(500);
-/// What the kernel counts process times in (`sysconf(_SC_CLK_TCK)`, 100 on every Linux).
-const TICK: Duration = Duration::from_millis(10);
 
 /// A running server; killed when it is dropped.
 pub struct Server {
@@ -126,11 +124,9 @@ impl Server {
         }
     }
 
-    /// CPU time of all its threads so far, kernel workers included, in steps of 10 ms.
+    /// CPU time of all its threads so far, kernel workers included.
     pub fn cpu(&self) -> Duration {
-        let path = format!("/proc/{}/stat", self.pid().as_raw_nonzero());
-        let text = fs::read_to_string(path).unwrap_or_default();
-        cpu_of(&text).unwrap_or_default()
+        crate::sys::cpu::time_of(self.pid()).unwrap_or_default()
     }
 
     /// Puts a paused uringlog that was started on one core as if it had had these: only its shard,
@@ -298,15 +294,6 @@ fn is_alive(pid: Pid) -> bool {
     text.ok().and_then(state) == Some(false)
 }
 
-/// User and system time of a `/proc/PID/stat`; the name in it may hold anything, so fields count
-/// from its closing parenthesis.
-fn cpu_of(stat: &str) -> Option<Duration> {
-    const USER: usize = 11;
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let ticks = |at: usize| fields.get(at)?.parse::<u32>().ok();
-    Some(TICK * (ticks(USER)? + ticks(USER + 1)?))
-}
-
 fn start_uringlog(
     place: &Place<'_>,
     listen: &str,
@@ -437,13 +424,6 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn process_times_are_read_behind_any_name() {
-        let stat = "42 (a) b) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 1 0 100";
-        assert_eq!(cpu_of(stat), Some(Duration::from_secs(3)));
-        assert_eq!(cpu_of("42 (a) S 1"), None);
-    }
 
     /// Not uringlog, but a child of ours that says something and ends.
     fn one_that_ends(folder: &Path, endings: &Endings) -> Server {

@@ -11,15 +11,12 @@ use rustix::process::Pid;
 use crate::experiments::measure::u64_of;
 use crate::experiments::{Doing, Failure};
 
-/// What the kernel counts process times in (`sysconf(_SC_CLK_TCK)`, 100 on every Linux).
-const TICK: Duration = Duration::from_millis(10);
-
 /// What a process takes at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
     /// When it was read.
     pub at: Instant,
-    /// CPU time of all its threads so far, kernel workers included, in steps of 10 ms.
+    /// CPU time of all its threads so far, kernel workers included.
     pub cpu: Duration,
     /// Memory that is resident (`VmRSS`), page cache not included.
     pub memory_bytes: u64,
@@ -35,24 +32,22 @@ impl Usage {
         let folder = format!("/proc/{}", pid.as_raw_nonzero());
         let stat = fs::read_to_string(format!("{folder}/stat")).ok()?;
         let status = fs::read_to_string(format!("{folder}/status")).ok()?;
-        let (cpu, threads) = times(&stat)?;
+        let (cpu, threads) = (crate::sys::cpu::time_of(pid)?, threads(&stat)?);
         let memory_bytes = resident(&status)?;
         let descriptors = u64_of(fs::read_dir(format!("{folder}/fd")).ok()?.count());
         Some(Usage { at: Instant::now(), cpu, memory_bytes, threads, descriptors })
     }
 }
 
-/// CPU time and threads of a `/proc/PID/stat`; `None` for a process that has ended. The name in it
+/// Threads of a `/proc/PID/stat`; `None` for a process that has ended. The name in it
 /// may hold anything, so fields count from its closing parenthesis.
-fn times(stat: &str) -> Option<(Duration, u64)> {
-    const USER: usize = 11;
+fn threads(stat: &str) -> Option<u64> {
     const THREADS: usize = 17;
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
     if ["Z", "X"].contains(fields.first()?) {
         return None;
     }
-    let ticks = |at: usize| fields.get(at)?.parse::<u32>().ok();
-    Some((TICK * (ticks(USER)? + ticks(USER + 1)?), fields.get(THREADS)?.parse().ok()?))
+    fields.get(THREADS)?.parse().ok()
 }
 
 /// `VmRSS` of a `/proc/PID/status`, in bytes.
@@ -120,9 +115,9 @@ mod tests {
     #[test]
     fn fields_are_read_behind_any_name() {
         let stat = "42 (a) b) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 7 0 100";
-        assert_eq!(times(stat), Some((Duration::from_secs(3), 7)));
-        assert_eq!(times(&stat.replace(" S ", " Z ")), None);
-        assert_eq!(times("42 (a) S 1"), None);
+        assert_eq!(threads(stat), Some(7));
+        assert_eq!(threads(&stat.replace(" S ", " Z ")), None);
+        assert_eq!(threads("42 (a) S 1"), None);
         assert_eq!(resident("Name:\ta\nVmRSS:\t    1234 kB\n"), Some(1234 << 10));
         assert_eq!(resident("Name:\ta\n"), None);
     }

@@ -99,11 +99,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let cost = measure(context, point, recorder)?;
         let base: Cost = *base.get_or_insert(cost);
         let ratios = [cost.cpu_per_gb / base.cpu_per_gb, cost.p99_ns / base.p99_ns];
-        // A quick run's base may take less than one tick of the kernel's CPU clock.
         for (name, ratio) in ["cpu_to_base", "p99_to_base"].into_iter().zip(ratios) {
-            if ratio.is_finite() {
-                recorder.figure(name, ratio, unit::RATIO);
-            }
+            recorder.figure(name, ratio, unit::RATIO);
         }
         let megabytes = f64_of(cost.memory) / 1e6;
         let cells = [cost.cpu_per_gb, ratios[0], cost.p99_ns / 1e6, ratios[1], megabytes];

@@ -22,6 +22,8 @@ pub mod faults;
 
 pub mod workers;
 
+pub mod writeback;
+
 pub mod plain;
 
 pub mod reopening;

@@ -260,6 +260,7 @@ impl PlainDisk {
     }
 
     fn close(&mut self, file: FileId) -> Result<(), DiskError> {
+        self.background.iter_mut().for_each(|it| it.forget(file));
         self.files.remove(&file).map(drop).ok_or_else(errors::not_open)
     }
 
@@ -270,6 +271,9 @@ impl PlainDisk {
         parts: &Parts,
         bytes_max: u64,
     ) -> Result<(), (u64, DiskError)> {
+        if let Some(writeback) = self.writeback() {
+            writeback.note_appended(parts_bytes(parts));
+        }
         write_at(self.file(file).map_err(|error| (0, error))?, at, parts, bytes_max)
     }
 

@@ -14,7 +14,6 @@ use std::io;
 use std::mem::{replace, take};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
 use io_uring::{opcode, types};
@@ -23,11 +22,12 @@ use rustix::event::{EventfdFlags, PollFlags, eventfd};
 
 use crate::disk::plain::{parts_bytes, write_durable};
 use crate::disk::workers::Workers;
+use crate::disk::writeback::{Writeback, length_of};
 use crate::disk::{Aligned, DiskError, FileId, Lane, Plan, Step};
 use crate::ring::detours::classified;
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
-use crate::ring::writeback::sync_in_pieces;
+use crate::ring::writeback::sync_range;
 use crate::units::u64_of;
 
 /// A plan that appends this much is written inline, and its sync is for a thread.
@@ -62,8 +62,7 @@ pub(super) struct Beside {
     under_way: usize,
     /// The length that a file had at its last long sync.
     lengths: FxHashMap<FileId, u64>,
-    /// Bytes that the shard has written, for background syncs to keep up with.
-    appended: Arc<AtomicU64>,
+    writeback: Arc<Writeback>,
     /// Durable writes since the last large plan, the one at hand included.
     writes_since_large: u32,
     /// Batches appended since the last durable write, which is submitted before those it covers.
@@ -83,7 +82,7 @@ impl Beside {
             bell: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             under_way: 0,
             lengths: FxHashMap::default(),
-            appended: Arc::default(),
+            writeback: Arc::new(Writeback::new(sync_range)),
             writes_since_large: u32::MAX,
             batches: 0,
             lone_writes: 0,
@@ -102,7 +101,7 @@ impl Beside {
             _ => 0,
         });
         let bytes = bytes.sum();
-        self.appended.fetch_add(bytes, Ordering::Relaxed);
+        self.writeback.note_appended(bytes);
         if LARGE_BYTES <= bytes {
             self.writes_since_large = 0;
         } else if plan.steps.iter().any(|it| matches!(it, Step::WriteDurable { .. })) {
@@ -131,7 +130,7 @@ impl Beside {
         descriptor: &Arc<OwnedFd>,
         is_awaited: bool,
     ) -> Option<(Arc<OwnedFd>, Range<u64>)> {
-        let length = u64::try_from(rustix::fs::fstat(descriptor).ok()?.st_size).ok()?;
+        let length = length_of(descriptor);
         let before = self.lengths.get(&file).copied().unwrap_or(0);
         let is_long = LARGE_BYTES <= length.saturating_sub(before);
         let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { is_long };
@@ -153,6 +152,11 @@ impl RingDisk {
         self.inline.beside.iter_mut().for_each(|it| it.takes_writes = true);
     }
 
+    /// That of its background syncs, if threads carry them out.
+    pub fn writeback(&self) -> Option<&Writeback> {
+        self.inline.beside.as_ref().map(|it| &*it.writeback)
+    }
+
     /// Hands the step that is next in a slot to a thread; `false` when it is the ring's.
     pub(super) fn run_beside(&mut self, index: usize) -> bool {
         let slot = self.slots.get(index);
@@ -171,10 +175,10 @@ impl RingDisk {
             return false;
         };
         beside.lengths.insert(file, tail.end);
-        let appended = (!is_awaited).then(|| beside.appended.clone());
+        let writeback = (!is_awaited).then(|| beside.writeback.clone());
         self.hand_to_thread(index, Cores::Any, move || {
-            let result = match appended {
-                Some(appended) => sync_in_pieces(&descriptor, tail, &appended),
+            let result = match writeback {
+                Some(writeback) => writeback.sync(&descriptor, tail),
                 None => rustix::fs::fdatasync(&descriptor),
             };
             (classified(result), None)

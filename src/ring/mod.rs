@@ -73,3 +73,4 @@ pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
 pub use splice::{SendError, SendFinished, Source, TRANSFERS_MAX};
+pub use writeback::sync_range;

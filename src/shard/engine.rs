@@ -16,6 +16,7 @@ use crate::disk::faults::FaultHook;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
+use crate::disk::writeback::Haste;
 use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
 use crate::format::names::TopicName;
 use crate::format::partition_metadata;
@@ -315,6 +316,7 @@ impl Engine {
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
         self.core.stopped.set(true);
         self.core.in_turn(Logs::stop_pace);
+        self.core.note_haste(Haste::Full);
         let cells = self.core.all_drained().await;
         let (mut closing, mut failed) = (Vec::new(), Vec::new());
         for cell in &cells {
@@ -384,6 +386,11 @@ pub fn now() -> Timestamp {
 }
 
 impl Core {
+    /// Tells the disk how soon the background syncs are needed.
+    pub fn note_haste(&self, haste: Haste) {
+        self.storage.borrow_mut().below().note_haste(haste);
+    }
+
     /// The next log's number and directory.
     pub fn name(&self, spec: PartitionSpec) -> (u32, LogSpec, Arc<Path>) {
         let number = self.next_number();

@@ -3,11 +3,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
+use crate::disk::writeback::Haste;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
 };
@@ -180,14 +182,31 @@ pub fn replay_journals(
     let mut disk =
         Reopening::new(PlainDisk::new(FILES_MAX, None), limits::read().descriptors_for_files());
     // Without, the files are synced one after the other.
-    let _ = disk.below().work_in_background();
-    let replayed = replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce())?;
+    let _ = disk.below().work_in_background(crate::ring::sync_range);
+    if let Some(writeback) = disk.below().writeback() {
+        writeback.note_haste(Haste::Full);
+    }
+    let replayed =
+        with_progress(|| replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce()))?;
     if replayed.is_lossy() {
         tracing::error!("{replayed}");
     } else if !replayed.is_uneventful() {
         tracing::info!("{replayed}");
     }
     Ok(replayed)
+}
+
+/// A replay may wait long for a dead server's last write, and nothing else is logged meanwhile.
+fn with_progress<T>(replay: impl FnOnce() -> T) -> T {
+    const SAY_EVERY: Duration = Duration::from_secs(2);
+    let (_under_way, over) = mpsc::channel::<()>();
+    // Without a thread it is silent.
+    let _ = std::thread::Builder::new().spawn(move || {
+        while over.recv_timeout(SAY_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+            tracing::warn!("recovering: the commit journals are being replayed");
+        }
+    });
+    replay()
 }
 
 /// Whether the journals are as a stop in order leaves them. Changes nothing.

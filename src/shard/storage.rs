@@ -6,8 +6,9 @@ use std::path::Path;
 use std::rc::Rc;
 
 use crate::disk::plain::{PlainDisk, read_at};
+use crate::disk::writeback::Haste;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
-use crate::ring::RingDisk;
+use crate::ring::{RingDisk, sync_range};
 use crate::units::Position;
 
 /// Which engine runs the plans.
@@ -45,7 +46,7 @@ impl Storage {
     pub fn completions(&mut self) -> io::Result<OwnedFd> {
         match self {
             Storage::Ring(ring) => ring.descriptor().try_clone_to_owned(),
-            Storage::Plain(plain) => plain.work_in_background(),
+            Storage::Plain(plain) => plain.work_in_background(sync_range),
         }
     }
 
@@ -56,6 +57,17 @@ impl Storage {
             Storage::Plain(plain) => {
                 plain.share(file).is_some_and(|it| read_at(&it, at, bytes).is_ok())
             }
+        }
+    }
+
+    /// Tells the background syncs.
+    pub fn note_haste(&self, haste: Haste) {
+        let writeback = match self {
+            Storage::Ring(ring) => ring.writeback(),
+            Storage::Plain(plain) => plain.writeback(),
+        };
+        if let Some(writeback) = writeback {
+            writeback.note_haste(haste);
         }
     }
 

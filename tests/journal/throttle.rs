@@ -1,6 +1,7 @@
 //! Producers of the page-cache tier that outrun the background syncs wait for them.
 
 use uringlog::disk::sim::SimDisk;
+use uringlog::disk::writeback::Haste;
 use uringlog::log::SyncPolicy;
 use uringlog::units::{ByteCount, Offset};
 
@@ -137,4 +138,21 @@ fn a_stop_holds_nothing_back() {
 fn nothing_waits_without_a_limit_or_in_the_device_tier() {
     assert_eq!(taken(&mut world(None, u64::MAX)), 30);
     assert_eq!(taken(&mut world(Some(1), 1)), 30);
+}
+
+#[test]
+fn syncs_take_their_time_until_they_are_behind_or_late_or_awaited() {
+    let haste = |(limit, flush_messages), batches, ms| {
+        let mut world = world(limit, flush_messages);
+        assert!((0..batches).all(|_| is_taken(&mut world, 0, BATCH_BYTES)));
+        let policy = SyncPolicy { interval_ms: 100, ..world.points.policy.expect("it has one") };
+        world.shards[0].unsynced_ms(0);
+        world.shards[0].haste(policy, ms)
+    };
+    let (limited, free) = ((Some(1_000_000), u64::MAX), (None, u64::MAX));
+    assert_eq!([haste(limited, 3, 149), haste(free, 9, 0)], [Haste::None; 2]);
+    assert_eq!(haste(limited, 4, 0), Haste::Behind);
+    assert_eq!(haste(limited, 3, 150), Haste::Full);
+    assert_eq!(haste((None, 1000), 3, 0), Haste::Awaited, "the topic's own sync would wait");
+    assert_eq!(haste(limited, 2, 150), Haste::Awaited, "small tails are never late");
 }

@@ -93,6 +93,7 @@ pub async fn keep(node: Rc<Node>) {
         let (tail, held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
         core.stats.recovery_tail_bytes.set(tail.0);
         let unsynced_ms = core.in_turn(|logs| logs.unsynced_ms(uptime_ms));
+        core.note_haste(core.in_turn(|logs| logs.haste(policy, uptime_ms)));
         core.stats.unsynced_age_seconds.set(Duration::from_millis(unsynced_ms).as_secs());
         core.stats.plans_held.add(held - std::mem::replace(&mut counted, held));
         tokio::time::sleep(LOOK_EVERY).await;

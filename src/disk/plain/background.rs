@@ -3,15 +3,18 @@
 //! request the syncs of appends go there too, which costs each two switches of threads.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::{PlainDisk, outcome, path_of, sync_directory, write_durable};
 use crate::disk::workers::Workers;
-use crate::disk::{DiskError, Lane, Plan, Step, errors};
+use crate::disk::writeback::{SyncRange, Writeback, length_of};
+use crate::disk::{DiskError, FileId, Lane, Plan, Step, errors};
 
 /// As many as the ring has for its files.
 const THREADS_MAX: usize = 32;
@@ -28,6 +31,25 @@ pub(super) struct Background {
     bell: Arc<OwnedFd>,
     under_way: usize,
     has_appends: bool,
+    writeback: Arc<Writeback>,
+    /// The length that a file had at its last housekeeping sync.
+    lengths: FxHashMap<FileId, u64>,
+}
+
+impl Background {
+    pub(super) fn forget(&mut self, file: FileId) {
+        self.lengths.remove(&file);
+    }
+
+    /// What the file has grown by, if the step is a sync that may go in pieces; else nothing.
+    fn tail(&mut self, lane: Lane, step: &Step, descriptor: Option<&OwnedFd>) -> Range<u64> {
+        let (Lane::Housekeeping, Step::Sync { file }, Some(descriptor)) = (lane, step, descriptor)
+        else {
+            return 0..0;
+        };
+        let length = length_of(descriptor);
+        self.lengths.insert(*file, length).unwrap_or(0)..length
+    }
 }
 
 impl PlainDisk {
@@ -36,7 +58,7 @@ impl PlainDisk {
     ///
     /// # Errors
     /// When no descriptor is left.
-    pub fn work_in_background(&mut self) -> io::Result<OwnedFd> {
+    pub fn work_in_background(&mut self, sync_range: SyncRange) -> io::Result<OwnedFd> {
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         self.background = Some(Background {
             workers: Workers::new(
@@ -47,6 +69,8 @@ impl PlainDisk {
             bell: Arc::new(bell.try_clone()?),
             under_way: 0,
             has_appends: false,
+            writeback: Arc::new(Writeback::new(sync_range)),
+            lengths: FxHashMap::default(),
         });
         Ok(bell)
     }
@@ -54,6 +78,11 @@ impl PlainDisk {
     /// After [`PlainDisk::work_in_background`]: append plans that sync are over later, too.
     pub fn sync_appends_in_background(&mut self) {
         self.background.iter_mut().for_each(|it| it.has_appends = true);
+    }
+
+    /// That of its housekeeping syncs, after [`PlainDisk::work_in_background`].
+    pub fn writeback(&self) -> Option<&Writeback> {
+        self.background.as_ref().map(|it| &*it.writeback)
     }
 
     pub(super) fn is_for_background(&self, lane: Lane, step: &Step) -> bool {
@@ -74,10 +103,12 @@ impl PlainDisk {
         };
         let background = self.background.as_mut().expect("it was asked before");
         let (done, bell) = (background.done.0.clone(), background.bell.clone());
+        let tail = background.tail(plan.tag.lane, &plan.steps[index], file.as_deref());
+        let writeback = background.writeback.clone();
         background.under_way += 1;
         background.workers.run(move || {
             std::thread::sleep(delay);
-            let result = carry_out(&plan.steps[index], file);
+            let result = carry_out(&plan.steps[index], file, (&writeback, tail));
             // The disk may be gone; a count of 64 bits never fills.
             let _ = done.send((plan, index, result));
             let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
@@ -99,7 +130,11 @@ impl PlainDisk {
     }
 }
 
-fn carry_out(step: &Step, file: Option<Arc<OwnedFd>>) -> Result<(), (u64, DiskError)> {
+fn carry_out(
+    step: &Step,
+    file: Option<Arc<OwnedFd>>,
+    (writeback, tail): (&Writeback, Range<u64>),
+) -> Result<(), (u64, DiskError)> {
     let file = || file.as_deref().ok_or((0, errors::not_open()));
     let whole = |result| outcome(step, result).map_err(|error| (0, error));
     let mut retries = 0;
@@ -108,7 +143,7 @@ fn carry_out(step: &Step, file: Option<Arc<OwnedFd>>) -> Result<(), (u64, DiskEr
             Step::SyncDirectory { directory } => whole(sync_directory(directory)),
             Step::Remove { place } => whole(rustix::fs::unlink(path_of(place))),
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
-            _ => whole(rustix::fs::fdatasync(file()?)),
+            _ => whole(writeback.sync(file()?, tail.clone())),
         };
         match result {
             Err((done, error)) if errors::is_retried(step, done, error, retries) => retries += 1,

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 
 use super::{Entry, Logs};
+use crate::disk::writeback::Haste;
 use crate::format::durable_points::Frame;
 use crate::log::LogState;
 use crate::log::points::Pursuit;
@@ -27,6 +28,10 @@ const INDEX_INTERVALS: u64 = 15;
 const INDEX_SYNCS: u64 = 2;
 /// A shard that nobody has appended to for an interval syncs so many times faster.
 const IDLE_FACTOR: u64 = 10;
+/// Syncs hurry from here on, or from three eighths of the limit: before producers are slowed.
+const BACKLOG_BYTES_MAX: u64 = 384 << 20;
+/// From here on `flush.messages` and `flush.ms` mean never.
+const FLUSH_NEVER: u64 = (1 << 31) - 1;
 const MS_PER_SECOND: u64 = 1_000;
 
 /// How far the device may be behind a shard's logs.
@@ -146,6 +151,30 @@ impl Logs {
             Some(uptime_ms - (*since)?)
         });
         ages.max().unwrap_or(0)
+    }
+
+    /// How soon the syncs of large tails are needed; to be asked after [`Logs::unsynced_ms`].
+    pub fn haste(&self, policy: SyncPolicy, uptime_ms: u64) -> Haste {
+        let late_ms = policy.interval_ms + policy.interval_ms / 2;
+        let (mut backlog, mut is_awaited, mut is_late) = (0, false, false);
+        for Entry { log, since, .. } in self.entries.values().map(Box::as_ref) {
+            let bytes = log.unsynced_bytes().0;
+            if LARGE_BYTES <= bytes && log.state() == LogState::Serving {
+                backlog += bytes;
+                is_awaited |= log.config.flush_messages.min(log.config.flush_ms) < FLUSH_NEVER;
+                is_late |= since.unsynced.is_some_and(|it| late_ms <= uptime_ms - it);
+            }
+        }
+        let limit = policy.unsynced_max.map_or(u64::MAX, |it| it.0 / 8 * 3);
+        if is_late {
+            Haste::Full
+        } else if is_awaited || backlog == 0 {
+            Haste::Awaited
+        } else if limit.min(BACKLOG_BYTES_MAX) <= backlog {
+            Haste::Behind
+        } else {
+            Haste::None
+        }
     }
 
     /// A plan of this log is over.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::places::{assert_says, by_nobody, public_binary};
-use crate::support::batch::{consume, of};
+use crate::support::batch::{consume, of, sequenced};
 use crate::support::files::{contents, names};
 use crate::support::process::{Broker, Launch, SharedDirectory, directory};
 use crate::support::{ENGINES, wait};
@@ -162,6 +162,10 @@ fn what_hides_records_is_named_and_all_is_there_when_it_is_put_right() {
     let cases = [
         ("mv t-0 $disk; ln -s /nowhere t-0", "rm t-0; mv $disk/t-0 .", "t-0"),
         ("mv t-0 $disk; mkdir t-0", "rmdir t-0; mv $disk/t-0 .", "is empty"),
+        ("mv t-0 $disk; mkdir -p t-0/lost+found", "rmdir t-0/* t-0; mv $disk/t-0 .", "is empty"),
+        ("mv t-0 x; mkdir t-0; mv x t-0; touch t-0/.keep", "mv t-0/x/* t-0", "is empty"),
+        ("gzip $last", "gunzip t-0/*.gz", "a compressed segment"),
+        ("gzip t-0/0*", "gunzip t-0/*.gz", "a compressed segment"),
         ("mv $last $disk; ln -s /nowhere $last", "test -L $last; mv $disk/* t-0", "leads nowhere"),
         ("mv $last ${last%log}LOG", "x=$(ls t-0/*.LOG); mv $x ${x%LOG}log", "another case"),
     ];
@@ -183,6 +187,105 @@ fn what_hides_records_is_named_and_all_is_there_when_it_is_put_right() {
     let misnamed = "cp $first t-0/00000000000000000099.log";
     assert_offline(misnamed, "cmp $first $last; rm $last", "its name says");
     assert_offline("echo text > $first.swap", "rm $first.swap", "is to replace");
+}
+
+#[test]
+fn a_compressed_copy_hides_nothing_when_its_segment_is_there_or_was_deleted() {
+    let kept = Kept::new("auto", false);
+    kept.shell("gzip -k $last; touch t-0/00000000000000000001.log.gz");
+    assert_says(&kept.assert_serves(kept.launch.start()), &["left alone: 2"]);
+}
+
+#[test]
+fn segments_that_overlap_are_named_and_not_cut() {
+    let stale = "t-0/00000000000000000005.log";
+    let cases = [
+        (format!("rm t-0/*.index; touch {stale}"), format!("rm {stale}")),
+        // As a compaction merges segments, with the old ones left in a backup.
+        (
+            "cp $first $disk; cat t-0/*.log > x; cp x $first; printf '\\35' | \
+             dd of=${first%log}timeindex bs=1 seek=11 conv=notrunc"
+                .to_owned(),
+            "cmp x $first; mv $disk/* t-0".to_owned(),
+        ),
+    ];
+    for (change, undo) in cases {
+        assert_offline(&change, &undo, "has offsets of the segment behind it");
+    }
+}
+
+#[test]
+fn the_journal_is_not_replayed_into_another_partitions_folder() {
+    let cases = [
+        ("mv u-1 $disk; ln -s u-0 u-1", "rm u-1; mv $disk/u-1 ."),
+        ("mv u-0 x; mv u-1 u-0; mv x u-1", "mv u-0 x; mv u-1 u-0; mv x u-1"),
+        ("mv u-1/*.log $disk; ln u-0/*.log u-1", "rm u-1/*.log; mv $disk/*.log u-1"),
+    ];
+    for (change, undo) in cases {
+        let kept = Kept::new("auto", false);
+        let launch = kept.launch.clone().set("uringlog.sync.interval.ms=0");
+        let broker = launch.start();
+        broker.connect().create("u", 2, &[]);
+        broker.connect().accepted("u", 0, of(&[[0; 1000]]));
+        broker.connect().accepted("u", 1, of(&["first"]));
+        let broker = broker.stop().1.start();
+        broker.connect().accepted("u", 1, of(&["second"]));
+        broker.kill();
+        let before = contents(&kept.path("u-0"));
+        kept.shell(change);
+        assert_says(&launch.refusal(), &["u-1", "folders are mixed up"]);
+        kept.shell(undo);
+        assert!(contents(&kept.path("u-0")) == before, "{change}");
+        assert_eq!(consume(&mut launch.start().connect(), "u", 1, 0).len(), 2);
+    }
+}
+
+#[test]
+fn a_journal_is_kept_when_the_newest_segment_is_gone() {
+    let kept = Kept::new("auto", false);
+    let broker = kept.launch.clone().set("uringlog.sync.interval.ms=0").start();
+    broker.connect().accepted("t", 0, of(&["newest"]));
+    broker.kill();
+    kept.shell("rm $last");
+    let output = kept.launch.start().stop().0.output;
+    assert_says(&output, &["offset 30 of", "kept as shard-0.journal.damaged-1"]);
+}
+
+#[test]
+fn a_sealed_segment_that_was_emptied_is_reported_once() {
+    let kept = Kept::new("auto", false);
+    kept.shell(": > $first");
+    for _ in 0..2 {
+        let broker = kept.launch.start();
+        let to = consume(&mut broker.connect(), "t", 0, 0)[0].0;
+        broker.stop();
+        let report = std::fs::read_to_string(kept.path("t-0/lost.jsonl")).expect("it is told");
+        assert_eq!(report.lines().count(), 1, "{report}");
+        assert_says(&report, &[&format!(r#""missing","from_offset":0,"to_offset":{to},"#)]);
+    }
+}
+
+#[test]
+fn the_producers_of_a_folder_that_is_taken_over_make_no_batch_a_duplicate() {
+    let batch = |producer, value: &str| sequenced((producer, 0), 0, &[value.to_owned()]);
+    for kept in both() {
+        let broker = kept.launch.start();
+        let old = [0, 1, 2].map(|it| broker.connect().accepted("t", 0, batch(it, "old")));
+        assert_eq!(old, [30, 31, 32]);
+        broker.stop();
+        kept.shell("cp -r t-0 u-0; rm u-0/partition.metadata");
+        let broker = kept.launch.start();
+        broker.connect().create("u", 1, &[]);
+        assert_eq!(broker.connect().accepted("u", 0, batch(0, "new")), 33);
+        let broker = broker.kill().start();
+        assert_eq!(broker.connect().accepted("u", 0, batch(1, "new")), 34);
+        let broker = broker.stop().1.start();
+        let new = [2, 0].map(|it| broker.connect().accepted("u", 0, batch(it, "new")));
+        assert_eq!(new, [35, 33], "a true duplicate still is one");
+        broker.stop();
+        let (status, output) = kept.tool(&["verify", "."]);
+        assert_eq!(status, Some(0), "{output}");
+    }
 }
 
 fn assert_offline(change: &str, undo: &str, words: &str) {

@@ -44,6 +44,19 @@ fn init(client: &mut Client) -> Result<i64, i16> {
     }
 }
 
+#[test]
+fn no_producer_id_is_given_again_when_the_record_that_reserved_it_is_lost() {
+    let broker = Launch::new("auto").start();
+    assert_eq!(init(&mut broker.connect()), Ok(0));
+    let launch = broker.stop().1;
+    let log = launch.place().join("__cluster_metadata-0/00000000000000000000.log");
+    let bytes = std::fs::read(&log).expect("it was written");
+    std::fs::write(&log, &bytes[..bytes.len() - 5]).expect("it is ours");
+    // Only the first start sees the loss.
+    let broker = launch.start().kill().start();
+    assert_eq!(init(&mut broker.connect()), Ok(100_000_000 * BLOCK));
+}
+
 /// Kafka's coordinators say COORDINATOR_LOAD_IN_PROGRESS for ever, and clients try for ever.
 #[test]
 fn when_all_producer_ids_are_given_out_clients_are_told_and_the_others_go_on() {

@@ -102,7 +102,11 @@ impl Bringing {
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let points = if is_own { past.points.found(name) } else { Vec::new() };
-        let (mut log, report) = PartitionLog::open_at(disk, spec, (opening, &points), now())?;
+        let (mut log, report) = match arrival {
+            // A folder of an old topic has only lost its topic id, and its producers are ours.
+            Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
+            _ => PartitionLog::open_at(disk, spec, (opening, &points), now()),
+        }?;
         tell(key, &report);
         log.set_first_dirty(checkpoints.first_dirty(key).filter(|it| *it <= report.log_end));
         // Records from another cluster, or from a backup, may carry later epochs than the metadata.

@@ -58,6 +58,9 @@ const FEATURES: [(&str, i16); 3] = [
 /// Producer ids that are reserved at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
+/// After a loss in the metadata log: more blocks than one of its segments can have reserved.
+const PRODUCER_IDS_SKIPPED: i64 = PRODUCER_ID_BLOCK * 100_000_000;
+
 /// Topics of one request that are admitted before clients get a turn.
 const TOPICS_PER_TURN: usize = 32;
 
@@ -107,6 +110,7 @@ impl Controller {
         let shared = node.shared.clone();
         let (log, opened) = MetadataLog::open(&node.engine, &shared).await?;
         audit::announce(shared.config.authorizer.as_ref(), log.image().acls());
+        let is_lossy = opened.as_ref().is_some_and(|(_, report)| report.is_lossy());
         shared.progress.expect();
         shared.progress.done(opened);
         let named = shared.past().checkpoints.topics().into_iter().map(|it| it.to_string());
@@ -114,6 +118,9 @@ impl Controller {
         let mut controller =
             Controller { node, log, shards, inbox, deferred: VecDeque::new(), stale };
         controller.raise_features().await?;
+        if is_lossy {
+            controller.skip_producer_ids().await?;
+        }
         controller
             .beside(|shared, image| {
                 stale::doubt_namesakes(shared);
@@ -266,6 +273,7 @@ impl Controller {
         if let Err(error) = self.raise_epochs(&applied).await {
             return Some(storage_refusal(&error));
         }
+        self.checkpoint_adopted(&applied).await;
         let mut lost = HashSet::new();
         for (topic, partition, reason) in &applied.failed {
             let name = self.name_of(*topic);
@@ -362,6 +370,7 @@ impl Controller {
         self.log.write(groups).await.map_err(|error| storage_refusal(&error))?;
         let applied = self.publish().await.ok_or_else(stopping)?;
         self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
+        self.checkpoint_adopted(&applied).await;
         let lost = applied.failed.into_iter().map(|(topic, partition, reason)| {
             let name = self.name_of(topic);
             tracing::error!("partition {name}-{partition} is offline: {reason}");
@@ -372,14 +381,20 @@ impl Controller {
 
     async fn producer_ids(&mut self) -> Result<ProducerIdBlock, Refusal> {
         let block = block_at(self.log.image().next_producer_id())?;
-        let record = MetadataRecord::ProducerIds {
-            broker: self.node.shared.node,
-            broker_epoch: 0,
-            next: ProducerId(block.end),
-        };
-        let written = self.log.write(&[vec![record]]).await;
-        written.map_err(|error| storage_refusal(&error))?;
+        self.reserve_producer_ids(block.end).await.map_err(|error| storage_refusal(&error))?;
         Ok(block)
+    }
+
+    /// What the metadata log has lost may have reserved ids. Given again, they would have new
+    /// batches taken for duplicates.
+    async fn skip_producer_ids(&mut self) -> Result<(), MetadataError> {
+        let next = self.log.image().next_producer_id();
+        self.reserve_producer_ids(next.saturating_add(PRODUCER_IDS_SKIPPED)).await
+    }
+
+    async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {
+        let (broker, next) = (self.node.shared.node, ProducerId(end));
+        self.log.write(&[vec![MetadataRecord::ProducerIds { broker, broker_epoch: 0, next }]]).await
     }
 
     /// Has all shards follow the image.
@@ -439,6 +454,14 @@ impl Controller {
             return Ok(());
         }
         self.checkpoint().await
+    }
+
+    /// Keeps a recovery from finding the producers that adopted logs have forgotten.
+    async fn checkpoint_adopted(&mut self, applied: &Applied) {
+        if !applied.adopting.is_empty() {
+            // The partitions serve either way; the next periodic checkpoint tells of a failure.
+            let _ = self.checkpoint().await;
+        }
     }
 
     async fn checkpoint(&mut self) -> Result<(), Refusal> {

@@ -13,8 +13,10 @@ use crate::broker::files::directory::{
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::node::Shared;
+use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::partition_metadata;
+use crate::log::recovery::is_bare;
 use crate::units::{PartitionId, TopicId};
 
 /// What to do with a partition that should be on this shard.
@@ -124,7 +126,7 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
         let other = place(shared, other);
         return Err(format!("its records are in {other:?}: rename that to {own:?}"));
     }
-    let is_empty = fs::read_dir(&own).is_ok_and(|mut entries| entries.next().is_none());
+    let is_empty = list_directory(&own).is_ok_and(|listed| is_bare(&listed));
     if !is_empty || shared.past().checkpoints.recovery_point(key).is_none() {
         return Ok(());
     }
@@ -133,7 +135,9 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
     let deleted = shared.root.deleted_partitions().map_err(|error| error.to_string())?;
     match deleted.iter().any(|name| name.starts_with(&prefix)) {
         true => Ok(()),
-        false => Err(format!("{own:?} is empty: mount its disk, or remove it to begin anew")),
+        false => {
+            Err(format!("{own:?} is empty of segments: mount its disk, or remove it to begin anew"))
+        }
     }
 }
 

@@ -136,8 +136,8 @@ pub enum JournalError {
     /// The log has gone on without the journal.
     #[error(
         "{}: offset {offset} of {} is another batch than the one that the journal has: another \
-         program has written to the directory since. To keep what is there, move the journal and \
-         {COUNT} away", .path.display(), .partition.display()
+         program has written to the directory since, or folders are mixed up. To keep what is \
+         there, move the journal and {COUNT} away", .path.display(), .partition.display()
     )]
     Foreign {
         /// The journal.

@@ -27,6 +27,13 @@ pub(super) struct Seen {
     pub txn_index_bytes: Option<ByteCount>,
 }
 
+impl Seen {
+    /// Of a sealed one: whether it has no records, and an index that says it had.
+    pub fn is_emptied(self) -> bool {
+        self.log_bytes.0 == 0 && Some(ByteCount(0)) < self.time_index_bytes
+    }
+}
+
 /// What is in the directory once it is tidy.
 #[derive(Debug, Default)]
 pub(super) struct Directory {

@@ -44,6 +44,8 @@ mod repair;
 
 pub(in crate::log) mod walk;
 
+mod adoption;
+
 mod losses;
 
 mod scrub;
@@ -54,7 +56,7 @@ use std::sync::Arc;
 pub use losses::Evidence;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::Scrub;
-pub use strangers::has_records;
+pub use strangers::{has_records, is_bare};
 
 use super::config::Durability;
 use super::cursors::Cursors;

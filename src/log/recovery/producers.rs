@@ -432,7 +432,7 @@ fn write(files: &mut Files<'_>, producers: &Producers, at: Offset) -> Result<(),
 }
 
 /// For a segment's base: it lasts as long as the segment, and the roll's flush won't come again.
-fn write_durably(
+pub(super) fn write_durably(
     files: &mut Files<'_>,
     producers: &Producers,
     at: Offset,

@@ -8,11 +8,11 @@ use super::formats;
 use super::report::{Damage, OpenError, Truncated};
 use super::search::{Behind, Search, has_empty_sector};
 use super::segments::Examination;
-use super::walk::{Walked, Window};
+use super::walk::{WINDOW_BYTES, Walked, Window};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::Durability;
 use crate::log::segment::relative;
-use crate::units::{ByteCount, Offset, Position};
+use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// Suffix of a file that keeps damaged bytes. Kafka ignores it.
 pub(super) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
@@ -48,6 +48,14 @@ impl Examination<'_, '_> {
             return Ok(Left::Batches(()));
         }
         let name = SegmentFile::new(base, FileKind::Log).to_string();
+        if walked.next != self.limit
+            && self.overlaps(broken, window)?
+            && !self.is_repeated(from, window, seen)?
+        {
+            let why = "has offsets of the segment behind it, as when a backup was copied over an \
+                       older one";
+            return Err(OpenError::Unusable { name, why });
+        }
         if !self.files.are_writable(std::slice::from_ref(&name))? {
             let why = "has bytes that are no batch, and permission to write it is denied";
             return Err(OpenError::Unusable { name, why });
@@ -86,6 +94,43 @@ impl Examination<'_, '_> {
             }
         }
         self.set_aside(broken, window, &behind, seen)
+    }
+
+    /// Whether good batches go on beyond the next segment's base. One of the two files is stale or
+    /// misnamed then, and only their keeper can tell which. An offset that jumps may be damaged, so
+    /// it counts only if the batch behind it goes on from there, or if it is that very base.
+    fn overlaps(&mut self, broken: &Broken<'_>, window: &mut Window) -> Result<bool, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let Some(next_base) = broken.next_base else { return Ok(false) };
+        let Some((first, last, behind)) = window.whole_batch(self.files, at)? else {
+            return Ok(false);
+        };
+        let is_followed = window.whole_batch(self.files, behind)?.is_some_and(|it| last < it.0);
+        let is_borne_out = first == next || first == next_base || (next < first && is_followed);
+        // A split that was cut short leaves the same, of offsets that no index can hold.
+        Ok(is_borne_out && next_base <= last && relative(broken.base, last).is_some())
+    }
+
+    /// Whether the next segment begins with all bytes from a position on, so that a cut there loses
+    /// nothing: a recovery has split the file at its damage, and it was restored since.
+    fn is_repeated(
+        &mut self,
+        from: Position,
+        window: &mut Window,
+        seen: &BTreeMap<Offset, Seen>,
+    ) -> Result<bool, OpenError> {
+        let next = seen.first_key_value().filter(|(_, it)| window.length - from <= it.log_bytes);
+        let Some((base, _)) = next else { return Ok(false) };
+        let (name, mut at) = (SegmentFile::new(*base, FileKind::Log).to_string(), from);
+        while at < window.length {
+            let own = window.get(self.files, at, WINDOW_BYTES, WINDOW_BYTES)?;
+            let length = byte_count(own.len());
+            if self.files.read_range(&name, (at - from).0, length.0)? != own {
+                return Ok(false);
+            }
+            at += length;
+        }
+        Ok(true)
     }
 
     /// Until a cut in or behind a segment is synced, the device may have more than the page cache

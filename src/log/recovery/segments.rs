@@ -74,6 +74,7 @@ impl Examination<'_, '_> {
                 continue;
             }
             self.note_gap(end, base);
+            let is_emptied = self.note_emptied(base, next_base, segment);
             let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
             if let Some(next_base) = trusted
                 && self.are_indexes_sound(base, next_base, segment)?
@@ -93,7 +94,7 @@ impl Examination<'_, '_> {
                         continue;
                     }
                 };
-            end = Some(next);
+            end = if is_emptied { next_base } else { Some(next) };
             match seen.keys().next().copied().filter(|next| *next < self.limit) {
                 Some(next_base) => {
                     self.write_indexes(base, segment, &found.index)?;
@@ -157,6 +158,17 @@ impl Examination<'_, '_> {
         }
     }
 
+    /// Notes the offsets of a durable segment that somebody has emptied. Only now can that be told
+    /// from what compaction leaves: its indexes are about to be rebuilt.
+    fn note_emptied(&mut self, from: Offset, next_base: Option<Offset>, segment: Seen) -> bool {
+        let is_missed =
+            |to: &Offset| self.log_start < *to && (self.clean || *to < self.recovery_point);
+        let is_lost = segment.is_emptied() && !self.config.cleanup_policy.compact;
+        let gap = next_base.filter(|to| is_lost && is_missed(to)).map(|to| Gap { from, to });
+        self.report.gaps.extend(gap);
+        gap.is_some()
+    }
+
     /// Whether a sealed segment's files are known to be durable and complete, indexes included. A
     /// recovery point at its very end says that of its `.log` only: the point came there before the
     /// segment was sealed, maybe, and the indexes were to be synced behind that.
@@ -167,6 +179,7 @@ impl Examination<'_, '_> {
         };
         is_durable
             && !self.walks_all
+            && !segment.is_emptied()
             && next_base < self.limit
             && has_whole_entries(segment)
             && !is_full(segment.index_bytes)
@@ -190,7 +203,8 @@ impl Examination<'_, '_> {
     }
 
     /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
-    /// active: retention would take it for a segment of 1970.
+    /// active: retention would take it for a segment of 1970. Likewise when it ends in an offset of
+    /// the next segment: the two may overlap.
     fn trust(
         &mut self,
         (base, next_base): (Offset, Offset),
@@ -211,6 +225,9 @@ impl Examination<'_, '_> {
             return Ok(None);
         }
         let times = IndexBytes { offsets: Vec::new(), times: last };
+        if next_base <= times.last_time(base).offset {
+            return Ok(None);
+        }
         let found = Found {
             size: segment.log_bytes,
             index: IndexBytes::default(),

@@ -9,6 +9,13 @@ use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
 use crate::units::Offset;
 
 const SMALL_FILES: [&str; 2] = [partition_metadata::FILE_NAME, EPOCHS_NAME];
+/// What compressors put behind a name.
+const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
+
+/// Whether nothing in a directory is a log's, as in a mount point that lacks its own disk.
+pub fn is_bare(listed: &[Listed]) -> bool {
+    among(listed).is_ok_and(|strangers| strangers.len() == listed.len())
+}
 
 /// Whether a directory has, or may have, more than the making of a partition leaves: then none may
 /// be made in it.
@@ -37,12 +44,34 @@ pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError>
         }
         let lower = name.to_ascii_lowercase();
         let is_log = SegmentFile::parse(&lower).is_some_and(|file| file.kind == FileKind::Log);
-        if is_log && listed.iter().all(|entry| entry.name != lower) {
+        if is_log && !has(listed, &lower) {
             return unusable("has a segment's name in another case");
+        }
+        if is_packed_segment(listed, &lower) {
+            return unusable("is a compressed segment");
         }
         strangers.push(name.clone());
     }
     Ok(strangers)
+}
+
+/// Whether the file has taken a segment's place. A copy of one that was deleted since has not: the
+/// index went with that segment, and later ones are there.
+fn is_packed_segment(listed: &[Listed], name: &str) -> bool {
+    let log = |name: &str| SegmentFile::parse(name).filter(|it| it.kind == FileKind::Log);
+    let stem = name.rsplit_once('.').filter(|(_, ending)| PACKED.contains(ending));
+    let Some(file) = stem.and_then(|(stem, _)| log(stem)) else { return false };
+    let is_there = |file: SegmentFile| has(listed, &file.to_string());
+    let newest = listed.iter().rev().find_map(|entry| log(&entry.name)).map(|it| it.base);
+    let is_missed =
+        is_there(SegmentFile::new(file.base, FileKind::Index)) || newest < Some(file.base);
+    is_missed
+        && ![Suffix::None, Suffix::Deleted, Suffix::Swap].iter().any(|it| is_there(file.with(*it)))
+}
+
+/// A listing is sorted.
+fn has(listed: &[Listed], name: &str) -> bool {
+    listed.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok()
 }
 
 /// Whether the log was writing it when it was cut short.

@@ -187,7 +187,7 @@ impl Window {
 }
 
 /// Compares the bytes with themselves, shifted by one: `memcmp` passes a preallocated tail quickly.
-pub(super) fn are_zeros(bytes: &[u8]) -> bool {
+pub(in crate::log) fn are_zeros(bytes: &[u8]) -> bool {
     bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
 }
 

@@ -12,7 +12,7 @@ use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::{checkpoint, partition_metadata};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
-use crate::log::recovery::{OpenError, has_records};
+use crate::log::recovery::{OpenError, has_records, is_bare};
 use crate::units::{PartitionId, Position, TopicId};
 
 const METADATA_BYTES_MAX: u64 = 1 << 10;
@@ -113,8 +113,8 @@ fn glimpse<'a>(
 fn topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, String> {
     let unread = |error: OpenError| format!("can't be read ({error})");
     let (name, listed) = (partition_metadata::FILE_NAME, files.list().map_err(unread)?);
-    if listed.is_empty() && was_served {
-        return Err("is empty, as a mount point without its disk is".to_owned());
+    if was_served && is_bare(&listed) {
+        return Err("is empty of segments, as a mount point without its disk is".to_owned());
     }
     let length = listed.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.length.0);
     let bytes = files.read_range(name, 0, length.min(METADATA_BYTES_MAX)).map_err(unread)?;

@@ -14,6 +14,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
+use crate::log::recovery::walk::{Window, are_zeros};
 use crate::log::recovery::{OpenError, strangers};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
@@ -21,6 +22,9 @@ use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 /// How many files are written before they are synced; as many again are being synced meanwhile.
 const OPEN_LOGS_MAX: usize = 128;
+/// So many zeros are the room of a preallocated file, and no part of a batch.
+const UNWRITTEN_BYTES: u64 = 1 << 20;
+const HEADERS_AHEAD_BYTES: u64 = 16 << 10;
 
 /// A partition's directory.
 pub(super) struct Partition {
@@ -35,6 +39,8 @@ struct OpenLog {
     path: PathBuf,
     file: FileId,
     length: u64,
+    /// Whether an entry has had its place in it, so that it is no other partition's file.
+    is_own: bool,
 }
 
 /// Files that were written to, to be synced. Many are written before the first is synced: where a
@@ -138,6 +144,8 @@ impl Partition {
         }
         let lengths: HashMap<&str, u64> =
             listed.iter().map(|entry| (entry.name.as_str(), entry.length.0)).collect();
+        let named = listed.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
+        let newest = named.filter(|it| it.kind == FileKind::Log).map(|it| it.base).max();
         let mut open: BTreeMap<Offset, OpenLog> = BTreeMap::new();
         for piece in pieces(entries) {
             let segment = piece.entries[0].segment;
@@ -148,16 +156,29 @@ impl Partition {
                 btree_map::Entry::Vacant(entry) => {
                     // Its name was durable before it was named here.
                     let Some(length) = known else {
-                        report.deleted += u64_of(piece.entries.len());
+                        // Whatever deletes a segment leaves a later one.
+                        match Some(segment) < newest {
+                            true => report.deleted += u64_of(piece.entries.len()),
+                            false => report.holes.push(self.hole(&piece)),
+                        }
                         continue;
                     };
                     let (path, file) = (self.directory.join(&name), files.create(&name));
-                    entry.insert(OpenLog { path, file: file.map_err(failed)?, length })
+                    entry.insert(OpenLog {
+                        path,
+                        file: file.map_err(failed)?,
+                        length,
+                        is_own: false,
+                    })
                 }
             };
             self.put(files, log, &piece, (report, from))?;
         }
         Ok(open.into_values().collect())
+    }
+
+    fn hole(&self, piece: &Piece<'_>) -> (PathBuf, Offset) {
+        (self.directory.to_path_buf(), piece.entries[0].first)
     }
 
     fn put(
@@ -167,9 +188,9 @@ impl Partition {
         piece: &Piece<'_>,
         (report, (source, journal)): (&mut Replayed, &Journal),
     ) -> Result<(), JournalError> {
-        let Stored { at, first, .. } = *piece.entries[0];
+        let at = piece.entries[0].at;
         if log.length < at.0 {
-            report.holes.push((self.directory.to_path_buf(), first));
+            report.holes.push(self.hole(piece));
             return Ok(());
         }
         let have = (log.length - at.0).min(piece.bytes);
@@ -191,6 +212,7 @@ impl Partition {
                 let (path, partition) = (journal.to_path_buf(), self.directory.to_path_buf());
                 return Err(JournalError::Foreign { path, partition, offset });
             }
+            log.is_own = true;
             match old.starts_with(&batches) {
                 true => report.present += data.length,
                 false => report.written += data.length,
@@ -213,6 +235,12 @@ impl OpenLog {
         (found, wanted): (&[u8], &[u8]),
         data: &Stored,
     ) -> Result<Option<Offset>, OpenError> {
+        let begins_alike = found.iter().zip(wanted).take(HEADER_BYTES).all(|(one, two)| one == two);
+        let is_ours =
+            self.is_own || found.is_empty() || (begins_alike && HEADER_BYTES <= found.len());
+        if !is_ours && let Some(offset) = self.batch_across(files, data.at)? {
+            return Ok(Some(offset));
+        }
         let end = Position(self.length.saturating_sub(data.at.0));
         let Some((at, other)) = other_header(found, wanted, end) else { return Ok(None) };
         // It may be longer than what has its place here.
@@ -220,6 +248,28 @@ impl OpenLog {
         let batch = files.read(self.file, data.at + ByteCount(u64_of(at)), batch)?;
         let is_whole = batch::check_crc(&other, &batch).is_ok();
         Ok(is_whole.then(|| other.base().unwrap_or(data.first)))
+    }
+
+    /// Offset of a whole batch that begins before a position and ends behind it. Only the headers
+    /// from the file's start can tell: a record may hold what looks like a batch.
+    fn batch_across(
+        &self,
+        files: &mut Files<'_>,
+        position: Position,
+    ) -> Result<Option<Offset>, OpenError> {
+        let (mut window, mut at) = (Window::new(self.file, ByteCount(self.length)), Position(0));
+        let behind = window.get(files, position, UNWRITTEN_BYTES, 0)?;
+        if u64_of(behind.len()) == UNWRITTEN_BYTES && are_zeros(behind) {
+            return Ok(None);
+        }
+        while at < position {
+            let bytes = window.get(files, at, u64_of(HEADER_BYTES), HEADERS_AHEAD_BYTES)?;
+            match scan::header_at(scan::Window { bytes, at }, at, Position(self.length)) {
+                Scan::Batch { next, .. } if next <= position => at = next,
+                _ => return Ok(window.whole_batch(files, at)?.map(|(first, ..)| first)),
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -323,9 +323,10 @@ impl PartitionLog {
         self.check_serving().err()
     }
 
-    /// Sealed segments that are loaded, with the heap that their indexes take.
-    pub fn loaded(&self) -> impl Iterator<Item = (Offset, ByteCount)> + '_ {
-        self.sealed.iter().filter_map(|segment| Some((segment.base, segment.loaded_bytes()?)))
+    /// The heap that a sealed segment's indexes take, if it is loaded.
+    pub fn loaded_bytes(&self, base: Offset) -> Option<ByteCount> {
+        let number = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
+        self.sealed[number].loaded_bytes()
     }
 
     /// Sealed segments whose flush isn't over. They are the last ones: flushes go in order.

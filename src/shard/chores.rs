@@ -31,6 +31,12 @@ const SKEW_MS_MAX: i64 = 3_600_000;
 /// How long housekeeping gives way between two plans, at most.
 const GIVE_WAY_MAX: Duration = Duration::from_millis(20);
 
+/// Housekeeping plans that are started without giving way.
+const PLANS_AT_ONCE: usize = 32;
+
+/// More logs become due during a pass, and under load there may be no end of that.
+const THINNING_PASSES_MAX: usize = 4;
+
 /// The task; ends with the engine. Intervals don't follow the wall clock, which may be set back.
 pub async fn run(core: Rc<Core>) {
     let mut retention = Interval::new(core.options.first_retention_ms);
@@ -54,7 +60,36 @@ pub async fn run(core: Rc<Core>) {
             core.resume(now());
         }
         core.keep_clean(now());
-        core.keep_house(now());
+        thin_out(&core).await;
+        if !core.is_stopped() {
+            core.keep_house(now());
+        }
+    }
+}
+
+/// Starts a crowd of due plans a few at a time, with a turn of everybody else's in between. After a
+/// crash or a retention pass thousands of logs may have one, and plain files run most of it inline.
+async fn thin_out(core: &Core) {
+    for _ in 0..THINNING_PASSES_MAX {
+        let (mut crowd, began) = (core.cells(), now());
+        crowd.retain(|cell| {
+            let log = cell.log();
+            log.next_due().is_some_and(|due| due <= began)
+                && !log.is_cleaning()
+                && !log.is_in_flight()
+        });
+        if crowd.len() <= PLANS_AT_ONCE {
+            return;
+        }
+        for few in crowd.chunks(PLANS_AT_ONCE).take_while(|_| !core.is_stopped()) {
+            let idle = few.iter().filter(|cell| !cell.is_removed() && !cell.log().is_cleaning());
+            let plans = idle.filter_map(|cell| core.change(cell, |log| log.housekeeping(now())));
+            let started = plans.map(|plan| core.submit(plan)).count();
+            if 0 < started {
+                core.enter_and_reap();
+                give_way().await;
+            }
+        }
     }
 }
 
@@ -163,15 +198,17 @@ impl Core {
         }
         // Readers are often right behind a roll, so files stay open and indexes in memory.
         if !completed.sealed.is_empty() {
-            self.note_loaded(cell, |segment| completed.sealed.contains(&segment));
+            self.note_loaded(cell, &completed.sealed);
         }
     }
 
     /// Counts loaded segments of a log against the shard's limits; beyond them those that were read
     /// longest ago are forgotten.
-    pub fn note_loaded(&self, cell: &PartitionCell, is_new: impl Fn(Offset) -> bool) {
-        for (segment, bytes) in cell.log().loaded().filter(|(segment, _)| is_new(*segment)) {
-            self.sealed.borrow_mut().note(cell.number, segment, bytes);
+    pub fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
+        for segment in segments {
+            if let Some(bytes) = cell.log().loaded_bytes(*segment) {
+                self.sealed.borrow_mut().note(cell.number, *segment, bytes);
+            }
         }
         let victims = self.sealed.borrow_mut().over_limit();
         for (number, segment) in victims {

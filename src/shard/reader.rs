@@ -229,7 +229,7 @@ impl Partition {
                 partition.note_wrong_index(segment);
             }
             partition.cell.loaded.notify_waiters();
-            partition.core.note_loaded(&partition.cell, |_| true);
+            partition.core.note_loaded(&partition.cell, &[segment]);
             partition.core.enter_and_reap();
             // Whoever waited may have given up.
             let _ = outcome.send(result);

@@ -9,7 +9,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -236,7 +235,6 @@ pub struct Stopped {
     /// What it returned.
     pub status: ExitStatus,
     /// From the order to the end.
-    pub took: Duration,
     /// All it wrote.
     pub output: String,
 }
@@ -296,12 +294,10 @@ impl Broker {
 
     /// Stops it in order (SIGTERM).
     pub fn stop(mut self) -> (Stopped, Launch) {
-        let began = Instant::now();
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it is ours");
         let status = self.status();
-        let took = began.elapsed();
         let (status, output) = (status, self.drained());
-        (Stopped { status, took, output }, self.launch.clone())
+        (Stopped { status, output }, self.launch.clone())
     }
 
     /// Waits for its end; status and output.

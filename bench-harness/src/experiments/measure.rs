@@ -32,13 +32,29 @@ pub fn thread_cpu() -> Duration {
 
 /// CPU time that all cores have spent on something so far, in steps of a hundredth of a second.
 pub fn machine_cpu() -> Duration {
+    // user, nice, system, (idle, iowait,) irq, softirq.
+    machine_time(&[0, 1, 2, 5, 6])
+}
+
+/// The same for the time in which a core wanted to run and its host did not let it.
+pub fn machine_stolen() -> Duration {
+    machine_time(&[7])
+}
+
+/// Bytes that were written to block devices so far; those of a loop device count twice.
+pub fn machine_written() -> u64 {
+    let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
+    let kib = text.lines().find_map(|it| it.strip_prefix("pgpgout ")?.parse::<u64>().ok());
+    kib.unwrap_or(0) << 10
+}
+
+fn machine_time(columns: &[usize]) -> Duration {
     const TICK: Duration = Duration::from_millis(10);
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();
     let fields = line.split_whitespace().skip(1).filter_map(|field| field.parse::<u32>().ok());
     let fields: Vec<u32> = fields.collect();
-    // user, nice, system, (idle, iowait,) irq, softirq.
-    [0, 1, 2, 5, 6].into_iter().filter_map(|at| fields.get(at)).map(|ticks| *ticks * TICK).sum()
+    columns.iter().filter_map(|at| fields.get(*at)).map(|ticks| *ticks * TICK).sum()
 }
 
 /// How many cores the machine has, those that this thread may not use included.

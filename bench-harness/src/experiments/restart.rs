@@ -38,7 +38,8 @@
 //! [`startup`], for each `startup_partitions`, `startup_bytes` and `case` (killed or stopped, warm
 //! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
 //! `longest_connect` and `longest_answer`; with `startup_repeats`, for each `repeat`. With
-//! `part=syncs` instead `load_rate` and the latency `load`, with background syncs and without.
+//! `part=syncs` instead, for each `case` of [`syncs`]: `load_rate`, the latency `load`, and the
+//! machine's `written_share` of the load and `stolen_cores`.
 
 mod cases;
 mod cost;
@@ -46,6 +47,7 @@ mod open;
 mod outage;
 mod scene;
 mod startup;
+mod syncs;
 
 use super::Failure;
 use super::roll_by_size::programme::{KIB_RECORDS_ONLY, Programme};
@@ -143,7 +145,7 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "data in all of them together",
     ),
-    number("startup_repeats", same(1), (1, 100), "", "of each start, without filling anew"),
+    number("startup_repeats", same(1), (1, 100), "", "of each start, on one filling; of each load"),
     super::warm::REST,
     number("syncs_rate", same(0), (0, 1 << 40), "bytes/s", "of the load that counts; 0: flat out"),
     number(

@@ -448,6 +448,24 @@ fn a_sparse_index_names_the_batches_of_the_document() {
 }
 
 #[test]
+fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
+    let folder = folder();
+    let set = ["--set", "part=syncs", "--set", "startup_repeats=2"];
+    let arguments = [["restart", "--quick", "--engines", "plain-file"], set].concat();
+    let (out, output) = run(folder.path(), &arguments);
+    assert!(output.status.success(), "{}", said(&output));
+    let results = json(&out.join("results.json"));
+    let loads = |tier: &str| {
+        ["with", "without", "direct"].map(|case| {
+            let list = results.as_array().expect("results are a list").iter();
+            let rates = list.filter(|it| it["figure"] == "load_rate" && it["tier"] == tier);
+            rates.filter(|it| it["parameters"]["case"] == case).count()
+        })
+    };
+    assert_eq!((loads("page-cache"), loads("device")), ([2, 2, 2], [2, 2, 0]));
+}
+
+#[test]
 fn a_restart_scans_what_the_checkpoint_does_not_know() {
     let folder = folder();
     let arguments = ["restart", "--quick", "--engines", "plain-file", "--set", "cost=false"];

@@ -20,7 +20,6 @@ use crate::engines::batches;
 use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
 use crate::experiments::measure::{f64_of, usize_of};
-use crate::experiments::warm::{self, Warm};
 use crate::experiments::{DoingTo, Failure, page_cache};
 use crate::record::{Latency, Recorder, Table, unit};
 use crate::run::Context;
@@ -58,7 +57,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             recorder.vary("startup_bytes", *bytes);
             let size = (u32::try_from(*partitions).expect("at most 10,000"), *bytes);
             match context.parameters.choice("part") {
-                "syncs" => syncs(context, size, recorder)?,
+                "syncs" => super::syncs::run(context, size, recorder)?,
                 _ => starts(context, size, recorder)?,
             }
         }
@@ -84,7 +83,7 @@ fn starts(
         }
         let (address, data) = (server.address.clone(), server.data.clone());
         if is_killed {
-            acknowledged += load(context, &server, (partitions, more), (0, None))?.total().len();
+            acknowledged += load(context, &server, (partitions, more), (0, &|_| {}))?.total().len();
             more = bytes / FURTHER_SHARE;
             server.kill()?;
         } else {
@@ -112,39 +111,18 @@ fn starts(
     discard(context, server)
 }
 
-/// The same load with background syncs and without, in turn.
-fn syncs(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result<(), Failure> {
-    if context.engine().is_none_or(|it| it.of_library().is_none()) {
-        return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));
-    }
-    let mut cases = [("with", &[][..]), ("without", &[("uringlog.sync.interval.ms", "0")])];
-    cases.rotate_left(usize::from(context.round.is_multiple_of(2)));
-    for (case, settings) in cases {
-        recorder.vary("case", case);
-        let server = fresh(context, size.0, settings)?;
-        warm::rest(context);
-        // Before the warm-up: a pause behind it would let the device catch up.
-        let warm = Warm::touch(size.1);
-        let warm_up = (size.0, context.parameters.number("syncs_warm_up_bytes"));
-        load(context, &server, warm_up, (0, None))?;
-        let (began, offered) = (Instant::now(), context.parameters.number("syncs_rate"));
-        recorder.latency("load", &load(context, &server, size, (offered, Some(&warm)))?);
-        let rate = f64_of(size.1) / began.elapsed().as_secs_f64();
-        recorder.figure("load_rate", rate, unit::BYTES_PER_SECOND);
-        discard(context, server)?;
-    }
-    recorder.forget("case");
-    Ok(())
-}
-
-fn fresh(context: &Context, partitions: u32, settings: &[(&str, &str)]) -> Result<Server, Failure> {
+pub(super) fn fresh(
+    context: &Context,
+    partitions: u32,
+    settings: &[(&str, &str)],
+) -> Result<Server, Failure> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let server = Server::start_on(context, (SERVER, &address), settings)?;
     block_on(Sink::wire(&server, (TOPIC, partitions), &[]))?;
     Ok(server)
 }
 
-fn discard(context: &Context, server: Server) -> Result<(), Failure> {
+pub(super) fn discard(context: &Context, server: Server) -> Result<(), Failure> {
     server.kill()?;
     let folder = context.folder.join(SERVER);
     fs::remove_dir_all(&folder).doing_to("remove", &folder)
@@ -155,12 +133,12 @@ fn batch(value_bytes: u64) -> RecordBatch {
 }
 
 /// Batches of one record to all partitions by turns, at so many bytes a second; with 0, as fast as
-/// they are acknowledged.
-fn load(
+/// they are acknowledged. `sent` hears of the bytes so far, ten times a second.
+pub(super) fn load(
     context: &Context,
     server: &Server,
     (partitions, bytes): (u32, u64),
-    (rate, warm): (u64, Option<&Warm>),
+    (rate, sent): (u64, &dyn Fn(u64)),
 ) -> Result<Latency, Failure> {
     let length = context.parameters.number("cost_batch_bytes");
     let left = Rc::new(Cell::new(bytes.div_ceil(length)));
@@ -195,7 +173,7 @@ fn load(
             });
         }
         loop {
-            warm.inspect(|it| it.used((all - left.get()) * length));
+            sent((all - left.get()) * length);
             match tokio::time::timeout(Duration::from_millis(100), producers.join_next()).await {
                 Ok(Some(ended)) => ended.expect("none panics")?,
                 Ok(None) => return Ok(latency.replace(Latency::new())),

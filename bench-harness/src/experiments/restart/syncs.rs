@@ -1,0 +1,175 @@
+//! What background syncs cost: the same load on new servers with them and without, in turns.
+//!
+//! Without syncs a short load of the page-cache tier writes nothing, and a virtual disk that works
+//! takes CPU time from the machine's cores. So such a load has a third case, `direct`: no syncs,
+//! but a thread of the harness writes as many bytes past the page cache. That is the cost of the
+//! device alone, whoever writes.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Instant;
+
+use memmap2::MmapMut;
+
+use super::startup::{discard, fresh, load};
+use crate::engines::Tier;
+use crate::experiments::measure::{f64_of, machine_stolen, machine_written, u64_of};
+use crate::experiments::warm::{self, Warm};
+use crate::experiments::{DoingTo, Failure};
+use crate::record::{Recorder, Table, unit};
+use crate::run::{Context, cells};
+
+const CASES: [&str; 3] = ["with", "without", "direct"];
+const DIRECT_BYTES: usize = 1 << 20;
+
+/// Of one load.
+#[derive(Clone, Copy)]
+struct Measured {
+    bytes_per_second: f64,
+    p99_ns: f64,
+    /// What the machine wrote meanwhile, as a share of the load.
+    written: f64,
+    /// Cores that the host took meanwhile.
+    stolen: f64,
+}
+
+/// For so many partitions and bytes.
+///
+/// # Errors
+/// Those of the server.
+pub fn run(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result<(), Failure> {
+    if context.engine().is_none_or(|it| it.of_library().is_none()) {
+        return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));
+    }
+    let is_short = context.parameters.number("syncs_warm_up_bytes") == 0;
+    let has_direct = is_short && context.tier() == Some(Tier::PageCache);
+    let mut all = vec![Vec::new(); CASES.len() - usize::from(!has_direct)];
+    let repeats = context.parameters.length("startup_repeats");
+    for (repeat, number) in (0..u64_of(repeats)).zip(context.round..) {
+        if 1 < repeats {
+            recorder.vary("repeat", repeat);
+        }
+        for at in cells::order(all.len(), number) {
+            recorder.vary("case", CASES[at]);
+            all[at].push(measure(context, size, CASES[at], recorder)?);
+        }
+    }
+    recorder.forget("case");
+    recorder.forget("repeat");
+    recorder.table(table(size, &all));
+    Ok(())
+}
+
+fn measure(
+    context: &Context,
+    (partitions, bytes): (u32, u64),
+    case: &str,
+    recorder: &mut Recorder,
+) -> Result<Measured, Failure> {
+    let settings = if case == "with" { &[][..] } else { &[("uringlog.sync.interval.ms", "0")] };
+    let server = fresh(context, partitions, settings)?;
+    warm::rest(context);
+    // Before the warm-up: a pause behind it would let the device catch up.
+    let warm = Warm::touch(bytes);
+    let [warm_up, rate] =
+        ["syncs_warm_up_bytes", "syncs_rate"].map(|it| context.parameters.number(it));
+    let (path, (tell, told)) = (server.data.with_extension("direct"), mpsc::channel());
+    let (latency, measured) = std::thread::scope(|scope| {
+        let direct = (case == "direct").then(|| scope.spawn(|| write_directly(&path, told)));
+        let sent = move |bytes| {
+            warm.used(bytes);
+            // Nobody listens in the other cases.
+            let _ = tell.send(bytes);
+        };
+        load(context, &server, (partitions, warm_up), (0, &|_| {}))?;
+        let (began, written, stolen) = (Instant::now(), machine_written(), machine_stolen());
+        let latency = load(context, &server, (partitions, bytes), (rate, &sent))?;
+        let took = began.elapsed();
+        let measured = Measured {
+            bytes_per_second: f64_of(bytes) / took.as_secs_f64(),
+            p99_ns: f64_of(latency.total().value_at_quantile(0.99)),
+            written: f64_of(machine_written().saturating_sub(written)) / f64_of(bytes),
+            stolen: machine_stolen().saturating_sub(stolen).div_duration_f64(took),
+        };
+        drop(sent);
+        direct.map_or(Ok(()), |it| it.join().expect("it doesn't panic"))?;
+        Ok::<_, Failure>((latency, measured))
+    })?;
+    recorder.latency("load", &latency);
+    recorder.figure("load_rate", measured.bytes_per_second, unit::BYTES_PER_SECOND);
+    recorder.figure("written_share", measured.written, unit::RATIO);
+    recorder.figure("stolen_cores", measured.stolen, unit::RATIO);
+    discard(context, server).map(|()| measured)
+}
+
+/// Follows the lengths that it is told.
+fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), Failure> {
+    let mut piece = MmapMut::map_anon(DIRECT_BYTES).doing_to("find memory for", path)?;
+    piece.fill(1);
+    let opened =
+        File::options().write(true).create_new(true).custom_flags(libc::O_DIRECT).open(path);
+    let (mut file, mut length) = (opened.doing_to("open for direct writes", path)?, 0);
+    for wanted in lengths {
+        while length < wanted {
+            file.write_all(&piece).doing_to("write", path)?;
+            length += u64_of(DIRECT_BYTES);
+        }
+    }
+    fs::remove_file(path).doing_to("remove", path)
+}
+
+fn table((partitions, bytes): (u32, u64), all: &[Vec<Measured>]) -> Table {
+    let title = format!("background syncs: {bytes} bytes, partitions: {partitions}");
+    let columns = ["case", "MB/s", "to without", "p99 µs", "to without", "written", "stolen cores"];
+    let mut table = Table::new(&title, &columns);
+    for (case, own) in CASES.into_iter().zip(all) {
+        let middle = |of: fn(&Measured) -> f64| median(&sorted(own.iter().map(of)));
+        let ratio = |of: fn(&Measured) -> f64| {
+            with_interval(&sorted(own.iter().zip(&all[1]).map(|(own, other)| of(own) / of(other))))
+        };
+        table.row(vec![
+            case.to_owned(),
+            format!("{:.0}", middle(|it| it.bytes_per_second) / 1e6),
+            ratio(|it| it.bytes_per_second),
+            format!("{:.0}", middle(|it| it.p99_ns) / 1e3),
+            ratio(|it| it.p99_ns),
+            format!("{:.2}", middle(|it| it.written)),
+            format!("{:.2}", middle(|it| it.stolen)),
+        ]);
+    }
+    table
+}
+
+fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values
+}
+
+fn median(sorted: &[f64]) -> f64 {
+    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
+}
+
+/// The median and its interval of about 95 %: the ranks within two standard deviations of a fair
+/// coin's count. A stall of the machine moves neither.
+fn with_interval(sorted: &[f64]) -> String {
+    let outside = (sorted.len() / 2).saturating_sub(sorted.len().isqrt() + 1);
+    let (low, high) = (sorted[outside], sorted[sorted.len() - 1 - outside]);
+    format!("{:.2} ({low:.2} to {high:.2})", median(sorted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_interval_of_a_median_has_the_ranks_of_the_sign_test() {
+        let of = |count: u32| with_interval(&sorted((1..=count).rev().map(f64::from)));
+        assert_eq!(of(1), "1.00 (1.00 to 1.00)");
+        assert_eq!(of(20), "10.50 (6.00 to 15.00)");
+        assert_eq!(of(100), "50.50 (40.00 to 61.00)");
+    }
+}

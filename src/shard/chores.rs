@@ -205,14 +205,16 @@ impl Core {
     /// Counts loaded segments of a log against the shard's limits; beyond them those that were read
     /// longest ago are forgotten.
     pub fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
-        for segment in segments {
-            if let Some(bytes) = cell.log().loaded_bytes(*segment) {
-                self.sealed.borrow_mut().note(cell.number, *segment, bytes);
-            }
-        }
+        segments.iter().for_each(|segment| self.note_segment(cell, *segment));
         let victims = self.sealed.borrow_mut().over_limit();
         for (number, segment) in victims {
             self.unload(number, segment);
+        }
+    }
+
+    fn note_segment(&self, cell: &PartitionCell, segment: Offset) {
+        if let Some(bytes) = cell.log().loaded_bytes(segment) {
+            self.sealed.borrow_mut().note(cell.number, segment, bytes);
         }
     }
 
@@ -296,6 +298,8 @@ impl Core {
         let cell = self.cell(number);
         let Some(cell) = cell else { return };
         if cell.pins.borrow().values().any(|pinned| pinned.segment == segment) {
+            // It stays in the list, or nobody would ever close it.
+            self.note_segment(&cell, segment);
             return;
         }
         if let Some(plan) = cell.log_mut().unload(segment) {
@@ -316,6 +320,7 @@ mod tests {
     use crate::shard::edge::{self, EdgeKind};
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
     use crate::shard::storage::EngineKind;
+    use crate::units::ByteCount;
 
     const ENOSPC: i32 = 28;
 
@@ -359,6 +364,38 @@ mod tests {
                 }
             }
             assert!(files() < 10, "{} files are left", files());
+        });
+        run.expect("a runtime");
+    }
+
+    #[test]
+    fn a_segment_that_an_answer_held_beyond_the_limit_is_closed_later() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = edge::run(EdgeKind::Tokio, async move {
+            let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
+            let options = EngineOptions { sealed_files_max: 1, ..options };
+            let engine = Engine::start(options).expect("plain files need nothing");
+            let topic = TopicName::new("topic").expect("a name");
+            let mut spec = PartitionSpec::new(topic, Durability::PageCache);
+            spec.config.segment_ms = 1;
+            let partition = engine.create(spec).await.expect("created");
+            for number in 1..=5 {
+                let mut batch = BatchBuilder::new(Codec::None);
+                batch.push(&NewRecord::value(Timestamp(now().0 + 1_000 * number), b"x"));
+                let appended = partition.append(batch.build()).expect("serving");
+                partition.reached(appended.due).await.expect("written");
+            }
+            while partition.cursors().recovery_point < Offset(4) {
+                give_way().await;
+            }
+            let loaded =
+                || [0, 1, 2].map(|it| partition.cell.log().loaded_bytes(Offset(it)).is_some());
+            let held = partition.locate(Offset(0), ByteCount(100), true).await.expect("readable");
+            partition.read(Offset(1), ByteCount(100)).await.expect("readable");
+            assert_eq!(loaded(), [true, true, false]);
+            drop(held);
+            partition.read(Offset(2), ByteCount(100)).await.expect("readable");
+            assert_eq!(loaded(), [false, false, true]);
         });
         run.expect("a runtime");
     }

@@ -197,6 +197,17 @@ fn a_compressed_copy_hides_nothing_when_its_segment_is_there_or_was_deleted() {
 }
 
 #[test]
+fn the_offline_tools_name_compressed_segments_too() {
+    let kept = Kept::new("auto", false);
+    kept.shell("gzip t-0/0*");
+    for command in [&["verify", "."][..], &["repair", ".", "--in-place"]] {
+        let (status, output) = kept.tool(command);
+        assert_ne!(status, Some(0), "{output}");
+        assert_says(&output, &["a compressed segment"]);
+    }
+}
+
+#[test]
 fn segments_that_overlap_are_named_and_not_cut() {
     let stale = "t-0/00000000000000000005.log";
     let cases = [

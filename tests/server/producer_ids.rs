@@ -20,6 +20,7 @@ const PRODUCER_FENCED: i16 = 90;
 
 /// Ids that are given out at a time, and of which two more blocks would be too many.
 const BLOCK: i64 = 1000;
+const SKIPPED_MIN: i64 = 100_000_000 * BLOCK;
 const NEXT: i64 = i64::MAX - BLOCK - 1;
 
 /// The largest epoch that a client gets; the one behind it shuts it out.
@@ -52,9 +53,24 @@ fn no_producer_id_is_given_again_when_the_record_that_reserved_it_is_lost() {
     let log = launch.place().join("__cluster_metadata-0/00000000000000000000.log");
     let bytes = std::fs::read(&log).expect("it was written");
     std::fs::write(&log, &bytes[..bytes.len() - 5]).expect("it is ours");
-    // Only the first start sees the loss.
     let broker = launch.start().kill().start();
-    assert_eq!(init(&mut broker.connect()), Ok(100_000_000 * BLOCK));
+    let id = init(&mut broker.connect()).expect("an id");
+    assert!(SKIPPED_MIN <= id, "{id}");
+}
+
+#[test]
+fn no_producer_id_of_another_cluster_is_given_although_its_folder_cannot_be_opened_yet() {
+    let broker = Launch::new("auto").start();
+    let launch = broker.stop().1;
+    std::fs::create_dir(launch.place().join("u-0")).expect("it is ours");
+    std::fs::write(launch.place().join("u-0/00000000000000000000.log.gz"), "x").expect("room");
+    let broker = launch.start();
+    let mut client = broker.connect();
+    client.create("new", 1, &[]);
+    assert_eq!(init(&mut client), Ok(0));
+    assert_eq!(client.try_create("u", 1, &[]), 0);
+    let id = init(&mut client).expect("an id");
+    assert!((SKIPPED_MIN..=2 * SKIPPED_MIN).contains(&id), "{id}");
 }
 
 /// Kafka's coordinators say COORDINATOR_LOAD_IN_PROGRESS for ever, and clients try for ever.

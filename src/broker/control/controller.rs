@@ -25,6 +25,7 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::node::{Node, Shared};
 use crate::broker::start::chores;
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
+use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, edge};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use crate::wire::error::ErrorCode;
@@ -58,8 +59,8 @@ const FEATURES: [(&str, i16); 3] = [
 /// Producer ids that are reserved at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// After a loss in the metadata log: more blocks than one of its segments can have reserved.
-const PRODUCER_IDS_SKIPPED: i64 = PRODUCER_ID_BLOCK * 100_000_000;
+/// More blocks than a cluster reserves in its life.
+const SKIPPED_BLOCKS_MIN: i64 = 100_000_000;
 
 /// Topics of one request that are admitted before clients get a turn.
 const TOPICS_PER_TURN: usize = 32;
@@ -110,7 +111,6 @@ impl Controller {
         let shared = node.shared.clone();
         let (log, opened) = MetadataLog::open(&node.engine, &shared).await?;
         audit::announce(shared.config.authorizer.as_ref(), log.image().acls());
-        let is_lossy = opened.as_ref().is_some_and(|(_, report)| report.is_lossy());
         shared.progress.expect();
         shared.progress.done(opened);
         let named = shared.past().checkpoints.topics().into_iter().map(|it| it.to_string());
@@ -118,7 +118,7 @@ impl Controller {
         let mut controller =
             Controller { node, log, shards, inbox, deferred: VecDeque::new(), stale };
         controller.raise_features().await?;
-        if is_lossy {
+        if controller.log.has_losses() {
             controller.skip_producer_ids().await?;
         }
         controller
@@ -210,7 +210,7 @@ impl Controller {
         }
         let mut made = HashSet::new();
         let mut outcomes = Vec::with_capacity(wanted.len());
-        let mut groups = Vec::new();
+        let (mut groups, mut adopts) = (Vec::new(), false);
         // Each topic is checked against those before it, too.
         let mut image = self.log.image().clone();
         for new in &wanted {
@@ -219,7 +219,8 @@ impl Controller {
                 let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
                 made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
             });
-            let outcome = outcome.map(|()| TopicId::random());
+            adopts |= matches!(outcome, Ok(true));
+            let outcome = outcome.map(|_| TopicId::random());
             if let Ok(id) = &outcome {
                 let records = self.records_of(new, *id);
                 for record in &records {
@@ -232,6 +233,10 @@ impl Controller {
             if outcomes.len().is_multiple_of(TOPICS_PER_TURN) {
                 edge::give_way().await;
             }
+        }
+        // Before the topic exists: a crash may keep its logs from forgetting their producers.
+        if adopts && let Err(error) = self.skip_producer_ids().await {
+            return vec![Err(storage_refusal(&error)); wanted.len()];
         }
         let failure = self.carry_out(&groups, &made).await;
         let image = self.node.image();
@@ -370,6 +375,9 @@ impl Controller {
         self.log.write(groups).await.map_err(|error| storage_refusal(&error))?;
         let applied = self.publish().await.ok_or_else(stopping)?;
         self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
+        if !applied.adopting.is_empty() {
+            self.skip_producer_ids().await.map_err(|error| storage_refusal(&error))?;
+        }
         self.checkpoint_adopted(&applied).await;
         let lost = applied.failed.into_iter().map(|(topic, partition, reason)| {
             let name = self.name_of(topic);
@@ -385,11 +393,16 @@ impl Controller {
         Ok(block)
     }
 
-    /// What the metadata log has lost may have reserved ids. Given again, they would have new
-    /// batches taken for duplicates.
+    /// Logs may know ids that the metadata log does not: it has lost records, or they are another
+    /// cluster's. Given again, such ids would have new batches taken for duplicates. How far it
+    /// skips is random, because that cluster may have skipped too.
     async fn skip_producer_ids(&mut self) -> Result<(), MetadataError> {
+        let blocks = SKIPPED_BLOCKS_MIN + nonce().cast_signed().rem_euclid(SKIPPED_BLOCKS_MIN);
         let next = self.log.image().next_producer_id();
-        self.reserve_producer_ids(next.saturating_add(PRODUCER_IDS_SKIPPED)).await
+        self.reserve_producer_ids(next.saturating_add(blocks * PRODUCER_ID_BLOCK)).await?;
+        let at_hand = self.node.shared.producer_ids.lock();
+        *at_hand.expect("nobody panics with it") = ProducerIdBlock::default();
+        Ok(())
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {

@@ -58,22 +58,25 @@ pub fn settle(shared: &Shared, image: &Image) {
 }
 
 /// Frees the places of a topic that is about to be made, so that it is refused before anything is
-/// written where that can't be done: a client may ask many times a second.
+/// written where that can't be done: a client may ask many times a second. Returns whether it
+/// will adopt records.
 pub(crate) fn make_room(
     shared: &Shared,
     image: &Image,
     (name, partitions): (&TopicName, u32),
-) -> Result<(), String> {
-    let mut strays = Vec::new();
+) -> Result<bool, String> {
+    let (mut strays, mut adopts) = (Vec::new(), false);
     let made = (0..partitions).try_for_each(|number| {
         let key = (name.clone(), PartitionId(number));
-        if let Some(other @ Found { topic_id: Some(_), .. }) = look(shared, &key)? {
-            strays.extend(put_aside(shared, image, &key, other)?);
+        match look(shared, &key)? {
+            Some(Found { topic_id: None, has_records }) => adopts |= has_records,
+            Some(other) => strays.extend(put_aside(shared, image, &key, other)?),
+            None => {}
         }
         Ok(())
     });
     tell_strays(&strays);
-    made
+    made.map(|()| adopts)
 }
 
 /// Decides by what lies in the partition's place; `Err` says why the partition stays offline.

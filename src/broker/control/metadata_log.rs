@@ -163,6 +163,11 @@ impl MetadataLog {
         Ok((log, opened))
     }
 
+    /// Whether a recovery or a repair has ever cut it.
+    pub fn has_losses(&self) -> bool {
+        self.partition.directory().join(crate::format::loss_report::FILE_NAME).exists()
+    }
+
     /// What is durable.
     pub fn image(&self) -> &Image {
         &self.image

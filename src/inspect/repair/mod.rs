@@ -18,7 +18,7 @@ use checkpoints::Repaired;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
-use crate::disk::plain::{PlainDisk, broken_link};
+use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::{clean_shutdown, partition_metadata};
@@ -26,7 +26,7 @@ use crate::inspect::explain;
 use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::Evidence;
+use crate::log::recovery::{Evidence, is_packed_segment};
 use crate::log::{LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
 use crate::units::{LeaderEpoch, Timestamp, TopicId};
@@ -294,8 +294,9 @@ fn partition_of(path: &Path) -> Option<PartitionDirectory> {
 }
 
 fn has_log(folder: &Path) -> bool {
-    let Ok(entries) = std::fs::read_dir(folder) else { return false };
-    entries.flatten().any(|it| it.path().extension().is_some_and(|it| it == "log"))
+    let listed = list_directory(folder).unwrap_or_default();
+    let mut names = listed.iter().map(|it| it.name.to_ascii_lowercase());
+    names.any(|name| name.ends_with(".log") || is_packed_segment(&listed, &name))
 }
 
 fn parent(path: &Path) -> PathBuf {

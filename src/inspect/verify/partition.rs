@@ -1,5 +1,6 @@
 //! One partition's folder: its files by name, and what only all of its segments together show.
 
+use std::cell::LazyCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -8,9 +9,11 @@ use super::finding::{Finding, Limited};
 use super::index::{self, Paths};
 use super::root;
 use super::transactions::{self, Event};
+use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{partition_metadata, producer_snapshot};
 use crate::inspect::log_file::{LogFile, LogFileError};
+use crate::log::recovery::is_packed_segment;
 use crate::units::u64_of;
 
 const EPOCHS: &str = "leader-epoch-checkpoint";
@@ -93,6 +96,7 @@ impl Partition {
             }
         };
         names.sort();
+        let listed = LazyCell::new(|| list_directory(path).unwrap_or_default());
         let mut others = Vec::new();
         for name in names {
             let file = path.join(&name);
@@ -118,6 +122,9 @@ impl Partition {
                 None if SegmentFile::parse(&name.to_ascii_lowercase()).is_some() => {
                     let what = "a segment's file by its name, but in another case: rename it";
                     findings.push(Finding::damage(&file, None, what));
+                }
+                None if is_packed_segment(&listed, &name.to_ascii_lowercase()) => {
+                    findings.push(Finding::damage(&file, None, "a compressed segment: unpack it"));
                 }
                 None => findings.push(Finding::note(&file, "no file of a partition log")),
             }

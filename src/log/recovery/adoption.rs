@@ -2,7 +2,8 @@
 //!
 //! Every cluster counts its producer ids from 0. A producer of this one would pass for its namesake
 //! in the log, and its batches for duplicates: acknowledged, and never written. So the log goes on
-//! in a new segment, behind a snapshot without those producers.
+//! in a new segment, behind a snapshot without those producers. That is for producers which have
+//! their id already; the controller gives later ones ids far beyond.
 
 use super::files::Files;
 use super::{OpenError, Opening, Recovery, RecoveryReport, Start, producers};

@@ -170,6 +170,8 @@ fn finish_swaps(
             remove(files, report, &entry.name)?;
         }
     }
+    // Or a power cut could leave them beside what replaces them.
+    files.sync_directory()?;
     let indexes = swaps.iter().filter(|(file, _)| file.kind == FileKind::Index);
     let indexed = indexes.map(|(file, _)| file.base).collect();
     // Kafka keeps the indexes as they are, and one that was cut short for good; here they are

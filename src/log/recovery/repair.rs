@@ -52,8 +52,7 @@ impl Examination<'_, '_> {
             && self.overlaps(broken, window)?
             && !self.is_repeated(from, window, seen)?
         {
-            let why = "has offsets of the segment behind it, as when a backup was copied over an \
-                       older one";
+            let why = "has offsets of the segment behind it, which an older backup may have left";
             return Err(OpenError::Unusable { name, why });
         }
         if !self.files.are_writable(std::slice::from_ref(&name))? {
@@ -71,7 +70,7 @@ impl Examination<'_, '_> {
         }
         if let Some((first, last)) = self.goes_on(broken, window)? {
             // A former start was cut off between the two steps of a split.
-            if broken.next_base == Some(first) {
+            if broken.next_base == Some(first) && relative(base, last).is_none() {
                 self.report.split.push(first);
                 return self.cut(base, from, window);
             }
@@ -98,7 +97,7 @@ impl Examination<'_, '_> {
 
     /// Whether good batches go on beyond the next segment's base. One of the two files is stale or
     /// misnamed then, and only their keeper can tell which. An offset that jumps may be damaged, so
-    /// it counts only if the batch behind it goes on from there, or if it is that very base.
+    /// it counts only if the batch behind it goes on from there.
     fn overlaps(&mut self, broken: &Broken<'_>, window: &mut Window) -> Result<bool, OpenError> {
         let Walked { end: at, next, .. } = *broken.walked;
         let Some(next_base) = broken.next_base else { return Ok(false) };
@@ -106,7 +105,7 @@ impl Examination<'_, '_> {
             return Ok(false);
         };
         let is_followed = window.whole_batch(self.files, behind)?.is_some_and(|it| last < it.0);
-        let is_borne_out = first == next || first == next_base || (next < first && is_followed);
+        let is_borne_out = first == next || (next < first && is_followed);
         // A split that was cut short leaves the same, of offsets that no index can hold.
         Ok(is_borne_out && next_base <= last && relative(broken.base, last).is_some())
     }

@@ -163,6 +163,7 @@ impl Examination<'_, '_> {
     fn note_emptied(&mut self, from: Offset, next_base: Option<Offset>, segment: Seen) -> bool {
         let is_missed =
             |to: &Offset| self.log_start < *to && (self.clean || *to < self.recovery_point);
+        let from = from.max(self.log_start);
         let is_lost = segment.is_emptied() && !self.config.cleanup_policy.compact;
         let gap = next_base.filter(|to| is_lost && is_missed(to)).map(|to| Gap { from, to });
         self.report.gaps.extend(gap);

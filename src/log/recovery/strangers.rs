@@ -57,7 +57,7 @@ pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError>
 
 /// Whether the file has taken a segment's place. A copy of one that was deleted since has not: the
 /// index went with that segment, and later ones are there.
-fn is_packed_segment(listed: &[Listed], name: &str) -> bool {
+pub fn is_packed_segment(listed: &[Listed], name: &str) -> bool {
     let log = |name: &str| SegmentFile::parse(name).filter(|it| it.kind == FileKind::Log);
     let stem = name.rsplit_once('.').filter(|(_, ending)| PACKED.contains(ending));
     let Some(file) = stem.and_then(|(stem, _)| log(stem)) else { return false };

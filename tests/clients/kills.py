@@ -19,27 +19,32 @@ from confluent import Confluent
 
 PARTITIONS = 4
 IN_FLIGHT = 400
-# How long the server lives between two kills: long enough for the client to find it again.
+# How long the server lives between two kills at least, and at most while the client has not found
+# it: after a kill librdkafka may sit on its bootstrap connection for seconds and ask nothing.
 LIFE_S = 0.7
+LIFE_MAX_S = 10
 FLUSH_S = 120
 # Fewer acknowledgements than this between two kills prove nothing.
 PER_KILL = 500
 
 
 class Restarts:
-    """Runs the command so many times, each some time after the one before is over."""
+    """Runs the command so many times, each when the server has been under load since the last."""
 
     def __init__(self, command, count):
         self.command, self.left, self.failed = command, count, 0
         self.process, self.since = None, time.monotonic()
+        self.wanted = PER_KILL
 
-    def look(self):
+    def look(self, acknowledged):
         if self.process is not None:
             if self.process.poll() is None:
                 return
             self.failed += self.process.returncode != 0
             self.process, self.since = None, time.monotonic()
-        if self.left and time.monotonic() - self.since > LIFE_S:
+            self.wanted = acknowledged + PER_KILL
+        life = LIFE_S if acknowledged >= self.wanted else LIFE_MAX_S
+        if self.left and time.monotonic() - self.since > life:
             self.left -= 1
             self.process = subprocess.Popen(
                 self.command, shell=True, stdout=subprocess.DEVNULL, stdin=subprocess.DEVNULL
@@ -70,7 +75,7 @@ def produce(bootstrap, topic, restarts):
     acknowledged, errors = {}, []
     number = 0
     while not restarts.are_over():
-        restarts.look()
+        restarts.look(len(acknowledged))
         if len(producer) >= IN_FLIGHT:
             producer.poll(0.005)
             continue

@@ -290,6 +290,9 @@ def main():
         for result, printed in pool.imap_unordered(run, cells):
             print(printed, end="", flush=True)
             results.append(result)
+        # Leaving the block signals the workers, and waits for ever for one that misses the signal.
+        pool.close()
+        pool.join()
     return summary(results, work)
 
 

@@ -7,6 +7,7 @@ acknowledged has to stand at the offset that its acknowledgement named, no recor
 offsets of each partition without a gap.
 """
 
+import math
 import subprocess
 import time
 
@@ -36,7 +37,8 @@ class Restarts:
         self.process, self.since = None, time.monotonic()
         self.wanted = PER_KILL
 
-    def look(self, acknowledged):
+    def look(self, acknowledged=math.inf):
+        """A caller that counts no acknowledgements gets the shortest lives."""
         if self.process is not None:
             if self.process.poll() is None:
                 return

@@ -30,7 +30,8 @@ pub fn geometric_mean(ratios: &[f64]) -> Option<(f64, f64)> {
     (1 < ratios.len()).then(|| (mean.exp(), mean.exp() * error))
 }
 
-fn median_of_sorted(sorted: &[f64]) -> f64 {
+/// Of at least one value.
+pub fn median_of_sorted(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len() % 2 == 1 {
         sorted[middle]

@@ -26,7 +26,7 @@ use crate::inspect::explain;
 use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::{Evidence, is_packed_segment};
+use crate::log::recovery::{Evidence, packed_segments};
 use crate::log::{LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
 use crate::units::{LeaderEpoch, Timestamp, TopicId};
@@ -294,9 +294,9 @@ fn partition_of(path: &Path) -> Option<PartitionDirectory> {
 }
 
 fn has_log(folder: &Path) -> bool {
-    let listed = list_directory(folder).unwrap_or_default();
-    let mut names = listed.iter().map(|it| it.name.to_ascii_lowercase());
-    names.any(|name| name.ends_with(".log") || is_packed_segment(&listed, &name))
+    let Ok(entries) = std::fs::read_dir(folder) else { return false };
+    entries.flatten().any(|it| it.path().extension().is_some_and(|it| it == "log"))
+        || list_directory(folder).is_ok_and(|listed| !packed_segments(&listed).is_empty())
 }
 
 fn parent(path: &Path) -> PathBuf {

@@ -13,7 +13,7 @@ use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{partition_metadata, producer_snapshot};
 use crate::inspect::log_file::{LogFile, LogFileError};
-use crate::log::recovery::is_packed_segment;
+use crate::log::recovery::packed_segments;
 use crate::units::u64_of;
 
 const EPOCHS: &str = "leader-epoch-checkpoint";
@@ -96,7 +96,7 @@ impl Partition {
             }
         };
         names.sort();
-        let listed = LazyCell::new(|| list_directory(path).unwrap_or_default());
+        let packed = LazyCell::new(|| packed_segments(&list_directory(path).unwrap_or_default()));
         let mut others = Vec::new();
         for name in names {
             let file = path.join(&name);
@@ -123,7 +123,7 @@ impl Partition {
                     let what = "a segment's file by its name, but in another case: rename it";
                     findings.push(Finding::damage(&file, None, what));
                 }
-                None if is_packed_segment(&listed, &name.to_ascii_lowercase()) => {
+                None if packed.contains(&name) => {
                     findings.push(Finding::damage(&file, None, "a compressed segment: unpack it"));
                 }
                 None => findings.push(Finding::note(&file, "no file of a partition log")),

@@ -56,7 +56,7 @@ use std::sync::Arc;
 pub use losses::Evidence;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::Scrub;
-pub use strangers::{has_records, is_bare, is_packed_segment};
+pub use strangers::{has_records, is_bare, packed_segments};
 
 use super::config::Durability;
 use super::cursors::Cursors;

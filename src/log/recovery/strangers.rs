@@ -1,5 +1,7 @@
 //! What lies in a partition's directory and is not the log's.
 
+use std::collections::BTreeSet;
+
 use super::repair::QUARANTINE_SUFFIX;
 use super::report::OpenError;
 use crate::disk::Listed;
@@ -47,26 +49,31 @@ pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError>
         if is_log && !has(listed, &lower) {
             return unusable("has a segment's name in another case");
         }
-        if is_packed_segment(listed, &lower) {
-            return unusable("is a compressed segment");
-        }
         strangers.push(name.clone());
+    }
+    if !strangers.is_empty()
+        && let Some(name) = packed_segments(listed).pop_first()
+    {
+        return Err(OpenError::Unusable { name, why: "is a compressed segment" });
     }
     Ok(strangers)
 }
 
-/// Whether the file has taken a segment's place. A copy of one that was deleted since has not: the
-/// index went with that segment, and later ones are there.
-pub fn is_packed_segment(listed: &[Listed], name: &str) -> bool {
+/// The compressed files that have taken a segment's place. A copy of one that was deleted since has
+/// not: the index went with that segment, and later ones are there.
+pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
     let log = |name: &str| SegmentFile::parse(name).filter(|it| it.kind == FileKind::Log);
-    let stem = name.rsplit_once('.').filter(|(_, ending)| PACKED.contains(ending));
-    let Some(file) = stem.and_then(|(stem, _)| log(stem)) else { return false };
     let is_there = |file: SegmentFile| has(listed, &file.to_string());
     let newest = listed.iter().rev().find_map(|entry| log(&entry.name)).map(|it| it.base);
-    let is_missed =
-        is_there(SegmentFile::new(file.base, FileKind::Index)) || newest < Some(file.base);
-    is_missed
-        && ![Suffix::None, Suffix::Deleted, Suffix::Swap].iter().any(|it| is_there(file.with(*it)))
+    let is_packed = |name: &&String| {
+        let name = name.to_ascii_lowercase();
+        let stem = name.rsplit_once('.').filter(|(_, ending)| PACKED.contains(ending));
+        let Some(file) = stem.and_then(|(stem, _)| log(stem)) else { return false };
+        let has_index = is_there(SegmentFile::new(file.base, FileKind::Index));
+        let forms = [Suffix::None, Suffix::Deleted, Suffix::Swap].map(|it| file.with(it));
+        (has_index || newest < Some(file.base)) && !forms.into_iter().any(is_there)
+    };
+    listed.iter().map(|entry| &entry.name).filter(is_packed).cloned().collect()
 }
 
 /// A listing is sorted.

@@ -20,6 +20,7 @@ use crate::experiments::measure::{f64_of, machine_stolen, machine_written, u64_o
 use crate::experiments::warm::{self, Warm};
 use crate::experiments::{DoingTo, Failure};
 use crate::record::{Recorder, Table, unit};
+use crate::report::stats::median_of_sorted;
 use crate::run::{Context, cells};
 
 const CASES: [&str; 3] = ["with", "without", "direct"];
@@ -126,7 +127,7 @@ fn table((partitions, bytes): (u32, u64), all: &[Vec<Measured>]) -> Table {
     let columns = ["case", "MB/s", "to without", "p99 µs", "to without", "written", "stolen cores"];
     let mut table = Table::new(&title, &columns);
     for (case, own) in CASES.into_iter().zip(all) {
-        let middle = |of: fn(&Measured) -> f64| median(&sorted(own.iter().map(of)));
+        let middle = |of: fn(&Measured) -> f64| median_of_sorted(&sorted(own.iter().map(of)));
         let ratio = |of: fn(&Measured) -> f64| {
             with_interval(&sorted(own.iter().zip(&all[1]).map(|(own, other)| of(own) / of(other))))
         };
@@ -149,16 +150,12 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
     values
 }
 
-fn median(sorted: &[f64]) -> f64 {
-    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
-}
-
 /// The median and its interval of about 95 %: the ranks within two standard deviations of a fair
 /// coin's count. A stall of the machine moves neither.
 fn with_interval(sorted: &[f64]) -> String {
     let outside = (sorted.len() / 2).saturating_sub(sorted.len().isqrt() + 1);
     let (low, high) = (sorted[outside], sorted[sorted.len() - 1 - outside]);
-    format!("{:.2} ({low:.2} to {high:.2})", median(sorted))
+    format!("{:.2} ({low:.2} to {high:.2})", median_of_sorted(sorted))
 }
 
 #[cfg(test)]

@@ -235,9 +235,8 @@ impl OpenLog {
         (found, wanted): (&[u8], &[u8]),
         data: &Stored,
     ) -> Result<Option<Offset>, OpenError> {
-        let begins_alike = found.iter().zip(wanted).take(HEADER_BYTES).all(|(one, two)| one == two);
-        let is_ours =
-            self.is_own || found.is_empty() || (begins_alike && HEADER_BYTES <= found.len());
+        let has_header = found.get(..HEADER_BYTES).is_some_and(|it| wanted.starts_with(it));
+        let is_ours = self.is_own || found.is_empty() || has_header;
         if !is_ours && let Some(offset) = self.batch_across(files, data.at)? {
             return Ok(Some(offset));
         }

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
+use std::slice;
 
 use crate::support::process::{Launch, directory};
 use crate::support::{ENGINES, batch, wait};
@@ -46,13 +47,22 @@ fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget(
         let logs = [0, 16, 32].map(|base| folder.join(format!("{base:020}.log")));
         let is_within = || cached(&logs) <= BUDGET + FOLIO_BYTES_MAX;
         wait::until("what was written is dropped", is_within);
-        assert!(BUDGET <= cached(&logs[2..]), "{engine}: the newest records stay");
 
         let sent = (0..48).map(|seed| batch::records(&batch::large(seed, 500_000)).remove(0).1);
         let stored = batch::consume(&mut client, "topic", 0, 0);
         assert!(stored.into_iter().map(|it| it.1).eq(sent), "{engine}");
         drop(client);
         wait::until("what was read is dropped", is_within);
-        assert_eq!(cached(&[stranger]), 1 << 20);
+
+        // The kernel may reclaim a clean page at any time; a wrong server drops it every time.
+        wait::until("the newest records and the stranger stay", || {
+            fs::read(&stranger).expect("it is there");
+            // Twice, so that one look has seen all files.
+            for _ in 0..2 {
+                logs.iter().rev().for_each(|log| drop(fs::read(log).expect("it is there")));
+                wait::until("what others have read is dropped", is_within);
+            }
+            BUDGET <= cached(&logs[2..]) && cached(slice::from_ref(&stranger)) == 1 << 20
+        });
     }
 }

@@ -179,9 +179,8 @@ fn a_lone_batch_costs_one_wake_up_and_one_write() {
 fn a_small_warm_fetch_does_not_enter_the_ring() {
     let (broker, mut client) = started_with("uring", &["--set", "uringlog.ring.writes=inline"]);
     let mut fetch = || assert_eq!(batch::consume(&mut client, "topic", 0, 0).len(), 1);
-    // The first read of a file asks the ring for a descriptor.
-    fetch();
-    assert_eq!(Costs::of(&broker, &mut fetch).get("ring_sqes"), 0);
+    // A file's first read asks the ring for a descriptor, and the kernel may reclaim the page.
+    wait::until("a fetch is warm", || Costs::of(&broker, &mut fetch).get("ring_sqes") == 0);
 }
 
 #[test]
@@ -204,22 +203,27 @@ fn a_file_whose_ranges_keep_being_cached_is_sent_inline_until_one_is_not() {
     let stored = fs::read(&log).expect("the segment");
     let mut inline_sends = |fetches: usize, batches: usize| {
         let (before, length) = (broker.count("ring_inline_sends"), stored.len() / 10 * batches);
+        let bytes_out = broker.count("bytes_out") + u64::try_from(fetches * length).expect("small");
         for _ in 0..fetches {
             let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
             assert!(answer.records.expect("records") == stored[..length]);
         }
+        wait::until("each byte is counted once", || broker.count("bytes_out") == bytes_out);
         broker.count("ring_inline_sends") - before
     };
-    assert_eq!(inline_sends(16, 1), 0);
     let each = u64::from(tells_what_is_cached(&log));
-    assert_eq!([inline_sends(5, 1), inline_sends(3, 10)], [5 * each, 3 * each]);
-    assert_eq!(broker.count("bytes_out"), u64::try_from(stored.len() / 10 * 51).expect("small"));
-    // A socket may hold on to pages that it has sent.
-    wait::until("a range is found cold", || {
-        let file = fs::File::open(&log).expect("the segment");
-        file.sync_all().expect("a sync");
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
-        inline_sends(1, 10) == 0
+    let file = fs::File::open(&log).expect("the segment");
+    file.sync_all().expect("a sync");
+    // The kernel may reclaim a clean page at any time, which begins the count anew.
+    wait::until("all ranges but the first 16 are sent inline", || {
+        fs::read(&log).expect("the segment");
+        let sent = [inline_sends(16, 1), inline_sends(5, 1), inline_sends(3, 10)];
+        // A socket may hold on to pages that it has sent.
+        wait::until("a range is found cold", || {
+            rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
+            inline_sends(1, 10) == 0
+        });
+        sent == [0, 5 * each, 3 * each]
     });
     assert_eq!(inline_sends(8, 1), 0);
 }
@@ -229,7 +233,7 @@ fn tells_what_is_cached(file: &Path) -> bool {
     let ask = "import ctypes, os, sys
 pages, whole = (ctypes.c_uint64 * 5)(), (ctypes.c_uint64 * 2)()
 ctypes.CDLL(None).syscall(451, os.open(sys.argv[1], os.O_RDWR), whole, pages, 0)
-sys.exit(pages[0] == 0)";
+sys.exit(not any(pages))";
     Command::new("python3").args(["-c", ask]).arg(file).status().expect("python3").success()
 }
 

@@ -17,7 +17,7 @@ use super::error::ClientError;
 use super::produce::check_topic;
 use crate::units::{ProducerEpoch, ProducerId, TopicId};
 use crate::wire::StrBytes;
-use crate::wire::error::WireError;
+use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::versions::api;
 
 /// Special timestamps of ListOffsets.
@@ -93,11 +93,27 @@ impl Client {
     /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<TopicId, ClientError> {
         let mut tries = self.tries(format!("creating topic {:?}", topic.name));
+        let mut storage_error = None;
         loop {
-            match tries.limited(self.try_create_topic(topic)).await {
+            let error = match tries.limited(self.try_create_topic(topic)).await {
                 Ok(id) => return Ok(id),
-                Err(error) => tries.pause(error).await?,
+                Err(error) => error,
+            };
+            match (error.code(), &error) {
+                // A failed try may have left it half made, and its answer has the cause.
+                (Some(ErrorCode::TopicAlreadyExists), _) => {
+                    return Err(storage_error.unwrap_or(error));
+                }
+                (
+                    Some(ErrorCode::KafkaStorageError),
+                    ClientError::Refused { what, code, message },
+                ) => {
+                    storage_error =
+                        ClientError::check_message(*code, Some(message), || what.clone()).err();
+                }
+                _ => {}
             }
+            tries.pause(error).await?;
         }
     }
 

@@ -1,8 +1,10 @@
 //! A file system that fills up: writes are refused for now, reads go on, writing resumes by itself.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
+use crate::places::assert_says;
 use crate::support::batch;
 use crate::support::client::Client;
 use crate::support::load::Load;
@@ -177,4 +179,30 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
         });
         assert_eq!(resumed, acknowledged, "{engine} {segment_bytes}");
     }
+}
+
+#[test]
+fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause() {
+    let mount = Mount::tmpfs("size=16m");
+    let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
+    let broker = launch.journal(false).start();
+    let metadata = mount.outside("data/__cluster_metadata-0/00000000000000000000.log");
+    let length = || fs::metadata(&metadata).expect("it is there").len();
+    let (mut client, page) = (broker.connect(), fs::metadata(&metadata).expect("there").blksize());
+    // Until the last page has room to make a topic, and none for a batch that takes it back.
+    let is_tight = (100..500).any(|number| {
+        let before = length();
+        client.create(&format!("t{number}"), 1, &[]);
+        (page - length() % page).checked_sub(length() - before).is_some_and(|left| left < 61)
+    });
+    assert!(is_tight);
+    fs::write(mount.outside("filler"), vec![1; 16 << 20]).expect_err("it fills up");
+
+    let mut create = Command::new(env!("CARGO_BIN_EXE_uringlog"));
+    create.args(["topic", "create", "half", "-b", &format!("127.0.0.1:{}", broker.ports()[0])]);
+    let said = create.output().expect("it runs").stderr;
+    assert_says(&String::from_utf8_lossy(&said), &["space", "offline until a restart"]);
+    fs::remove_file(mount.outside("filler")).expect("it is there");
+    drop(client);
+    assert_eq!(broker.stop().1.start().connect().accepted("half", 0, batch::of(&["one"])), 0);
 }

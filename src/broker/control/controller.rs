@@ -295,7 +295,9 @@ impl Controller {
         let remove = |id: &TopicId| vec![MetadataRecord::RemoveTopic { topic_id: *id }];
         let groups: Vec<_> = lost.iter().map(remove).collect();
         if let Err(error) = self.log.write(&groups).await {
-            return Some(storage_refusal(&error));
+            let Refusal { code, message } = storage_refusal(&error);
+            let left = "the topic exists, but is partly or wholly offline until a restart";
+            return Some(Refusal::new(code, format!("{message}; {left}")));
         }
         self.publish().await.is_none().then(stopping)
     }

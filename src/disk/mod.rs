@@ -14,6 +14,8 @@
 
 pub mod plan;
 
+mod listed;
+
 pub mod aligned;
 
 pub mod errors;
@@ -35,6 +37,5 @@ pub mod sim;
 pub mod lock;
 
 pub use aligned::{Aligned, BLOCK_BYTES};
-pub use plan::{
-    Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, PlanTag, Step, StepFailure,
-};
+pub use listed::Listed;
+pub use plan::{Disk, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, StepFailure};

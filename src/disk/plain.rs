@@ -25,8 +25,9 @@ pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
+use crate::disk::listed::Listed;
 use crate::disk::plan::{
-    Disk, DiskError, FileId, Finished, Lane, Listed, Parts, Place, Plan, Step, StepFailure,
+    Disk, DiskError, FileId, Finished, Lane, Parts, Place, Plan, Step, StepFailure,
 };
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 

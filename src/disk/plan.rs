@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::disk::aligned::Aligned;
+use crate::disk::listed::Listed;
 use crate::units::{ByteCount, Position};
 
 /// A file that a disk knows by number; the log never sees a descriptor.
@@ -258,21 +259,6 @@ pub enum DiskError {
     /// Everything else, `EIO` above all.
     #[error("{} (errno {})", super::errors::words(*.0), .0)]
     Io(i32),
-}
-
-/// An entry of a directory; of a symbolic link, what it leads to.
-#[derive(Clone, PartialEq, Eq, Debug, PartialOrd, Ord)]
-pub struct Listed {
-    /// The entry's name.
-    pub name: String,
-    /// Apparent length in bytes; 0 for what is no file.
-    pub length: ByteCount,
-    /// Whether it is a directory.
-    pub is_directory: bool,
-    /// Whether it is a regular file. A link that leads nowhere, a pipe or a device is neither.
-    pub is_file: bool,
-    /// Last modification, milliseconds since the epoch: Kafka's retention falls back on it.
-    pub modified_ms: i64,
 }
 
 /// The only way bytes reach a file.

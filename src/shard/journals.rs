@@ -339,6 +339,9 @@ fn measure(
         other => other,
     };
     let (written, direct, by_append) = (file(0), file(1), file(2));
+    // What a copy has left under these names may be read-only, or a link.
+    run(Step::Remove { place: in_place.clone() })?;
+    run(Step::Remove { place: appended.clone() })?;
     run(Step::Create { file: written, place: in_place.clone() })?;
     let zeros = Parts::from_iter([vec![0; PROBES * BLOCK_BYTES].into()]);
     run(Step::Write { file: written, at: Position(0), parts: zeros })?;

@@ -197,6 +197,33 @@ fn a_compressed_copy_hides_nothing_when_its_segment_is_there_or_was_deleted() {
 }
 
 #[test]
+fn nothing_is_written_through_a_link_to_a_file_of_another_kind() {
+    let indexes = "${first%log}index ${first%log}txnindex ${last%log}index ${last%log}timeindex \
+                   ${last%log}txnindex t-0/00000000000000000031.snapshot t-0/leader-*";
+    let others = "shard-0.journal.tmp commit-journals.tmp in-place.journal.tmp uringlog-reserve \
+                  appended.journal.tmp boot-id.tmp t-0/room.tmp $first.cleaned $first.deleted";
+    for names in [indexes, others] {
+        for kept in both() {
+            kept.shell(&format!("for it in {names}; do ln -sf $disk/notes.txt $it; done"));
+            kept.shell("seq 1000 > $disk/notes.txt");
+            // Another length has the journal made anew.
+            kept.assert_serves(kept.launch.clone().set("journal.bytes=33554432").start());
+            kept.shell("seq 1000 | cmp - $disk/notes.txt");
+        }
+    }
+    let large = "truncate -s 1T $disk/image; ln -sf $disk/image ${last%log}index";
+    assert_offline(large, "rm ${last%log}index", "a file of another kind");
+}
+
+#[test]
+fn an_empty_file_with_the_name_of_a_swap_replaces_no_segment() {
+    for kept in both() {
+        kept.shell("touch $first.swap $last.swap");
+        kept.assert_serves(kept.launch.start());
+    }
+}
+
+#[test]
 fn the_offline_tools_name_compressed_segments_too() {
     let kept = Kept::new("auto", false);
     kept.shell("gzip t-0/0*");

@@ -1,17 +1,18 @@
 //! Looking at all files of a directory. Each costs a system call or three, and a partition may have
 //! 400,000, so a large directory is looked at by several threads.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::thread;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, statat};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::{Errno, Result as Outcome};
 
 use crate::disk::errors;
+use crate::disk::listed::Listed;
 use crate::disk::plain::read_at;
-use crate::disk::plan::{DiskError, Listed};
+use crate::disk::plan::DiskError;
 use crate::units::{ByteCount, Position};
 
 /// Entries that are worth a thread.
@@ -99,13 +100,14 @@ fn open(within: BorrowedFd<'_>, directory: &Path) -> Outcome<OwnedFd> {
 fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec<Listed>> {
     let mut listed = Vec::with_capacity(entries.len());
     for (_, name) in entries {
-        let found = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(link) if FileType::from_raw_mode(link.st_mode).is_symlink() => {
-                statat(directory, name, AtFlags::empty()).unwrap_or(link)
-            }
+        let (found, is_alias) = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(link) if FileType::from_raw_mode(link.st_mode).is_symlink() => (
+                statat(directory, name, AtFlags::empty()).unwrap_or(link),
+                is_alias(directory, name),
+            ),
             // Somebody else's file, gone since its name was read.
             Err(Errno::NOENT) => continue,
-            found => found?,
+            found => (found?, false),
         };
         let kind = FileType::from_raw_mode(found.st_mode);
         let length = u64::try_from(found.st_size).ok().filter(|_| kind.is_file());
@@ -115,11 +117,19 @@ fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec
             length: ByteCount(length.unwrap_or(0)),
             is_directory: kind.is_dir(),
             is_file: kind.is_file(),
+            is_alias,
             modified_ms: found.st_mtime.saturating_mul(1000).saturating_add(ms),
         });
     }
     listed.sort_unstable();
     Ok(listed)
+}
+
+fn is_alias(directory: BorrowedFd<'_>, link: &CStr) -> bool {
+    fn extension(name: &CStr) -> Option<&[u8]> {
+        name.to_bytes().rsplit(|byte| *byte == b'.').next()
+    }
+    readlinkat(directory, link, []).is_ok_and(|target| extension(&target) != extension(link))
 }
 
 #[cfg(test)]

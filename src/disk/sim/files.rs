@@ -20,7 +20,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::disk::plan::{DiskError, Listed, Place};
+use crate::disk::listed::Listed;
+use crate::disk::plan::{DiskError, Place};
 use crate::disk::sim::random::Random;
 use crate::disk::sim::sparse::Sparse;
 use crate::units::{ByteCount, u64_of, usize_of};
@@ -366,6 +367,7 @@ impl SimFiles {
                 length: ByteCount(file.cached.length()),
                 is_directory: false,
                 is_file: true,
+                is_alias: false,
                 modified_ms: file.modified_ms,
             },
             None => Listed {
@@ -373,6 +375,7 @@ impl SimFiles {
                 length: ByteCount(0),
                 is_directory: true,
                 is_file: false,
+                is_alias: false,
                 modified_ms: 0,
             },
         });

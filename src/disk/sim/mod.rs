@@ -17,9 +17,10 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, WriteFault};
+use crate::disk::listed::Listed;
 use crate::disk::plain::parts_bytes;
 use crate::disk::plan::{
-    Disk, DiskError, FileId, Finished, Lane, Listed, Plan, PlanTag, Step, StepFailure,
+    Disk, DiskError, FileId, Finished, Lane, Plan, PlanTag, Step, StepFailure,
 };
 use crate::disk::sim::files::{Node, SimFiles};
 use crate::disk::sim::random::Random;

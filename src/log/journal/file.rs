@@ -210,6 +210,13 @@ fn make_all(
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, OpenError> {
     let listed = files.list()?;
+    // What a copy has left under a temporary name may be read-only, or a link.
+    let names = (0..wanted.shards).map(file_name).chain([journal_count::FILE_NAME.to_owned()]);
+    for name in names.map(|name| temporary(&name)) {
+        if listed.iter().any(|entry| entry.name == name) {
+            files.remove(&name)?;
+        }
+    }
     let mut made = Vec::new();
     for shard in 0..wanted.shards {
         let name = file_name(shard);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::files::Files;
 use super::report::{OpenError, RecoveryReport};
-use super::strangers::is_temporary;
+use super::strangers::{copy_aliases, has, is_aliased_index, is_temporary};
 use super::walk::{Rebuilt, Walk, Window};
 use crate::disk::Listed;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -70,7 +70,7 @@ impl Directory {
             is_temporary(name) || suffixes.iter().any(|it| name.ends_with(it.as_str()))
         };
         // A listing costs a system call for each file.
-        if !listed.iter().any(|entry| is_left_over(&entry.name)) {
+        if !listed.iter().any(|entry| is_left_over(&entry.name) || is_aliased_index(entry)) {
             let directory = Directory::of(listed);
             return remove_orphans(files, report, &directory, listed).map(|()| directory);
         }
@@ -82,6 +82,7 @@ impl Directory {
             let is_leftover = match file.suffix {
                 Suffix::None => false,
                 Suffix::Deleted | Suffix::Cleaned => true,
+                Suffix::Swap if is_stray_swap(listed, file, entry) => true,
                 Suffix::Swap => cleaned_min.is_some_and(|min| min <= file.base),
             };
             if is_leftover {
@@ -92,6 +93,9 @@ impl Directory {
             remove(files, report, &entry.name)?;
         }
         let swapped = finish_swaps(files, report)?;
+        if listed.iter().any(is_aliased_index) {
+            copy_aliases(files, report)?;
+        }
         let listed = files.list()?;
         let directory = Directory { swapped, ..Directory::of(&listed) };
         remove_orphans(files, report, &directory, &listed)?;
@@ -135,6 +139,17 @@ impl Directory {
 fn segment_files(listed: &[Listed]) -> impl Iterator<Item = (SegmentFile, &Listed)> {
     let files = listed.iter().filter(|entry| !entry.is_directory);
     files.filter_map(|entry| Some((SegmentFile::parse(&entry.name)?, entry)))
+}
+
+/// Whether an empty `.log.swap` lies beside its segment without the indexes that a compaction gives
+/// it. Nothing then proves that the records are to go.
+fn is_stray_swap(listed: &[Listed], file: SegmentFile, entry: &Listed) -> bool {
+    let has =
+        |kind, suffix| has(listed, &SegmentFile::new(file.base, kind).with(suffix).to_string());
+    (file.kind, entry.length.0) == (FileKind::Log, 0)
+        && has(FileKind::Log, Suffix::None)
+        && !has(FileKind::Index, Suffix::Swap)
+        && !has(FileKind::TimeIndex, Suffix::Swap)
 }
 
 fn remove(files: &mut Files<'_>, report: &mut RecoveryReport, name: &str) -> Result<(), OpenError> {

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use super::files::Files;
 use super::repair::QUARANTINE_SUFFIX;
-use super::report::OpenError;
+use super::report::{OpenError, RecoveryReport};
 use crate::disk::Listed;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{loss_report, partition_metadata};
 use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
-use crate::units::Offset;
+use crate::units::{Offset, Position};
 
 const SMALL_FILES: [&str; 2] = [partition_metadata::FILE_NAME, EPOCHS_NAME];
 /// What compressors put behind a name.
 const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
+/// Six times what Kafka lets an index grow to by default.
+const ALIAS_BYTES_MAX: u64 = 64 << 20;
 
 /// Whether nothing in a directory is a log's, as in a mount point that lacks its own disk.
 pub fn is_bare(listed: &[Listed]) -> bool {
@@ -76,8 +79,37 @@ pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
     listed.iter().map(|entry| &entry.name).filter(is_packed).cloned().collect()
 }
 
+/// Puts a copy in the place of each index that is a link to a file of another kind. Indexes are
+/// rebuilt in place, and nothing in one tells it from somebody else's file.
+pub(super) fn copy_aliases(
+    files: &mut Files<'_>,
+    report: &mut RecoveryReport,
+) -> Result<(), OpenError> {
+    for entry in files.list()?.into_iter().filter(is_aliased_index) {
+        if ALIAS_BYTES_MAX < entry.length.0 {
+            let why = "is a link to a file of another kind, of more than 64 MiB";
+            return Err(OpenError::Unusable { name: entry.name, why });
+        }
+        let copy = format!("{}{}", entry.name, Suffix::Cleaned.as_str());
+        let source = files.open(&entry.name)?;
+        files.copy(source, Position(0), Position(entry.length.0), &copy)?;
+        files.close(source)?;
+        // The time may be the sign of a cut.
+        files.date(&copy, entry.modified_ms)?;
+        files.rename(&copy, &entry.name)?;
+        report.removed.push(format!("the link {}", entry.name));
+    }
+    files.sync_directory()
+}
+
+/// Whether [`copy_aliases`] replaces it. Here a snapshot counts as an index.
+pub(super) fn is_aliased_index(entry: &Listed) -> bool {
+    let is_index = |file: SegmentFile| file.kind != FileKind::Log;
+    entry.is_alias && entry.is_file && SegmentFile::parse(&entry.name).is_some_and(is_index)
+}
+
 /// A listing is sorted.
-fn has(listed: &[Listed], name: &str) -> bool {
+pub(super) fn has(listed: &[Listed], name: &str) -> bool {
     listed.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok()
 }
 

@@ -216,10 +216,22 @@ fn nothing_is_written_through_a_link_to_a_file_of_another_kind() {
 }
 
 #[test]
+fn a_chain_of_links_counts_by_its_end_and_a_link_without_a_segment_just_goes() {
+    for kept in both() {
+        kept.shell("seq 1000 > $disk/notes.txt; ln -s notes.txt $disk/between.index");
+        kept.shell("ln -sf $disk/between.index ${last%log}index");
+        kept.shell("truncate -s 1T $disk/image; ln -s $disk/image t-0/00000000000000000001.index");
+        kept.assert_serves(kept.launch.start());
+        kept.shell("seq 1000 | cmp - $disk/notes.txt");
+    }
+}
+
+#[test]
 fn an_empty_file_with_the_name_of_a_swap_replaces_no_segment() {
     for kept in both() {
-        kept.shell("touch $first.swap $last.swap");
+        kept.shell("touch $first.swap ${first%log}txnindex.swap $last.swap");
         kept.assert_serves(kept.launch.start());
+        kept.shell("test ! -e ${first%log}txnindex");
     }
 }
 

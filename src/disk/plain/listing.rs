@@ -1,9 +1,10 @@
 //! Looking at all files of a directory. Each costs a system call or three, and a partition may have
 //! 400,000, so a large directory is looked at by several threads.
 
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::thread;
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
@@ -18,6 +19,8 @@ use crate::units::{ByteCount, Position};
 /// Entries that are worth a thread.
 const SHARE_MIN: usize = 4096;
 const THREADS_MAX: usize = 4;
+/// Linux follows no more in a row.
+const LINKS_MAX: usize = 40;
 
 /// The entries of a directory, sorted by name: blocks.
 ///
@@ -125,11 +128,15 @@ fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec
     Ok(listed)
 }
 
+/// Follows a chain of links to its end.
 fn is_alias(directory: BorrowedFd<'_>, link: &CStr) -> bool {
-    fn extension(name: &CStr) -> Option<&[u8]> {
-        name.to_bytes().rsplit(|byte| *byte == b'.').next()
-    }
-    readlinkat(directory, link, []).is_ok_and(|target| extension(&target) != extension(link))
+    let path = |name: &CStr| PathBuf::from(OsStr::from_bytes(name.to_bytes()));
+    let follow = |link: &PathBuf| {
+        let target = readlinkat(directory, link, []).ok()?;
+        Some(link.with_file_name(path(&target)))
+    };
+    let end = std::iter::successors(Some(path(link)), follow).take(LINKS_MAX + 1).last();
+    end.is_some_and(|end| end.extension() != path(link).extension())
 }
 
 #[cfg(test)]

@@ -82,7 +82,6 @@ impl Directory {
             let is_leftover = match file.suffix {
                 Suffix::None => false,
                 Suffix::Deleted | Suffix::Cleaned => true,
-                Suffix::Swap if is_stray_swap(listed, file, entry) => true,
                 Suffix::Swap => cleaned_min.is_some_and(|min| min <= file.base),
             };
             if is_leftover {
@@ -92,13 +91,16 @@ impl Directory {
         for entry in listed.iter().filter(|entry| is_temporary(&entry.name)) {
             remove(files, report, &entry.name)?;
         }
-        let swapped = finish_swaps(files, report)?;
-        if listed.iter().any(is_aliased_index) {
-            copy_aliases(files, report)?;
+        if segment_files(listed).any(|(file, entry)| is_stray_swap(listed, file, entry)) {
+            remove_stray_swaps(files, report)?;
         }
+        let swapped = finish_swaps(files, report)?;
         let listed = files.list()?;
         let directory = Directory { swapped, ..Directory::of(&listed) };
         remove_orphans(files, report, &directory, &listed)?;
+        if listed.iter().any(is_aliased_index) {
+            copy_aliases(files, report)?;
+        }
         Ok(directory)
     }
 
@@ -146,10 +148,25 @@ fn segment_files(listed: &[Listed]) -> impl Iterator<Item = (SegmentFile, &Liste
 fn is_stray_swap(listed: &[Listed], file: SegmentFile, entry: &Listed) -> bool {
     let has =
         |kind, suffix| has(listed, &SegmentFile::new(file.base, kind).with(suffix).to_string());
-    (file.kind, entry.length.0) == (FileKind::Log, 0)
+    (file.kind, file.suffix, entry.length.0) == (FileKind::Log, Suffix::Swap, 0)
         && has(FileKind::Log, Suffix::None)
         && !has(FileKind::Index, Suffix::Swap)
         && !has(FileKind::TimeIndex, Suffix::Swap)
+}
+
+/// The log goes last: without it the others would pass for the end of a swap.
+fn remove_stray_swaps(files: &mut Files<'_>, report: &mut RecoveryReport) -> Result<(), OpenError> {
+    let listed = files.list()?;
+    for (log, _) in segment_files(&listed).filter(|(file, it)| is_stray_swap(&listed, *file, it)) {
+        for kind in [FileKind::TxnIndex, FileKind::Snapshot, FileKind::Log] {
+            let name = SegmentFile::new(log.base, kind).with(Suffix::Swap).to_string();
+            if has(&listed, &name) {
+                remove(files, report, &name)?;
+                files.sync_directory()?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn remove(files: &mut Files<'_>, report: &mut RecoveryReport, name: &str) -> Result<(), OpenError> {

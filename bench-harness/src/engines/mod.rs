@@ -7,6 +7,7 @@ pub mod reach;
 pub mod server;
 pub mod sink;
 pub mod stored;
+pub mod topic;
 pub mod usage;
 
 use std::fmt;

@@ -64,7 +64,7 @@ impl Sink {
             replication_factor: 1,
             configs: configs.collect(),
         };
-        client.create_topic(&new).await?;
+        super::topic::create(&client, new.clone()).await?;
         for partition in 0..new.partitions {
             // Asked until it is answered: a new partition has no leader for a moment.
             client.list_offsets(topic, partition, timestamp::LATEST).await?;

@@ -281,7 +281,7 @@ async fn create_topic(client: &Client, plan: &Plan) -> Result<(), Failure> {
     let (name, partitions) = (plan.topic.clone(), plan.partitions);
     let configs = plan.topic_settings.clone();
     let topic = NewTopic { name, partitions, replication_factor: -1, configs };
-    client.create_topic(&topic).await?;
+    crate::engines::topic::create(client, topic).await?;
     Ok(())
 }
 

@@ -26,9 +26,7 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::listed::Listed;
-use crate::disk::plan::{
-    Disk, DiskError, FileId, Finished, Lane, Parts, Place, Plan, Step, StepFailure,
-};
+use crate::disk::plan::{Disk, DiskError, FileId, Finished, Parts, Place, Plan, Step, StepFailure};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
 /// Most buffers that one `pwritev` takes (`IOV_MAX`).
@@ -111,7 +109,8 @@ impl PlainDisk {
     /// Runs `plan` from step `from` on; `resumed` says that the fault hook has let that one go.
     fn run_from(&mut self, mut plan: Plan, from: usize, mut resumed: bool) {
         for index in from..plan.steps.len() {
-            let after = self.guarded(plan.tag.lane, &mut plan.steps[index], resumed);
+            let is_handed_off = self.is_for_background(&plan, index);
+            let after = self.guarded(is_handed_off, &mut plan.steps[index], resumed);
             resumed = false;
             match after {
                 After::Next => {}
@@ -148,8 +147,8 @@ impl PlainDisk {
     }
 
     /// One step, after the fault hook was asked about it.
-    fn guarded(&mut self, lane: Lane, step: &mut Step, resumed: bool) -> After {
-        let Some(faults) = self.faults.clone() else { return self.step(lane, step) };
+    fn guarded(&mut self, is_handed_off: bool, step: &mut Step, resumed: bool) -> After {
+        let Some(faults) = self.faults.clone() else { return self.step(is_handed_off, step) };
         let syncs = matches!(step, Step::Sync { .. } | Step::WriteDurable { .. });
         if syncs && !resumed {
             match faults.before_sync() {
@@ -158,7 +157,7 @@ impl PlainDisk {
                 SyncFault::Fail(errno) => {
                     return After::Fail { done: 0, error: errors::classify(errno) };
                 }
-                SyncFault::Delay(by) if self.is_for_background(lane, step) => {
+                SyncFault::Delay(by) if is_handed_off => {
                     return After::HandOff(by);
                 }
                 SyncFault::Delay(by) => std::thread::sleep(by),
@@ -166,7 +165,7 @@ impl PlainDisk {
         }
         let writes = matches!(step, Step::Write { .. } | Step::WriteDurable { .. });
         match if writes { faults.before_write() } else { WriteFault::None } {
-            WriteFault::None => self.step(lane, step),
+            WriteFault::None => self.step(is_handed_off, step),
             WriteFault::Short { bytes, errno } => self.short_write(step, bytes, errno),
         }
     }
@@ -189,8 +188,8 @@ impl PlainDisk {
         }
     }
 
-    fn step(&mut self, lane: Lane, step: &mut Step) -> After {
-        if self.is_for_background(lane, step) {
+    fn step(&mut self, is_handed_off: bool, step: &mut Step) -> After {
+        if is_handed_off {
             return After::HandOff(Duration::ZERO);
         }
         let mut retries = 0;
@@ -389,6 +388,10 @@ impl Disk for PlainDisk {
         list_directory(directory)
     }
 
+    fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
+        listing::list_with(directory, part)
+    }
+
     fn sample(
         &mut self,
         directory: &Path,
@@ -533,7 +536,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::disk::plan::PlanTag;
+    use crate::disk::plan::{Lane, PlanTag};
 
     const FILE: FileId = FileId { owner: 1, number: 7 };
 

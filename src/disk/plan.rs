@@ -287,6 +287,14 @@ pub trait Disk {
     /// [`DiskError::NotFound`] when there is no such directory; others as the file system says.
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError>;
 
+    /// Those with `part` in their name; a disk need not look at the others.
+    ///
+    /// # Errors
+    /// As [`Disk::list`].
+    fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
+        Ok(self.list(directory)?.into_iter().filter(|it| it.name.contains(part)).collect())
+    }
+
     /// The `length` bytes at a position of each of these files, where a disk gets them faster than
     /// by a plan each. What it leaves out, a plan will bring or explain. Blocks.
     fn sample(

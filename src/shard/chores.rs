@@ -31,8 +31,8 @@ const SKEW_MS_MAX: i64 = 3_600_000;
 /// How long housekeeping gives way between two plans, at most.
 const GIVE_WAY_MAX: Duration = Duration::from_millis(20);
 
-/// Housekeeping plans that are started without giving way.
-const PLANS_AT_ONCE: usize = 32;
+/// Housekeeping plans that are started without giving way. Making a file can take a millisecond.
+const PLANS_AT_ONCE: usize = 8;
 
 /// More logs become due during a pass, and under load there may be no end of that.
 const THINNING_PASSES_MAX: usize = 4;

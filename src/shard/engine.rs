@@ -317,6 +317,7 @@ impl Engine {
         self.core.stopped.set(true);
         self.core.in_turn(Logs::stop_pace);
         self.core.note_haste(Haste::Full);
+        self.core.sync_in_pool();
         let cells = self.core.all_drained().await;
         let (mut closing, mut failed) = (Vec::new(), Vec::new());
         for cell in &cells {
@@ -550,7 +551,6 @@ impl Core {
     }
 
     /// With plain files, other threads wait for the syncs of appends from now on.
-    #[cfg(feature = "server")]
     pub fn sync_in_pool(&self) {
         if let Storage::Plain(plain) = self.storage.borrow_mut().below() {
             plain.sync_appends_in_background();

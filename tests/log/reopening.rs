@@ -7,7 +7,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::reopening::Reopening;
 use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step};
-use uringlog::ring::{RingDisk, RingOptions};
+use uringlog::ring::{RingDisk, RingOptions, sync_range};
 use uringlog::units::Position;
 
 const OWNERS: u32 = 12;
@@ -31,6 +31,12 @@ fn write(file: FileId, value: u32) -> Step {
 
 fn read(file: FileId) -> Step {
     Step::Read { file, at: Position(0), bytes: BytesMut::zeroed(4) }
+}
+
+fn with_threads(files_max: usize) -> Reopening<PlainDisk> {
+    let mut plain = PlainDisk::new(files_max, None);
+    plain.work_in_background(sync_range).expect("a descriptor");
+    Reopening::new(plain, files_max)
 }
 
 /// Random plans of all owners at once; how each ended and what it read.
@@ -79,6 +85,7 @@ fn plans_end_alike_however_few_files_fit() {
         let expected = history(&mut PlainDisk::new(1000, None), seed);
         let few = FILES_MAX as usize;
         assert_eq!(history(&mut Reopening::new(PlainDisk::new(few, None), few), seed), expected);
+        assert_eq!(history(&mut with_threads(few), seed), expected);
         for make in [RingDisk::new, RingDisk::with_registered_files] {
             let ring = make(RingOptions { files_max: FILES_MAX, ..RingOptions::default() });
             assert_eq!(history(&mut Reopening::new(ring.expect("io_uring"), few), seed), expected);
@@ -127,4 +134,25 @@ fn a_sync_that_failed_at_the_parking_fails_its_owners() {
     let parked = made(&mut disk, root.path(), 1..20);
     let mut sync = |file| disk.run(plan(0, [Step::Sync { file }])).result.map_err(|it| it.error);
     assert_eq!((sync(held), sync(parked)), (Ok(()), Err(DiskError::Io(5))));
+}
+
+/// The step behind one that another thread has taken waits for the next reap.
+#[test]
+fn plain_files_wait_inline_neither_for_a_parking_nor_for_a_chores_rename() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let name = |name: &str| place(root.path(), name);
+    let mut disk = with_threads(4);
+    made(&mut disk, root.path(), 0..4);
+    let file = FileId { owner: 0, number: 4 };
+    disk.submit(plan(0, [Step::Create { file, place: name("new") }]));
+    assert_eq!(disk.below().files_open(), 4, "none is synced and closed yet");
+    assert_eq!(disk.reap(true).map(|it| it.result), Some(Ok(())));
+
+    let rename = Step::Rename { from: name("new"), to: name("renamed") };
+    let mut chore = plan(0, [rename, Step::CreateDirectory { place: name("behind") }]);
+    chore.tag.lane = Lane::Housekeeping;
+    disk.submit(chore);
+    assert!(!root.path().join("behind").exists());
+    assert_eq!(disk.reap(true).map(|it| it.result), Some(Ok(())));
+    assert!(["renamed", "behind"].iter().all(|it| root.path().join(it).exists()));
 }

@@ -177,10 +177,14 @@ fn a_lone_batch_costs_one_wake_up_and_one_write() {
 
 #[test]
 fn a_small_warm_fetch_does_not_enter_the_ring() {
-    let (broker, mut client) = started_with("uring", &["--set", "uringlog.ring.writes=inline"]);
-    let mut fetch = || assert_eq!(batch::consume(&mut client, "topic", 0, 0).len(), 1);
-    // A file's first read asks the ring for a descriptor, and the kernel may reclaim the page.
-    wait::until("a fetch is warm", || Costs::of(&broker, &mut fetch).get("ring_sqes") == 0);
+    // The kernel may reclaim the page in between.
+    wait::until("a new server's second fetch is warm", || {
+        let (broker, mut client) = started_with("uring", &["--set", "uringlog.ring.writes=inline"]);
+        let mut fetch = || assert_eq!(batch::consume(&mut client, "topic", 0, 0).len(), 1);
+        // The first read of a file asks the ring for a descriptor.
+        fetch();
+        Costs::of(&broker, &mut fetch).get("ring_sqes") == 0
+    });
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Syncs and removals of the housekeeping lane, on other threads: each may take seconds, and no
-//! append waits for them. Their plan stands still meanwhile, and goes on at a later reap. On
+//! Syncs, renames and removals of the housekeeping lane, on other threads: each may take seconds,
+//! and no append waits for them. Their plan stands still meanwhile, and goes on at a later reap. On
 //! request the syncs of appends go there too, which costs each two switches of threads.
 
 use std::io;
@@ -85,9 +85,14 @@ impl PlainDisk {
         self.background.as_ref().map(|it| &*it.writeback)
     }
 
-    pub(super) fn is_for_background(&self, lane: Lane, step: &Step) -> bool {
+    pub(super) fn is_for_background(&self, plan: &Plan, index: usize) -> bool {
         let Some(background) = &self.background else { return false };
-        match step {
+        let lane = plan.tag.lane;
+        match plan.steps[index] {
+            // A file is parked for want of descriptors; one turn may do that to thousands.
+            Step::Sync { .. } if matches!(plan.steps[..], [_, Step::Close { .. }]) => true,
+            // It frees the blocks of the file that it replaces.
+            Step::Rename { .. } => lane == Lane::Housekeeping,
             Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. } => {
                 lane == Lane::Housekeeping || background.has_appends
             }
@@ -141,6 +146,7 @@ fn carry_out(
     loop {
         let result = match step {
             Step::SyncDirectory { directory } => whole(sync_directory(directory)),
+            Step::Rename { from, to } => whole(rustix::fs::rename(path_of(from), path_of(to))),
             Step::Remove { place } => whole(rustix::fs::unlink(path_of(place))),
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
             _ => whole(writeback.sync(file()?, tail.clone())),

@@ -27,7 +27,12 @@ const LINKS_MAX: usize = 40;
 /// # Errors
 /// As [`Disk::list`](crate::disk::Disk::list).
 pub fn list_directory(directory: &Path) -> Result<Vec<Listed>, DiskError> {
-    list(directory).map_err(|errno| errors::classify(errno.raw_os_error()))
+    list_with(directory, "")
+}
+
+/// As [`Disk::list_with`](crate::disk::Disk::list_with).
+pub(super) fn list_with(directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
+    list(directory, part).map_err(|errno| errors::classify(errno.raw_os_error()))
 }
 
 /// As [`Disk::sample`](crate::disk::Disk::sample).
@@ -49,12 +54,13 @@ pub(super) fn sample(
     shares.into_iter().flatten().collect()
 }
 
-fn list(directory: &Path) -> Outcome<Vec<Listed>> {
+fn list(directory: &Path, part: &str) -> Outcome<Vec<Listed>> {
     let (mut directory, mut entries) = (Dir::new(open(CWD, directory)?)?, Vec::new());
     for entry in &mut directory {
         let entry = entry?;
-        if ![c".", c".."].contains(&entry.file_name()) {
-            entries.push((entry.ino(), entry.file_name().to_owned()));
+        let name = entry.file_name();
+        if ![c".", c".."].contains(&name) && name.to_string_lossy().contains(part) {
+            entries.push((entry.ino(), name.to_owned()));
         }
     }
     // Names come in the order of their hashes; this is the order of the device.

@@ -236,4 +236,8 @@ impl<D: Disk> Disk for Reopening<D> {
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         self.below.list(directory)
     }
+
+    fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
+        self.below.list_with(directory, part)
+    }
 }

@@ -53,6 +53,8 @@ struct File {
     is_shared: bool,
     /// Whether it was used since the clock last came by.
     was_used: bool,
+    /// Whether the clock found it in use, and goes without it until its last user is gone.
+    is_passed_over: bool,
     is_dirty: bool,
     /// How the sync before its parking failed.
     failed: Option<DiskError>,
@@ -159,6 +161,8 @@ impl Table {
         if file.users == 0 && file.state == State::Closed {
             self.forget(id);
             self.room += 1;
+        } else if file.users == 0 && std::mem::take(&mut file.is_passed_over) {
+            self.enqueue(id);
         }
     }
 
@@ -175,7 +179,11 @@ impl Table {
         for _ in 0..2 * self.clock.len() {
             let (_, id) = self.clock.pop_first()?;
             let file = self.file(id);
-            let is_free = file.users == 0 && file.place.is_some() && !needed.contains(&id);
+            if 0 < file.users {
+                file.is_passed_over = true;
+                continue;
+            }
+            let is_free = file.place.is_some() && !needed.contains(&id);
             if !std::mem::take(&mut file.was_used) && is_free {
                 file.state = State::Moving;
                 let sync = file.is_dirty.then_some(Step::Sync { file: id });
@@ -290,4 +298,26 @@ impl Table {
 
 fn opens(step: &Step) -> bool {
     matches!(step, Step::Create { .. } | Step::Open { .. } | Step::OpenDirect { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// At a stop every log has a plan under way, and thousands more ask for room.
+    #[test]
+    fn files_in_use_are_not_looked_at_again_until_they_are_free() {
+        let id = |number| FileId { owner: 0, number };
+        let place = Place { directory: Path::new("").into(), name: "".into() };
+        let mut table = Table::new(0);
+        for number in 0..100 {
+            table.add(id(number), Some(place.clone()));
+            assert!(table.hold(id(number)));
+        }
+        let step = Step::Open { file: id(100), place };
+        assert!(table.park(&step).is_none());
+        assert_eq!(table.clock.len(), 0);
+        table.release(id(42));
+        assert_eq!(table.park(&step).map(|(file, _)| file), Some(id(42)));
+    }
 }

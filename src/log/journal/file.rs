@@ -209,7 +209,7 @@ fn make_all(
     wanted: Wanted,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, OpenError> {
-    let listed = files.list()?;
+    let listed = files.list_journals()?;
     // What a copy has left under a temporary name may be read-only, or a link.
     let names = (0..wanted.shards).map(file_name).chain([journal_count::FILE_NAME.to_owned()]);
     for name in names.map(|name| temporary(&name)) {

@@ -116,11 +116,16 @@ impl Files<'_> {
     }
 
     pub fn list(&mut self) -> Result<Vec<Listed>, OpenError> {
-        let directory = self.directory.clone();
-        self.disk.list(&directory).map_err(|error| OpenError::Disk {
-            what: format!("list {}", directory.display()),
-            error,
-        })
+        self.disk.list(&self.directory).map_err(|error| self.unlisted(error))
+    }
+
+    /// Journals, their count, and what is left of either, without a look at each partition.
+    pub fn list_journals(&mut self) -> Result<Vec<Listed>, OpenError> {
+        self.disk.list_with(&self.directory, "journal").map_err(|error| self.unlisted(error))
+    }
+
+    fn unlisted(&self, error: DiskError) -> OpenError {
+        OpenError::Disk { what: format!("list {}", self.directory.display()), error }
     }
 
     pub fn open(&mut self, name: &str) -> Result<FileId, OpenError> {

@@ -31,7 +31,8 @@ pub(super) struct Head {
 impl Found {
     /// Refuses a directory where a journal is missing, or another's. Changes nothing.
     pub fn of(files: &mut Files<'_>, own: DirectoryId) -> Result<Found, JournalError> {
-        let listed = files.list().map_err(|error| JournalError::disk(&files.directory, error))?;
+        let listed =
+            files.list_journals().map_err(|error| JournalError::disk(&files.directory, error))?;
         let mut shards: Vec<(u32, ByteCount)> = listed
             .iter()
             .filter(|entry| entry.is_file)

@@ -209,11 +209,11 @@ impl Run {
         }
         forget_count(files)?;
         for name in &found.others {
-            let kept = free_name(&files.list()?, name);
+            let kept = free_name(&files.list_journals()?, name);
             files.rename(name, &kept)?;
         }
         // What a start that was cut short has left takes space for nothing.
-        for entry in files.list()?.iter().filter(|entry| is_temporary(&entry.name)) {
+        for entry in files.list_journals()?.iter().filter(|entry| is_temporary(&entry.name)) {
             files.remove(&entry.name)?;
         }
         for one in &report.journals {
@@ -276,7 +276,7 @@ impl Run {
 
     /// Those that could not be used up are kept for whoever wants to look.
     fn name_kept(files: &mut Files<'_>, report: &mut JournalReplay) -> Result<(), OpenError> {
-        let listed = files.list()?;
+        let listed = files.list_journals()?;
         for one in &mut report.journals {
             let is_used_up = one.damaged.is_none() && one.holes.is_empty();
             one.kept = (!is_used_up).then(|| free_name(&listed, &file_name(one.shard)));

@@ -1,6 +1,8 @@
 //! Syncs, renames and removals of the housekeeping lane, on other threads: each may take seconds,
 //! and no append waits for them. Their plan stands still meanwhile, and goes on at a later reap. On
 //! request the syncs of appends go there too, which costs each two switches of threads.
+//!
+//! The sync before a file is parked goes to a thread in any lane: one turn may park thousands.
 
 use std::io;
 use std::ops::Range;
@@ -18,6 +20,8 @@ use crate::disk::{DiskError, FileId, Lane, Plan, Step, errors};
 
 /// As many as the ring has for its files.
 const THREADS_MAX: usize = 32;
+/// Enough to share the device's flushes.
+const PARKERS_MAX: usize = 8;
 /// Each may hold a directory open, so there are fewer where descriptors are scarce.
 const FILES_PER_THREAD: usize = 8;
 
@@ -27,6 +31,8 @@ type Done = (Plan, usize, Result<(), (u64, DiskError)>);
 #[derive(Debug)]
 pub(super) struct Background {
     workers: Workers,
+    /// Appends and reads wait for these, so they don't queue behind housekeeping.
+    parkers: Workers,
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     bell: Arc<OwnedFd>,
     under_way: usize,
@@ -53,8 +59,8 @@ impl Background {
 }
 
 impl PlainDisk {
-    /// From now on housekeeping plans may be over later than their submission. Returns what gives
-    /// an edge of readability whenever one can go on.
+    /// From now on plans may be over later than their submission. Returns what gives an edge of
+    /// readability whenever one can go on.
     ///
     /// # Errors
     /// When no descriptor is left.
@@ -65,6 +71,7 @@ impl PlainDisk {
                 "sync",
                 (self.files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX),
             ),
+            parkers: Workers::new("park", PARKERS_MAX),
             done: mpsc::channel(),
             bell: Arc::new(bell.try_clone()?),
             under_way: 0,
@@ -89,8 +96,7 @@ impl PlainDisk {
         let Some(background) = &self.background else { return false };
         let lane = plan.tag.lane;
         match plan.steps[index] {
-            // A file is parked for want of descriptors; one turn may do that to thousands.
-            Step::Sync { .. } if matches!(plan.steps[..], [_, Step::Close { .. }]) => true,
+            Step::Sync { .. } if is_parking(plan) => true,
             // It frees the blocks of the file that it replaces.
             Step::Rename { .. } => lane == Lane::Housekeeping,
             Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. } => {
@@ -109,9 +115,13 @@ impl PlainDisk {
         let background = self.background.as_mut().expect("it was asked before");
         let (done, bell) = (background.done.0.clone(), background.bell.clone());
         let tail = background.tail(plan.tag.lane, &plan.steps[index], file.as_deref());
+        let (workers, tail) = match is_parking(&plan) {
+            true => (&background.parkers, 0..0),
+            false => (&background.workers, tail),
+        };
         let writeback = background.writeback.clone();
         background.under_way += 1;
-        background.workers.run(move || {
+        workers.run(move || {
             std::thread::sleep(delay);
             let result = carry_out(&plan.steps[index], file, (&writeback, tail));
             // The disk may be gone; a count of 64 bits never fills.
@@ -133,6 +143,10 @@ impl PlainDisk {
         }
         true
     }
+}
+
+fn is_parking(plan: &Plan) -> bool {
+    matches!(plan.steps[..], [Step::Sync { .. }, Step::Close { .. }])
 }
 
 fn carry_out(

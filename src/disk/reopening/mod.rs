@@ -12,6 +12,8 @@ mod table;
 use std::collections::VecDeque;
 use std::path::Path;
 
+use rustc_hash::FxHashMap;
+
 use crate::disk::plan::Steps;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
@@ -33,7 +35,7 @@ pub struct Reopening<D> {
     /// Plans that wait for a file that can be parked, oldest first.
     wanting: VecDeque<Job>,
     /// Plans whose file is being parked or opened for another.
-    following: Vec<Job>,
+    following: FxHashMap<FileId, Vec<Job>>,
     finished: VecDeque<Finished>,
     holds_left: usize,
     /// Whether a piece was submitted in this round of [`Disk::reap`].
@@ -67,7 +69,7 @@ impl<D: Disk> Reopening<D> {
             running: Vec::new(),
             free: Vec::new(),
             wanting: VecDeque::new(),
-            following: Vec::new(),
+            following: FxHashMap::default(),
             finished: VecDeque::new(),
             holds_left: files_max / HELD_SHARE,
             has_submitted: false,
@@ -108,7 +110,7 @@ impl<D: Disk> Reopening<D> {
                     continue;
                 }
                 Some(Obstacle::Failed(error)) => self.fail(job, error),
-                Some(Obstacle::Moving) => self.following.push(job),
+                Some(Obstacle::Moving(file)) => self.following.entry(file).or_default().push(job),
                 Some(Obstacle::Parked(file)) => {
                     let steps = self.table.reopen(file);
                     self.start(job, Piece::Reopen(file), steps);
@@ -141,10 +143,19 @@ impl<D: Disk> Reopening<D> {
     }
 
     /// A piece is over. Its plan goes on before any other, so the room that it made is its own.
-    fn complete(&mut self, Finished { mut plan, result }: Finished) {
-        let index = usize_of(plan.tag.number);
-        let (mut job, piece) = self.running[index].take().expect("every piece was started here");
+    fn complete(&mut self, finished: Finished) {
+        let index = usize_of(finished.plan.tag.number);
+        let (job, piece) = self.running[index].take().expect("every piece was started here");
         self.free.push(index);
+        let followers = match piece {
+            Piece::Steps(_) => None,
+            Piece::Park(file) | Piece::Reopen(file) => self.following.remove(&file),
+        };
+        self.go_on(job, piece, finished);
+        followers.into_iter().flatten().for_each(|job| self.advance_or_wait(job));
+    }
+
+    fn go_on(&mut self, mut job: Job, piece: Piece, Finished { mut plan, result }: Finished) {
         match piece {
             Piece::Steps(files) => {
                 self.table.complete(&plan.steps, result, &files);
@@ -171,9 +182,6 @@ impl<D: Disk> Reopening<D> {
     }
 
     fn wake(&mut self) {
-        for job in std::mem::take(&mut self.following) {
-            self.advance_or_wait(job);
-        }
         while let Some(job) = self.wanting.pop_front() {
             if let Some(job) = self.advance(job) {
                 return self.wanting.push_front(job);

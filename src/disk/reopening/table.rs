@@ -23,7 +23,7 @@ pub(super) enum Obstacle {
     /// It fails without going below.
     Failed(DiskError),
     /// Its file is being parked or opened again.
-    Moving,
+    Moving(FileId),
     /// Its file has to be opened again, and there is room.
     Parked(FileId),
     /// Another file has to be parked first.
@@ -88,7 +88,7 @@ impl Table {
                     file.failed.map(Obstacle::Failed)
                 }
                 (State::Open | State::Closed, _) => None,
-                (State::Moving, _) => Some(Obstacle::Moving),
+                (State::Moving, _) => Some(Obstacle::Moving(id)),
                 (State::Parked, Step::Close { .. }) => Some(Obstacle::Closed(id)),
                 (State::Parked, _) if file.place.is_none() => {
                     Some(Obstacle::Failed(DiskError::NotFound))

@@ -13,7 +13,7 @@ pub struct Listed {
     pub is_directory: bool,
     /// Whether it is a regular file. A link that leads nowhere, a pipe or a device is neither.
     pub is_file: bool,
-    /// Whether it is a link to a name with another extension.
+    /// Whether it is a link to a file of another name.
     pub is_alias: bool,
     /// Last modification, milliseconds since the epoch: Kafka's retention falls back on it.
     pub modified_ms: i64,

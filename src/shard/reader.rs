@@ -223,8 +223,9 @@ impl Partition {
         let (outcome, loaded) = oneshot::channel();
         edge::spawn(async move {
             let finished = running.await;
-            let (result, segment) = (finished.result, Offset(finished.plan.tag.number));
-            partition.cell.log_mut().complete(finished, now());
+            let segment = Offset(finished.plan.tag.number);
+            // Not every failed plan is a failed load: retention may have taken the segment.
+            let failed = partition.cell.log_mut().complete(finished, now()).load_failed;
             if partition.cell.log().has_refused_index(segment) {
                 partition.note_wrong_index(segment);
             }
@@ -232,10 +233,10 @@ impl Partition {
             partition.core.note_loaded(&partition.cell, &[segment]);
             partition.core.enter_and_reap();
             // Whoever waited may have given up.
-            let _ = outcome.send(result);
+            let _ = outcome.send(failed);
         });
-        let result = loaded.await.expect("the task lives as long as its runtime");
-        result.map_err(|failure| ReadError::Disk(failure.error))
+        let failed = loaded.await.expect("the task lives as long as its runtime");
+        failed.map_or(Ok(()), |error| Err(ReadError::Disk(error)))
     }
 
     /// Walks headers from the index's floor to the batch that holds `offset`.
@@ -345,7 +346,7 @@ impl Partition {
                     batch.header().last_offset().filter(|last| offset <= *last).ok_or(corrupt)? + 1;
                 take(batch);
             }
-            // With plain files no read ever waits.
+            // With plain files a read is over at once, as a rule.
             crate::shard::chores::give_way().await;
         }
     }

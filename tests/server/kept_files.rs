@@ -227,9 +227,30 @@ fn a_chain_of_links_counts_by_its_end_and_a_link_without_a_segment_just_goes() {
 }
 
 #[test]
+fn a_link_to_a_file_of_the_same_partition_does_not_destroy_it() {
+    assert_offline("ln -sr $first $first.swap", "rm $first.swap", "a link to another name");
+    for kept in both() {
+        kept.shell("ln -srf ${first%log}timeindex ${last%log}timeindex");
+        kept.assert_serves(kept.launch.start());
+        kept.shell("test ! -L ${last%log}timeindex");
+    }
+}
+
+#[test]
+fn indexes_that_vanish_before_their_first_use_fail_no_fetch() {
+    for kept in ENGINES.map(|engine| Kept::new(engine, false)) {
+        let broker = kept.launch.start();
+        assert_eq!(broker.connect().end("t", 0), RECORDS as i64);
+        kept.shell("rm ${first%log}*index");
+        kept.assert_serves(broker);
+    }
+}
+
+#[test]
 fn an_empty_file_with_the_name_of_a_swap_replaces_no_segment() {
     for kept in both() {
         kept.shell("touch $first.swap ${first%log}txnindex.swap $last.swap");
+        kept.shell(&format!("touch t-0/{:020}.log.swap t-0/{:020}.log.swap", 1, RECORDS - 1));
         kept.assert_serves(kept.launch.start());
         kept.shell("test ! -e ${first%log}txnindex");
     }

@@ -142,7 +142,7 @@ fn is_alias(directory: BorrowedFd<'_>, link: &CStr) -> bool {
         Some(link.with_file_name(path(&target)))
     };
     let end = std::iter::successors(Some(path(link)), follow).take(LINKS_MAX + 1).last();
-    end.is_some_and(|end| end.extension() != path(link).extension())
+    end.is_some_and(|end| end.file_name() != path(link).file_name())
 }
 
 #[cfg(test)]

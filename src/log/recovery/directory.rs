@@ -143,13 +143,15 @@ fn segment_files(listed: &[Listed]) -> impl Iterator<Item = (SegmentFile, &Liste
     files.filter_map(|entry| Some((SegmentFile::parse(&entry.name)?, entry)))
 }
 
-/// Whether an empty `.log.swap` lies beside its segment without the indexes that a compaction gives
-/// it. Nothing then proves that the records are to go.
+/// Whether an empty `.log.swap` would replace or cut a segment, and lacks the indexes that a
+/// compaction gives it. Nothing then proves that the records are to go.
 fn is_stray_swap(listed: &[Listed], file: SegmentFile, entry: &Listed) -> bool {
     let has =
         |kind, suffix| has(listed, &SegmentFile::new(file.base, kind).with(suffix).to_string());
+    let is_segment = |it: &SegmentFile| (it.kind, it.suffix) == (FileKind::Log, Suffix::None);
+    let first = || segment_files(listed).map(|(it, _)| it).find(is_segment);
     (file.kind, file.suffix, entry.length.0) == (FileKind::Log, Suffix::Swap, 0)
-        && has(FileKind::Log, Suffix::None)
+        && first().is_some_and(|it| it.base <= file.base)
         && !has(FileKind::Index, Suffix::Swap)
         && !has(FileKind::TimeIndex, Suffix::Swap)
 }

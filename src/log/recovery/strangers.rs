@@ -36,13 +36,16 @@ pub fn has_records(listed: &[Listed]) -> bool {
 /// [`OpenError::Unusable`] for one without which the log would seem to have fewer records.
 pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError> {
     let mut strangers = Vec::new();
-    for Listed { name, is_file, .. } in listed {
+    for Listed { name, is_file, is_alias, .. } in listed {
         let unusable = |why| Err(OpenError::Unusable { name: name.clone(), why });
         let suffix = SegmentFile::parse(name).map(|file| file.suffix);
         let is_needed = matches!(suffix, Some(Suffix::None | Suffix::Swap))
             || SMALL_FILES.contains(&name.as_str());
         if is_needed && !is_file {
             return unusable("is a link that leads nowhere, or no regular file");
+        }
+        if suffix == Some(Suffix::Swap) && *is_alias {
+            return unusable("is to replace a file, and is a link to another name");
         }
         if is_needed || suffix.is_some() || is_temporary(name) || is_known(name) {
             continue;
@@ -79,7 +82,7 @@ pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
     listed.iter().map(|entry| &entry.name).filter(is_packed).cloned().collect()
 }
 
-/// Puts a copy in the place of each index that is a link to a file of another kind. Indexes are
+/// Puts a copy in the place of each index that is a link to a file of another name. Indexes are
 /// rebuilt in place, and nothing in one tells it from somebody else's file.
 pub(super) fn copy_aliases(
     files: &mut Files<'_>,
@@ -87,7 +90,7 @@ pub(super) fn copy_aliases(
 ) -> Result<(), OpenError> {
     for entry in files.list()?.into_iter().filter(is_aliased_index) {
         if ALIAS_BYTES_MAX < entry.length.0 {
-            let why = "is a link to a file of another kind, of more than 64 MiB";
+            let why = "is a link to a file of another kind or name, of more than 64 MiB";
             return Err(OpenError::Unusable { name: entry.name, why });
         }
         let copy = format!("{}{}", entry.name, Suffix::Cleaned.as_str());

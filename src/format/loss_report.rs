@@ -37,9 +37,11 @@ pub enum LossKind {
     Torn,
     /// A commit journal could not be replayed to its end.
     Journal,
+    /// A sync failed while these were acknowledged and only in the page cache. They may survive.
+    Unsynced,
 }
 
-const KINDS: [(LossKind, &str); 7] = [
+const KINDS: [(LossKind, &str); 8] = [
     (LossKind::Damaged, "damaged"),
     (LossKind::Unreadable, "unreadable"),
     (LossKind::Quarantined, "quarantined"),
@@ -47,6 +49,7 @@ const KINDS: [(LossKind, &str); 7] = [
     (LossKind::Truncated, "truncated"),
     (LossKind::Torn, "torn"),
     (LossKind::Journal, "journal"),
+    (LossKind::Unsynced, "unsynced"),
 ];
 
 /// Bytes of a `.log`.

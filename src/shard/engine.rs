@@ -16,6 +16,7 @@ use crate::disk::faults::FaultHook;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
+use crate::disk::workers::Workers;
 use crate::disk::writeback::Haste;
 use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
 use crate::format::names::TopicName;
@@ -29,7 +30,7 @@ use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::edge;
 use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
-use crate::shard::losses::LossReport;
+use crate::shard::losses::{LossReport, Unsynced};
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
@@ -149,7 +150,9 @@ pub(crate) struct Core {
     pub house: crate::shard::chores::House,
     pub cleaner: Cleaner,
     #[cfg(feature = "server")]
-    pub workers: crate::disk::workers::Workers,
+    pub workers: Workers,
+    /// One thread, so that a second try at a loss report comes after the first.
+    pub reporter: Workers,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
@@ -194,7 +197,8 @@ impl Engine {
             cleaner: Cleaner::default(),
             // Two more for the files of the root.
             #[cfg(feature = "server")]
-            workers: crate::disk::workers::Workers::new("opening", super::OPENINGS_MAX + 2),
+            workers: Workers::new("opening", super::OPENINGS_MAX + 2),
+            reporter: Workers::new("losses", 1),
             lock: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {
@@ -335,6 +339,10 @@ impl Engine {
             }
             let was_closed = finished.result.is_ok();
             cell.log_mut().complete(finished, now());
+            let unsynced = Unsynced::of(&cell.log());
+            if let Some(unsynced) = unsynced {
+                on(&self.core.reporter, move || unsynced.report()).await;
+            }
             let is_synced = cell.log().state() == LogState::Offline(Cause::Closed);
             if was_closed && is_synced {
                 self.core.forget(&cell);
@@ -351,6 +359,16 @@ impl Engine {
         self.core.lock.replace(None);
         failed
     }
+}
+
+/// Waits for blocking work that one of these threads does.
+pub(super) async fn on<T: Send + 'static>(
+    workers: &Workers,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let (done, outcome) = oneshot::channel();
+    workers.run(move || drop(done.send(work())));
+    outcome.await.expect("a panic ends the process")
 }
 
 fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {

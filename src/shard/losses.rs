@@ -11,10 +11,10 @@ use crate::format::loss_report::{Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::flaws::{Boundary, Flaw};
 use crate::log::recovery::{Evidence, Scrub};
-use crate::log::{PartitionLog, RecoveryReport};
+use crate::log::{Cause, LogState, PartitionLog, RecoveryReport};
 use crate::shard::engine::now;
 use crate::shard::stats::Stats;
-use crate::units::{ByteCount, LeaderEpoch, Position, u64_of};
+use crate::units::{ByteCount, LeaderEpoch, Position, Timestamp, u64_of};
 
 /// A report grows no further, at about 20,000 lines.
 const REPORT_BYTES_MAX: u64 = 4 << 20;
@@ -33,6 +33,14 @@ pub(crate) struct Tally {
     losses: u64,
     offsets: u64,
     newest_seconds: u64,
+}
+
+/// Acknowledged records that a failed sync may have taken. The next start can't always tell: their
+/// file may be as short as it was before them, or end in zeros that pass for preallocated room.
+pub(crate) struct Unsynced {
+    directory: PathBuf,
+    loss: Loss,
+    epoch: Option<LeaderEpoch>,
 }
 
 impl LossReport {
@@ -77,6 +85,7 @@ impl LossReport {
         for loss in losses {
             match loss.kind {
                 LossKind::Torn => tracing::info!("{path}: never acknowledged: {loss}"),
+                LossKind::Unsynced => tracing::error!("{path}: records may be lost: {loss}"),
                 _ => tracing::error!("{path}: records are lost: {loss}"),
             }
             let entry = Entry { loss, time: now(), epoch };
@@ -105,11 +114,11 @@ impl LossReport {
     pub fn tally(&self) -> Tally {
         let counts = |it: &&Entry| it.loss.kind != LossKind::Torn;
         let new = self.entries[self.old..].iter().filter(counts);
-        let newest_ms = self.entries.iter().filter(counts).map(|it| it.time.0).max();
+        let newest = self.entries.iter().filter(counts).map(|it| it.time).max();
         Tally {
             losses: u64_of(new.clone().count()),
             offsets: new.map(|it| it.loss.offsets()).fold(0, u64::saturating_add),
-            newest_seconds: u64::try_from(newest_ms.unwrap_or(0) / 1_000).unwrap_or(0),
+            newest_seconds: newest.map_or(0, seconds),
         }
     }
 }
@@ -122,6 +131,36 @@ impl Tally {
         let newest = &stats.last_loss_timestamp_seconds;
         newest.set(newest.get().max(self.newest_seconds));
     }
+}
+
+impl Unsynced {
+    /// `None` unless a failed sync has stopped the log while it had such records.
+    pub fn of(log: &PartitionLog) -> Option<Unsynced> {
+        let (from, to) = (Some(log.cursors().durable_end), Some(log.cursors().high_watermark));
+        let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
+        (has_failed && from < to).then(|| Unsynced {
+            directory: log.directory().to_path_buf(),
+            loss: Loss { kind: LossKind::Unsynced, from, to, ..Loss::default() },
+            epoch: Some(log.leader_epoch()),
+        })
+    }
+
+    /// No offset is known to be lost.
+    pub fn tally() -> Tally {
+        Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }
+    }
+
+    /// Adds them to the report unless it has them: a disk that fails may take a second try.
+    pub fn report(self) {
+        let mut report = LossReport::load(&self.directory);
+        if !report.entries.iter().any(|it| it.loss == self.loss && self.epoch < it.epoch) {
+            report.add(vec![self.loss], self.epoch);
+        }
+    }
+}
+
+fn seconds(time: Timestamp) -> u64 {
+    u64::try_from(time.0 / 1_000).unwrap_or(0)
 }
 
 /// Whether a fresh reading finds nothing but good batches there.

@@ -5,14 +5,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
-use tokio::sync::oneshot;
 
 use crate::disk::plain::PlainDisk;
 use crate::disk::workers::Workers;
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, StepFailure};
 use crate::log::{LogSpec, PartitionLog};
 use crate::shard::create::left_open;
-use crate::shard::engine::{Engine, PartitionSpec, now};
+use crate::shard::engine::{Engine, PartitionSpec, now, on};
 use crate::shard::error::EngineError;
 use crate::shard::partition::Partition;
 use crate::units::Position;
@@ -54,12 +53,6 @@ impl Engine {
         }
         Ok((Partition::new(self.core.clone(), self.core.add(number, log, directory)), outcome))
     }
-}
-
-async fn on<T: Send + 'static>(workers: &Workers, work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (done, outcome) = oneshot::channel();
-    workers.run(move || drop(done.send(work())));
-    outcome.await.expect("a panic ends the process")
 }
 
 impl Partition {

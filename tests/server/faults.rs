@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::ProduceRequest;
 use rustix::process::Signal;
 
-use crate::losses::{await_pass, filled, offsets, reported, scrubbing};
+use crate::losses::{await_pass, epoch, filled, offsets, reported, scrubbing};
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::{Broker, Launch, http_get};
@@ -77,10 +77,16 @@ impl Acknowledged {
 /// Nothing acknowledged is lost. Writing goes on by itself if the fault `passes`, else after a
 /// start.
 fn survives(rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
+    survives_in("device", rule, cases.clone(), passes);
+    survives_in("page-cache", rule, cases, passes);
+}
+
+fn survives_in(tier: &str, rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
     for (engine, spared) in cases {
-        println!("{engine}: {rule} {spared}");
+        println!("{engine}, {tier}: {rule} {spared}");
         let Some(mut disk) = FaultyDisk::mount() else { return };
         let launch = disk.launch(engine, "data").journal(true).set("log.cleaner.backoff.ms=1");
+        let launch = launch.with(&["--durability", tier]);
         let (broker, mut acknowledged) = (launch.start(), Acknowledged::default());
         let (mut client, small) = (broker.connect(), ("internal.segment.bytes", "1024"));
         client.create("plain", 1, &[small]);
@@ -117,7 +123,7 @@ fn a_disk_that_is_full_at_a_roll() {
 
 #[test]
 fn a_disk_that_is_full_for_the_journal() {
-    survives("ENOSPC write journal$", cases(2, [0, 1]), true);
+    survives_in("device", "ENOSPC write journal$", cases(2, [0, 1]), true);
 }
 
 #[test]
@@ -139,7 +145,42 @@ fn writes_that_fail() {
 /// Pitfall D4: the kernel drops the pages of a failed sync, and a second sync reports success.
 #[test]
 fn syncs_that_fail_and_drop_their_data() {
-    survives("EIO sync,syncdir .", cases(16, [5, 0]), false);
+    survives_in("device", "EIO sync,syncdir .", cases(16, [5, 0]), false);
+}
+
+/// A file may not even keep its length, and then shows no trace of the records.
+#[test]
+fn a_failed_sync_of_acknowledged_records_is_reported_and_ends_the_epoch() {
+    let (of_log, of_all) = ("EIO sync topic-0/.*log$ 0", "EIO sync topic-0 0");
+    let cases = [("kill", 50, of_log), ("stop", 0, of_log), ("stop later", 50, of_all)];
+    for (engine, (end, ms, rule)) in ENGINES.into_iter().flat_map(|it| cases.map(|how| (it, how))) {
+        println!("{engine}: {end}");
+        let Some(mut disk) = FaultyDisk::mount() else { return };
+        let folder = disk.below().join("data/topic-0");
+        let launch = disk.launch(engine, "data").with(&["--durability", "page-cache"]);
+        let broker = launch.clone().set(&format!("uringlog.sync.interval.ms={ms}")).start();
+        broker.connect().create("topic", 1, &[]);
+        assert_eq!(broker.connect().end("topic", 0), 0);
+        let fault = disk.fail(rule);
+        broker.connect().accepted("topic", 0, batch::keyed(b"key", b"value"));
+        match end {
+            "kill" => {
+                wait::until("it is reported", || !reported(&folder).is_empty());
+                assert_eq!(broker.count("losses"), 1);
+                drop((broker.kill(), fault));
+            }
+            "stop" => drop((broker.stop(), fault)),
+            _ => {
+                wait::until("the report fails too", || broker.output().contains("only this log"));
+                drop(fault);
+                broker.stop();
+            }
+        }
+        fs::write(disk.above("data/topic-0/00000000000000000000.log"), "").expect("it is ours");
+        let broker = launch.start();
+        assert_eq!((broker.connect().end("topic", 0), epoch(&broker)), (0, 1));
+        assert_eq!(reported(&folder), ["unsynced 0 1"]);
+    }
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn flip(launch: &Launch, offset: u64, byte: u64) {
     file.write_all_at(&[found[0] ^ 4], at).expect("it is ours");
 }
 
-fn epoch(broker: &Broker) -> i32 {
+pub fn epoch(broker: &Broker) -> i32 {
     let metadata = broker.connect().try_metadata(Some("topic")).expect("an answer");
     metadata.topics[0].partitions[0].leader_epoch
 }

@@ -46,6 +46,11 @@ impl FaultyDisk {
         self.below.path()
     }
 
+    /// A file by way of the mount, so that the kernel's caches see a change.
+    pub fn above(&self, name: &str) -> String {
+        format!("/proc/{}/root{}/{name}", self.holder.id(), self.at.path().display())
+    }
+
     /// Puts a rule in force.
     pub fn fail(&mut self, rule: &str) -> Fault<'_> {
         self.say(rule);

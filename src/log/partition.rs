@@ -230,6 +230,11 @@ impl PartitionLog {
 
     /// All segments, oldest first; the last one is active.
     pub fn segments(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
+        self.segments_from(0)
+    }
+
+    /// The same without so many of the sealed ones.
+    pub(super) fn segments_from(&self, passed: usize) -> impl Iterator<Item = SegmentInfo> + '_ {
         let active = SegmentInfo {
             base: self.active.base,
             size: self.active.size,
@@ -237,7 +242,7 @@ impl PartitionLog {
             modified_ms: self.active.modified_ms,
             next_base: self.cursors.next,
         };
-        self.sealed.iter().map(SealedSegment::info).chain([active])
+        self.sealed.range(passed..).map(SealedSegment::info).chain([active])
     }
 
     /// Where readers of committed records stop: before the first transaction that is not over

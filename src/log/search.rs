@@ -1,10 +1,12 @@
 //! ListOffsets by timestamp: which range of which segment holds the answer.
 //!
 //! The log gives the range; whoever asks reads the batches in it and finds the record
-//! (`LogSegment#findOffsetByTimestamp`).
+//! (`LogSegment#findOffsetByTimestamp`). Kafka looks in one segment only, and says "none" where
+//! that has lost its records. Here the search goes on behind it.
 
 use super::locate::{Located, ReadError};
 use super::partition::PartitionLog;
+use super::retention::SegmentInfo;
 use super::segment::{Largest, relative};
 use crate::disk::{FileId, Plan};
 use crate::format::index;
@@ -51,21 +53,30 @@ impl PartitionLog {
         self.timestamp_search_from(target, Offset(0))
     }
 
-    /// The same among the segments whose base is `from` or later.
+    /// The same from the segment on that holds `from`.
     pub(crate) fn timestamp_search_from(
         &mut self,
         target: Timestamp,
         from: Offset,
     ) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
-        let found =
-            self.segments().position(|it| from <= it.base && it.retention_timestamp() >= target);
+        let from = from.max(self.cursors.log_start);
+        let passed = self.sealed.partition_point(|it| it.next_base <= from);
+        // The file's time stands in for a time index that somebody has emptied.
+        let may_have = |it: SegmentInfo| 0 < it.size.0 && target <= it.retention_timestamp();
+        let found = self.segments_from(passed).position(may_have);
         let Some(number) = found else { return Ok(TimestampSearch::Nothing) };
-        Ok(self.scan(number, |offsets, times, base, log_start| {
+        Ok(self.scan(passed + number, |offsets, times, base, log_start| {
             let floor = index::floor_by_timestamp(times, target.0);
             let offset = floor.map_or(base, |entry| entry.offset(base)).max(log_start);
             (floor_position(offsets, base, offset), target)
         }))
+    }
+
+    /// The segment of a range that was just given, unless it is the active one.
+    pub(crate) fn sealed_of(&self, range: &Scan) -> Option<SegmentInfo> {
+        let number = self.sealed.binary_search_by_key(&range.segment, |it| it.base).ok()?;
+        Some(self.sealed[number].info())
     }
 
     /// Where to look for the first record with the newest timestamp of what may be read: a newer

@@ -164,6 +164,14 @@ def compare_keys(log, place, due, whole_end):
             raise Lost(f"{place} lacks offset {offset}, the newest of its key")
 
 
+def look_up_times(client, place, records):
+    offsets = list(records)
+    late = [offsets[len(offsets) * 3 // 4], offsets[-1]]
+    for time, offset in [(0, offsets[0]), *((records[it].timestamp, it) for it in late)]:
+        found = client.offset(place, time)
+        expect(found == offset, f"{place}: the time {time} leads to {found}, not to {offset}")
+
+
 def go_on(client, served, case):
     """Indexes find records, a producer's retry is recognized, and the logs take new batches."""
     producer = client.producer_id()
@@ -174,9 +182,7 @@ def go_on(client, served, case):
         for partition, log in zip(topic.partitions, served.topics[topic.name]):
             place = partition.place
             if log.records:
-                offset, record = list(log.records.items())[len(log.records) * 3 // 4]
-                found = client.offset(place, record.timestamp)
-                expect(found == offset, f"{place}: the time of offset {offset} leads to {found}")
+                look_up_times(client, place, log.records)
             if log.end - 1 in log.records:
                 last = partition.batches[-1]
                 base = client.produce(place, last.data)

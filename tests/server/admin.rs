@@ -254,7 +254,7 @@ fn what_has_configs_is_listed() {
 }
 
 /// Error code and low watermark of a deletion of what lies before an offset.
-fn delete_records(client: &mut Client, topic: &str, offset: i64) -> (i16, i64) {
+pub fn delete_records(client: &mut Client, topic: &str, offset: i64) -> (i16, i64) {
     let partition = DeleteRecordsPartition::default().with_partition_index(0).with_offset(offset);
     let topic =
         DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);

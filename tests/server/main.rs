@@ -40,6 +40,7 @@ mod scarce;
 mod sessions;
 mod starts;
 mod support;
+mod times;
 mod topic_ids;
 mod transactions;
 mod watching;

@@ -91,6 +91,7 @@ fn old_messages_are_served_as_they_are_and_format_2_follows() {
         assert_eq!(fetched(0, 1 << 20), segment(0, 0, THEN));
         assert_eq!(fetched(27, 1), five((1, Codec::Snappy), 25, THEN));
         assert_eq!(client.list_offset("old", 0, THEN + 32), (0, 32));
+        assert_eq!(client.list_offset("old", 0, 0), (0, 20), "the first that has a time");
         assert_eq!(client.list_offset("old", 0, -3), (0, 39));
         assert_eq!(client.accepted("old", 0, of(&["40"])), 40);
         let broker = broker.kill().start().stop().1.start();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::places::{assert_says, by_nobody, public_binary};
-use crate::support::batch::{consume, of, sequenced};
+use crate::support::batch::{consume, large, of, sequenced};
 use crate::support::files::{contents, names};
 use crate::support::process::{Broker, Launch, SharedDirectory, directory};
 use crate::support::{ENGINES, wait};
@@ -254,6 +254,48 @@ fn an_empty_file_with_the_name_of_a_swap_replaces_no_segment() {
         kept.assert_serves(kept.launch.start());
         kept.shell("test ! -e ${first%log}txnindex");
     }
+}
+
+#[test]
+fn an_empty_file_with_the_name_of_a_swap_replaces_no_index_or_snapshot() {
+    for kept in both() {
+        let files = "${first%log}timeindex ${last%log}snapshot";
+        kept.shell(&format!(
+            "md5sum {files} > $disk/sums; for f in {files}; do touch $f.swap; done"
+        ));
+        kept.assert_serves(kept.launch.start());
+        kept.shell("md5sum -c $disk/sums");
+    }
+}
+
+#[test]
+fn verify_says_of_a_quarantine_and_a_dangling_link_what_the_server_does() {
+    let kept = Kept::new("auto", false);
+    kept.shell("echo torn > $first.quarantine; ln -sf $disk/gone ${first%log}index");
+    let (status, output) = kept.tool(&["verify", "."]);
+    assert_ne!(status, Some(0), "{output}");
+    assert_says(&output, &["bytes that a recovery has set aside", "leads nowhere"]);
+    assert!(!output.contains("built anew"), "{output}");
+}
+
+#[test]
+fn verify_misses_index_entries_only_where_stops_do_not_explain_it() {
+    let kept = Kept::new("auto", false);
+    let mut broker = kept.launch.start();
+    broker.connect().create("quiet", 1, &[]);
+    broker.connect().create("busy", 1, &[]);
+    for seed in 0..3 {
+        broker.connect().accepted("quiet", 0, of(&["one"]));
+        for _ in 0..3 {
+            broker.connect().accepted("busy", 0, large(seed, 5_000));
+        }
+        broker = broker.stop().1.start();
+    }
+    broker.stop();
+    kept.shell("truncate -s 0 busy-0/*.index");
+    let (_, output) = kept.tool(&["verify", "."]);
+    let notes = Vec::from_iter(output.lines().filter(|it| it.contains("no entry")));
+    assert!(matches!(notes[..], [note] if note.contains("busy-0")), "{output}");
 }
 
 #[test]

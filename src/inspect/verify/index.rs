@@ -11,6 +11,9 @@ use crate::format::index::{
 use crate::inspect::log_file::read_whole;
 use crate::units::u64_of;
 
+/// The default of `index.interval.bytes`, which are counted anew at each start.
+const INTERVAL_BYTES: u64 = 4096;
+
 /// A file that is no `.log`, read whole; `None` when there is none.
 ///
 /// # Errors
@@ -18,6 +21,9 @@ use crate::units::u64_of;
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, Finding> {
     match read_whole(path) {
         Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
+            Err(Finding::damage(path, None, "a link that leads nowhere: mend or remove it"))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(Finding::damage(path, None, error.to_string()))
@@ -151,7 +157,7 @@ impl Indexes {
     /// Entries that are left name nothing, once the last batch has gone by.
     pub fn finish(self, log_bytes: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
-        findings.extend(self.emptied());
+        findings.extend(self.emptied(log_bytes));
         if let Some(mut offsets) = self.offsets {
             while let Some(entry) = offsets.take(|_| true) {
                 let at = u64_of((offsets.next - 1) * OFFSET_ENTRY_BYTES);
@@ -175,10 +181,11 @@ impl Indexes {
 
     /// An entry of the time index comes with one of the offset index, but for those of a roll or a
     /// stop. Without any, somebody may have emptied the file; it is whole all the same.
-    fn emptied(&self) -> Option<Finding> {
+    fn emptied(&self, log_bytes: u64) -> Option<Finding> {
         let (offsets, times) = (self.offsets.as_ref()?, self.times.as_ref()?);
         let count = times.entries.len();
-        (offsets.entries.is_empty() && 1 < count).then(|| {
+        let is_due = u64_of(count) * INTERVAL_BYTES < log_bytes;
+        (offsets.entries.is_empty() && 1 < count && is_due).then(|| {
             Finding::note(offsets.found.path(), format!(
                 "no entry, where the time index has {count}: reads scan the segment from its start"
             ))

@@ -13,7 +13,7 @@ use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{partition_metadata, producer_snapshot};
 use crate::inspect::log_file::{LogFile, LogFileError};
-use crate::log::recovery::packed_segments;
+use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
 use crate::units::u64_of;
 
 const EPOCHS: &str = "leader-epoch-checkpoint";
@@ -116,6 +116,9 @@ impl Partition {
                 }
                 None if name == crate::format::loss_report::FILE_NAME => {
                     findings.push(Finding::note(&file, "it lists records that were found lost"))
+                }
+                None if name.ends_with(QUARANTINE_SUFFIX) => {
+                    findings.push(Finding::note(&file, "bytes that a recovery has set aside"));
                 }
                 None if KNOWN.contains(&name.as_str()) => {}
                 None if name.ends_with(".checkpoint") => partition.checkpoints.push(file),

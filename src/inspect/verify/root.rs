@@ -155,7 +155,8 @@ fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
         }
         Some(_) => {}
         None if directory.join(format!("{CLUSTER_METADATA}-0")).exists() => {
-            let what = "no .kafka_cleanshutdown: a server runs here, or was killed";
+            let what =
+                "no .kafka_cleanshutdown: a server runs here, or was killed, or `repair` ran";
             findings.push(Finding::note(directory, what));
         }
         None => {}

@@ -195,7 +195,13 @@ fn finish_swaps(
     }
     let Some((low, high)) = range else {
         for (file, entry) in swaps {
-            files.rename(&entry.name, &file.with(Suffix::None).to_string())?;
+            let name = file.with(Suffix::None).to_string();
+            // A compaction has taken the old files away by now.
+            if entry.length.0 == 0 && has(&listed, &name) {
+                remove(files, report, &entry.name)?;
+            } else {
+                files.rename(&entry.name, &name)?;
+            }
         }
         return Ok(BTreeSet::new());
     };

@@ -54,6 +54,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use losses::Evidence;
+pub(crate) use repair::QUARANTINE_SUFFIX;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::Scrub;
 pub use strangers::{has_records, is_bare, packed_segments};
@@ -75,7 +76,6 @@ use directory::Directory;
 use files::Files;
 use point::Proven;
 use producers::{Rebuild, Recovered, Span};
-use repair::QUARANTINE_SUFFIX;
 use segments::{Examination, Examined};
 use walk::Rebuilt;
 

@@ -15,7 +15,7 @@ use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// Suffix of a file that keeps damaged bytes. Kafka ignores it.
-pub(super) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
+pub(crate) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
 
 /// A walked segment with something behind its last valid batch.
 pub(super) struct Broken<'a> {

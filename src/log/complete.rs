@@ -68,7 +68,7 @@ impl PartitionLog {
             Step::Create { file, .. } => Some(file),
             _ => None,
         }));
-        if is_given_up {
+        if is_given_up && !matches!(state, LogState::Offline(Cause::Sync { .. })) {
             return Completed::default();
         }
         Completed { stopped: Some(self.stop(state)), ..Completed::default() }
@@ -198,7 +198,10 @@ impl PartitionLog {
     /// Takes the log out of service: what was staged is given up, and its offsets with it. What
     /// was shown stays readable while the log is read-only.
     pub(super) fn stop(&mut self, state: LogState) -> LogState {
-        self.state = state;
+        // Both lanes may fail, and the milder failure may come last.
+        if self.state.gravity() <= state.gravity() {
+            self.state = state;
+        }
         self.cleaning.abort();
         for segment in self.sealing.drain(..) {
             self.not_open.extend(segment.files_by_presence().1);
@@ -217,6 +220,6 @@ impl PartitionLog {
                 self.take_back();
             }
         }
-        state
+        self.state
     }
 }

@@ -53,6 +53,20 @@ pub enum LogState {
     Offline(Cause),
 }
 
+impl LogState {
+    /// No failure takes a log to a state of less.
+    pub(super) fn gravity(self) -> u8 {
+        match self {
+            // It counts as closed while the closing plan may still fail.
+            LogState::Serving | LogState::Offline(Cause::Closed) => 0,
+            LogState::ReadOnly(_) => 1,
+            LogState::Offline(Cause::Sync { .. }) => 3,
+            LogState::Offline(Cause::Retired) => 4,
+            LogState::Offline(_) => 2,
+        }
+    }
+}
+
 /// Why a log doesn't serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {

@@ -288,8 +288,11 @@ impl Core {
             }
             Err(OpenError::Disk {
                 error: DiskError::NoSpace | DiskError::TooManyFiles(_), ..
-            }) => {}
-            Err(error) => tracing::error!(partition = %directory, %error, "cannot resume writing"),
+            }) if cell.log().can_settle() => {}
+            Err(error) => {
+                tracing::error!(partition = %directory, %error, "cannot resume writing");
+                self.note_unsynced(cell);
+            }
         }
     }
 

@@ -30,7 +30,7 @@ use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::edge;
 use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
-use crate::shard::losses::{LossReport, Unsynced};
+use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
@@ -339,8 +339,8 @@ impl Engine {
             }
             let was_closed = finished.result.is_ok();
             cell.log_mut().complete(finished, now());
-            let unsynced = Unsynced::of(&cell.log());
-            if let Some(unsynced) = unsynced {
+            self.core.note_unsynced(&cell);
+            if let Some(unsynced) = cell.unsynced.get().cloned() {
                 on(&self.core.reporter, move || unsynced.report()).await;
             }
             let is_synced = cell.log().state() == LogState::Offline(Cause::Closed);

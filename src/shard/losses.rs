@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::{Entry, Extent, FILE_NAME, Loss, LossKind};
@@ -12,7 +14,8 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::log::flaws::{Boundary, Flaw};
 use crate::log::recovery::{Evidence, Scrub};
 use crate::log::{Cause, LogState, PartitionLog, RecoveryReport};
-use crate::shard::engine::now;
+use crate::shard::engine::{Core, now};
+use crate::shard::partition::PartitionCell;
 use crate::shard::stats::Stats;
 use crate::units::{ByteCount, LeaderEpoch, Position, Timestamp, u64_of};
 
@@ -41,6 +44,8 @@ pub(crate) struct Unsynced {
     directory: PathBuf,
     loss: Loss,
     epoch: Option<LeaderEpoch>,
+    /// The file can't tell: after a failed sync the page cache has a line that the device lacks.
+    is_reported: AtomicBool,
 }
 
 impl LossReport {
@@ -77,8 +82,9 @@ impl LossReport {
         report
     }
 
-    /// Tells of losses that end `epoch`. The log has them even if the disk has no room.
-    pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) {
+    /// Tells of losses that end `epoch`. The log has them even if the disk has no room; says
+    /// whether the device has.
+    pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) -> bool {
         let ended = epoch.and(epoch.max(self.epoch()));
         let epoch = ended.map(|it| LeaderEpoch(it.0.saturating_add(1)));
         let (path, mut text) = (self.path.display(), String::new());
@@ -96,7 +102,9 @@ impl LossReport {
             && let Err(error) = append(&self.path, text)
         {
             tracing::error!("{path} can't be written, so only this log has the loss: {error}");
+            return false;
         }
+        true
     }
 
     /// All losses, oldest first.
@@ -135,26 +143,35 @@ impl Tally {
 
 impl Unsynced {
     /// `None` unless a failed sync has stopped the log while it had such records.
-    pub fn of(log: &PartitionLog) -> Option<Unsynced> {
+    fn of(log: &PartitionLog) -> Option<Unsynced> {
         let (from, to) = (Some(log.cursors().durable_end), Some(log.cursors().high_watermark));
         let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
         (has_failed && from < to).then(|| Unsynced {
             directory: log.directory().to_path_buf(),
             loss: Loss { kind: LossKind::Unsynced, from, to, ..Loss::default() },
             epoch: Some(log.leader_epoch()),
+            is_reported: AtomicBool::new(false),
         })
     }
 
-    /// No offset is known to be lost.
-    pub fn tally() -> Tally {
-        Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }
+    /// Adds them to the report, unless that has succeeded before.
+    pub fn report(&self) {
+        if !self.is_reported.load(Ordering::Relaxed) {
+            let mut report = LossReport::load(&self.directory);
+            let is_reported = report.add(vec![self.loss.clone()], self.epoch);
+            self.is_reported.store(is_reported, Ordering::Relaxed);
+        }
     }
+}
 
-    /// Adds them to the report unless it has them: a disk that fails may take a second try.
-    pub fn report(self) {
-        let mut report = LossReport::load(&self.directory);
-        if !report.entries.iter().any(|it| it.loss == self.loss && self.epoch < it.epoch) {
-            report.add(vec![self.loss], self.epoch);
+impl Core {
+    /// A log has stopped: reports what a failed sync may have taken of it, once.
+    pub fn note_unsynced(&self, cell: &PartitionCell) {
+        let Some(unsynced) = Unsynced::of(&cell.log()).map(Arc::new) else { return };
+        if cell.unsynced.set(unsynced.clone()).is_ok() {
+            // No offset is known to be lost.
+            Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }.count(&self.stats);
+            self.reporter.run(move || unsynced.report());
         }
     }
 }

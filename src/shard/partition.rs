@@ -23,6 +23,7 @@ use crate::log::{
 use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::error::EngineError;
+use crate::shard::losses::Unsynced;
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
 use crate::shard::waiting::Waiting;
@@ -54,6 +55,8 @@ pub(crate) struct PartitionCell {
     pub resume_not_before: Cell<Option<Instant>>,
     /// Whether a round over it has failed for good: it is left alone until the next start.
     pub is_uncleanable: Cell<bool>,
+    /// What a failed sync may have taken.
+    pub unsynced: OnceCell<Arc<Unsynced>>,
     /// Whether the log has been told that one of its indexes is wrong.
     pub has_wrong_index: Cell<bool>,
     /// Told when a load of a sealed segment's index is over.
@@ -80,6 +83,7 @@ impl PartitionCell {
             submitted: Cell::new(None),
             resume_not_before: Cell::new(None),
             is_uncleanable: Cell::new(false),
+            unsynced: OnceCell::new(),
             loaded: Notify::new(),
             term: RefCell::default(),
             idle: Notify::new(),

@@ -9,7 +9,6 @@ use tokio::io::unix::AsyncFd;
 use crate::disk::{Finished, Lane};
 use crate::log::Logs;
 use crate::shard::engine::{Core, now};
-use crate::shard::losses::Unsynced;
 
 /// Ends each turn in which something was begun.
 pub async fn flusher(core: Rc<Core>) {
@@ -64,9 +63,8 @@ impl Core {
         for (number, completed) in self.in_turn(|logs| logs.complete(finished, now())) {
             let cell = self.cell(number).expect("every log has its cell");
             cell.moved(&completed, &self.stats);
-            if let Some(unsynced) = completed.stopped.and_then(|_| Unsynced::of(&cell.log())) {
-                Unsynced::tally().count(&self.stats);
-                self.reporter.run(move || unsynced.report());
+            if completed.stopped.is_some() {
+                self.note_unsynced(&cell);
             }
             if lane == Lane::Housekeeping {
                 self.chore_over(&cell, &completed);

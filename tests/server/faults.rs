@@ -148,11 +148,32 @@ fn syncs_that_fail_and_drop_their_data() {
     survives_in("device", "EIO sync,syncdir .", cases(16, [5, 0]), false);
 }
 
+#[test]
+fn a_report_that_only_the_page_cache_has_is_written_again_at_the_stop() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let launch = disk.launch("auto", "data").with(&["--durability", "page-cache"]);
+    let broker = launch.set("uringlog.sync.interval.ms=50").start();
+    broker.connect().create("topic", 1, &[]);
+    assert_eq!(broker.connect().end("topic", 0), 0);
+    // With this error the file still shows what was written.
+    let fault = disk.fail("ENOSPC sync topic-0 0");
+    broker.connect().accepted("topic", 0, batch::keyed(b"key", b"value"));
+    wait::until("the report fails too", || broker.output().contains("only this log"));
+    drop(fault);
+    broker.stop();
+    assert_eq!(reported(&disk.below().join("data/topic-0")), ["unsynced 0 1"; 2]);
+}
+
 /// A file may not even keep its length, and then shows no trace of the records.
 #[test]
 fn a_failed_sync_of_acknowledged_records_is_reported_and_ends_the_epoch() {
     let (of_log, of_all) = ("EIO sync topic-0/.*log$ 0", "EIO sync topic-0 0");
-    let cases = [("kill", 50, of_log), ("stop", 0, of_log), ("stop later", 50, of_all)];
+    let cases = [
+        ("kill", 50, of_log),
+        ("stop", 0, of_log),
+        ("stop later", 50, of_all),
+        ("resume", 0, "ENOSPC write,sync topic-0/.*log$ 1"),
+    ];
     for (engine, (end, ms, rule)) in ENGINES.into_iter().flat_map(|it| cases.map(|how| (it, how))) {
         println!("{engine}: {end}");
         let Some(mut disk) = FaultyDisk::mount() else { return };
@@ -163,8 +184,12 @@ fn a_failed_sync_of_acknowledged_records_is_reported_and_ends_the_epoch() {
         assert_eq!(broker.connect().end("topic", 0), 0);
         let fault = disk.fail(rule);
         broker.connect().accepted("topic", 0, batch::keyed(b"key", b"value"));
+        if end == "resume" {
+            let refused = broker.connect().produce("topic", 0, batch::keyed(b"key", b"value"));
+            assert_ne!(refused.error_code, 0);
+        }
         match end {
-            "kill" => {
+            "kill" | "resume" => {
                 wait::until("it is reported", || !reported(&folder).is_empty());
                 assert_eq!(broker.count("losses"), 1);
                 drop((broker.kill(), fault));

@@ -1,11 +1,11 @@
 //! Segments: what an append does to them, where they end.
 
-use uringlog::disk::Disk;
 use uringlog::disk::plain::PlainDisk;
+use uringlog::disk::{Disk, DiskError, Finished, Plan, Step, StepFailure};
 use uringlog::format::batch::BatchHeader;
 use uringlog::format::names::FileKind;
 use uringlog::log::retention::{RetentionView, SegmentInfo, expired};
-use uringlog::log::{LogConfig, LogState, Opening, TimestampSearch};
+use uringlog::log::{Cause, Durability, LogConfig, LogState, Opening, TimestampSearch};
 use uringlog::units::{ByteCount, Offset, Timestamp};
 
 use crate::checklist::fixture::{Folder, bases, stored, timed};
@@ -215,6 +215,35 @@ fn the_recovery_point_waits_for_the_snapshot() {
     let completed = store.log.complete(finished, START);
     assert!(matches!(completed.stopped, Some(LogState::Offline(_))), "{completed:?}");
     assert_eq!(store.log.cursors().recovery_point, Offset(0));
+}
+
+#[test]
+fn a_failed_sync_is_remembered_whatever_fails_in_the_other_lane_before_or_after() {
+    let failed = |plan: Plan, is_it: fn(&Step) -> bool, error| {
+        let step = plan.steps.iter().position(is_it).expect("it has such a step");
+        Finished { plan, result: Err(StepFailure { step, error, partial: false }) }
+    };
+    for first in 0..2 {
+        let folder = Folder::with(crate::support::config(Durability::Device));
+        let mut store = folder.create();
+        store.append(batch(1, 3_000, START));
+        store.append(batch(1, 3_000, START));
+        let finished = store.step().expect("staged");
+        store.log.complete(finished, START);
+        let flush = store.log.housekeeping(START).expect("a sealed segment");
+        store.append(batch(1, 10, START));
+        let append = store.log.plan(START).expect("staged");
+        let mut failures = [
+            failed(flush, |it| matches!(it, Step::Open { .. }), DiskError::NotFound),
+            failed(append, |it| matches!(it, Step::Sync { .. }), DiskError::NoSpace),
+        ];
+        failures.rotate_left(first);
+        for failure in failures {
+            store.log.complete(failure, START);
+        }
+        let state = store.log.state();
+        assert!(matches!(state, LogState::Offline(Cause::Sync { .. })), "{first}: {state:?}");
+    }
 }
 
 const SNAPSHOT_OF_THE_ROLL: &str = "00000000000000000001.snapshot";

@@ -178,4 +178,5 @@ class Client(raw.Connection):
                 expect(is_next, f"{place}: a batch from {base} follows offset {offset - 1}")
                 log.records.update(it for it in records.items() if log.start <= it[0])
                 offset = behind
+        expect(log.end <= offset, f"{place}: a consumer is held up at {offset}, before {log.end}")
         return log

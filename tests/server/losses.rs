@@ -9,6 +9,7 @@ use std::process::Command;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use serde_json::Value;
 use uringlog::Timestamp;
+use uringlog::format::batch::RecordBatch;
 
 use crate::support::client::{FETCH, PRODUCE, fetch_request};
 use crate::support::process::{Broker, Launch};
@@ -89,6 +90,27 @@ fn assert_all_served_but(broker: &Broker, lost: &[i64]) {
         let one = client.fetch("topic", 0, from, 1).records.unwrap_or_default();
         assert_eq!(batch::records(&one)[0].0, expected[0]);
         assert_eq!(client.list_offset("topic", 0, 1_000 + from), (0, expected[0]));
+    }
+}
+
+#[test]
+fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
+    for (engine, kept) in ENGINES.into_iter().zip([0, 3]) {
+        let launch = Launch::new(engine).shards(2).with(&["--durability", "page-cache"]);
+        filled(&launch).kill();
+        segment(&launch, 30).set_len(kept * BATCH_BYTES).expect("it is ours");
+        segment(&launch, 40).set_len(0).expect("it is ours");
+        let (broker, lost) = (launch.start(), 30 + kept.cast_signed());
+        assert_eq!(offsets(&broker, 0), Vec::from_iter(0..lost));
+        let fetched = |from| broker.connect().fetch("topic", 0, from, 1 << 20).records;
+        for from in [lost, 39] {
+            let bytes = fetched(from).unwrap_or_default();
+            let header = *RecordBatch::decode(bytes.into()).expect("a batch").header();
+            assert_eq!((header.last_offset().map(|it| it.0), header.record_count), (Some(39), 0));
+        }
+        assert!(fetched(40).is_none_or(|it| it.is_empty()));
+        assert_eq!(broker.connect().accepted("topic", 0, batch::of(&["new"])), 40);
+        assert_eq!(offsets(&broker, lost), [40]);
     }
 }
 

@@ -16,6 +16,8 @@
 //! - A read that fails on our side is error 56, and error 6 for the versions below 6 that don't
 //!   know it. CORRUPT_MESSAGE would end the consumer.
 
+mod gap;
+
 mod rights;
 
 mod share;
@@ -89,6 +91,7 @@ pub async fn answer(
         round.read(true).await;
     }
     round.cut_to_limit(&request).await;
+    round.readings.iter_mut().filter(|it| it.is_in_last_gap).for_each(gap::bridge);
     if acls_version != node.acls().version() {
         rights::check_again(&node, caller, &request, &mut round.readings);
     }

@@ -44,6 +44,8 @@ pub struct Reading<R> {
     pub records: Option<R>,
     /// Whether waiting is of no use: an error, or an older segment.
     pub is_final: bool,
+    /// Whether all records from the wanted one to the high watermark are lost.
+    pub is_in_last_gap: bool,
     /// Where a copy counts, if it is sent; a slice counts itself.
     pub meter: Option<Arc<AtomicU64>>,
 }
@@ -136,7 +138,14 @@ impl Share {
             records: slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length)),
         };
         let is_old = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-        Ok(Reading { answer, records: slice, is_final: is_old || diverging.is_some(), meter: None })
+        let is_final = is_old || diverging.is_some();
+        let end = cursors.high_watermark;
+        let is_unlimited = at_least_one && !is_final && (!self.is_committed || stable == end);
+        let is_in_last_gap = slice.is_none()
+            && offset < end
+            && is_unlimited
+            && partition.cell.log().is_complete(Offset(end.0 - 1));
+        Ok(Reading { answer, records: slice, is_final, is_in_last_gap, meter: None })
     }
 
     /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
@@ -175,7 +184,7 @@ impl<R> Reading<R> {
             matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
         let answer = PartitionAnswer { aborted, ..PartitionAnswer::refused(index, code) };
-        Reading { answer, records: None, is_final: true, meter: None }
+        Reading { answer, records: None, is_final: true, is_in_last_gap: false, meter: None }
     }
 
     pub fn length(&self) -> ByteCount {
@@ -188,6 +197,7 @@ impl<R> Reading<R> {
             answer: self.answer,
             records: self.records.and_then(form),
             is_final: self.is_final,
+            is_in_last_gap: self.is_in_last_gap,
             meter: self.meter,
         }
     }
@@ -340,7 +350,13 @@ mod tests {
         let found = |bytes| {
             let records = Records::Slice(ByteCount(bytes));
             let answer = PartitionAnswer { records, ..refused().answer };
-            Reading { answer, records: Some(()), is_final: false, meter: None }
+            Reading {
+                answer,
+                records: Some(()),
+                is_final: false,
+                is_in_last_gap: false,
+                meter: None,
+            }
         };
         assert!(!limits.is_due(&[found(60), found(39)]));
         assert!(limits.is_due(&[found(60), found(40)]));

@@ -1,0 +1,28 @@
+//! Lost records at the end of a log. A consumer moves on only by the batches that it gets, so one
+//! that reads up to the high watermark would wait there until somebody produces.
+
+use super::share::Reading;
+use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
+use crate::net::AnswerPart;
+use crate::units::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, byte_count};
+use crate::wire::fetch::Records;
+
+/// Answers with a batch without records at the last offset, as compaction leaves one there.
+pub fn bridge(reading: &mut Reading<AnswerPart>) {
+    let header = BatchHeader {
+        base_offset: reading.answer.high_watermark - 1,
+        size: byte_count(HEADER_BYTES),
+        leader_epoch: LeaderEpoch::NONE,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: Timestamp::NONE,
+        max_timestamp: Timestamp::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch(-1),
+        base_sequence: Sequence(-1),
+        record_count: 0,
+    };
+    reading.answer.records = Records::Slice(header.size);
+    reading.records = Some(AnswerPart::Bytes(batch::encode(&header, &[]).freeze()));
+}

@@ -121,7 +121,10 @@ pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> E
     if let Some(retention_ms) = config.retention_ms {
         let left = view.without(expired.count());
         let rule = Age { retention_ms, now };
-        expired.by_time = left.count_deletable(|segment| rule.is_expired(segment));
+        // An empty segment has only its file's time, and holds up none behind it.
+        let passed = left.count_deletable(|it| it.size == ByteCount(0) || rule.is_expired(it));
+        let last = left.segments[..passed].iter().rposition(|it| rule.is_expired(it));
+        expired.by_time = last.map_or(0, |last| last + 1);
         let stopped_at = left.segments.get(expired.by_time);
         expired.blocked_by = stopped_at.and_then(|segment| rule.future(segment));
     }
@@ -313,6 +316,13 @@ mod tests {
         // What is left is kept by a second pass.
         let left = RetentionView { segments: &segments[gone.count()..], ..view };
         assert_eq!(expired(left, &config(Some(20), Some(500)), Timestamp(1_000)).count(), 0);
+    }
+
+    #[test]
+    fn an_empty_segment_goes_with_an_expired_one_behind_it() {
+        let segments = &segments(&[(MIB, 1), (0, -1), (MIB, 2), (0, -1), (MIB, 500)]);
+        let view = RetentionView { segments, high_watermark: Offset(50), log_start: Offset(0) };
+        assert_eq!(expired(view, &config(None, Some(100)), Timestamp(500)).by_time, 3);
     }
 
     #[test]

@@ -62,8 +62,7 @@ impl PartitionLog {
         self.check_readable()?;
         let from = from.max(self.cursors.log_start);
         let passed = self.sealed.partition_point(|it| it.next_base <= from);
-        // The file's time stands in for a time index that somebody has emptied.
-        let may_have = |it: SegmentInfo| 0 < it.size.0 && target <= it.retention_timestamp();
+        let may_have = |it: SegmentInfo| 0 < it.size.0 && target <= it.largest_timestamp;
         let found = self.segments_from(passed).position(may_have);
         let Some(number) = found else { return Ok(TimestampSearch::Nothing) };
         Ok(self.scan(passed + number, |offsets, times, base, log_start| {

@@ -147,7 +147,7 @@ impl Partition {
             let Some(range) = self.searched(search).await? else { continue };
             let sealed = range.and_then(|it| self.cell.log().sealed_of(&it));
             match (self.first_at(range, false).await?, sealed) {
-                // The segment's newest records are lost or deleted, or none has a time.
+                // The segment's newest records are lost or deleted.
                 (None, Some(sealed)) => from = sealed.next_base,
                 (found, _) => return Ok(found),
             }
@@ -295,19 +295,12 @@ impl Partition {
         let Some(range) = range else { return Ok(None) };
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
         let _pin = FilePin::new(self, range.segment, range.file);
-        let sealed = self.cell.log().sealed_of(&range);
-        let mut is_untimed = sealed.is_some_and(|it| it.largest_timestamp == Timestamp::NONE);
         let from = self.cell.log().position_past_flaws(range.segment, range.from);
         let mut walk = self.walk((range.segment, range.file), from..range.to, Position(0)).await?;
         loop {
             walk.at = self.cell.log().position_past_flaws(range.segment, walk.at);
             let Some((header, at)) = walk.next().await? else { break };
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            // Index and first batch agree on it: years of format 0 are not read for each lookup.
-            is_untimed &= header.max_timestamp == Timestamp::NONE;
-            if is_untimed && Timestamp::NONE < range.timestamp {
-                break;
-            }
             if header.max_timestamp < range.timestamp || last < range.offset_min {
                 continue;
             }

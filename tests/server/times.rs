@@ -45,8 +45,11 @@ fn a_segment_that_a_power_cut_left_empty_hides_no_later_record() {
 fn records_are_found_behind_an_emptied_time_index() {
     for engine in ENGINES {
         let (_, launch) = filled(engine, &[1_000, 1_050, 2_000]).stop();
-        fs::write(launch.place().join(format!("t-0/{:020}.timeindex", 0)), "").expect("ours");
+        let index = launch.place().join(format!("t-0/{:020}.timeindex", 0));
+        let before = fs::read(&index).expect("ours");
+        fs::write(&index, "").expect("ours");
         assert_eq!(offsets(&launch.start(), [0, 1_050, 1_051]), [0, 1, 2]);
+        assert_eq!(fs::read(&index).expect("ours"), before);
     }
 }
 

@@ -14,6 +14,7 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::format::stored;
 use crate::log::config::LogConfig;
 use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
@@ -85,7 +86,7 @@ impl Examination<'_, '_> {
                 examined.sealed.push(sealed);
                 continue;
             }
-            let Kept { found, next, segment } =
+            let Kept { mut found, next, segment } =
                 match self.walk(base, next_base, segment, &mut seen)? {
                     Left::Batches(kept) => kept,
                     Left::Replaced => continue,
@@ -97,6 +98,7 @@ impl Examination<'_, '_> {
             end = if is_emptied { next_base } else { Some(next) };
             match seen.keys().next().copied().filter(|next| *next < self.limit) {
                 Some(next_base) => {
+                    found.index.push_time(base, found.largest);
                     self.write_indexes(base, segment, &found.index)?;
                     examined.sealed.push(sealed(base, next_base, segment, &found));
                 }
@@ -205,7 +207,8 @@ impl Examination<'_, '_> {
 
     /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
     /// active: retention would take it for a segment of 1970. Likewise when it ends in an offset of
-    /// the next segment: the two may overlap.
+    /// the next segment: the two may overlap. And when it is empty although the first batch has a
+    /// time.
     fn trust(
         &mut self,
         (base, next_base): (Offset, Offset),
@@ -222,7 +225,9 @@ impl Examination<'_, '_> {
             }
             (None, None) => Vec::new(),
         };
-        if !last.is_empty() && are_zeros(&last) {
+        let is_wrong =
+            if last.is_empty() { self.is_timed(base, segment)? } else { are_zeros(&last) };
+        if is_wrong {
             return Ok(None);
         }
         let times = IndexBytes { offsets: Vec::new(), times: last };
@@ -245,6 +250,13 @@ impl Examination<'_, '_> {
             time_index_bytes: u32_of(ByteCount(length)),
             ..sealed(base, next_base, segment, &found)
         }))
+    }
+
+    fn is_timed(&mut self, base: Offset, segment: Seen) -> Result<bool, OpenError> {
+        let name = SegmentFile::new(base, FileKind::Log).to_string();
+        let first =
+            self.files.read_range(&name, 0, segment.log_bytes.0.min(u64_of(HEADER_BYTES)))?;
+        Ok(stored::header(&first).is_ok_and(|it| Timestamp::NONE < it.max_timestamp))
     }
 
     /// Walks a segment and repairs it.

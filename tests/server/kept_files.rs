@@ -269,6 +269,35 @@ fn an_empty_file_with_the_name_of_a_swap_replaces_no_index_or_snapshot() {
 }
 
 #[test]
+fn segments_between_two_swaps_stay() {
+    for kept in both() {
+        kept.shell(
+            "test $(ls t-0/*.log | wc -l) -gt 2; cp $first $first.swap; cp $last $last.swap",
+        );
+        kept.assert_serves(kept.launch.start());
+    }
+}
+
+#[test]
+fn verify_tells_what_a_kill_leaves_from_what_keeps_a_partition_offline() {
+    let cases = [
+        ("mv $first $first.deleted", true, "waits for its removal"),
+        ("i=${first%log}index; mv $i $i.swap", true, "about to replace"),
+        ("truncate -s 0 ${first%log}*", true, "are in no segment"),
+        ("echo junk > $first.swap", false, "no whole batch"),
+        ("ln -s $PWD/$first $first.swap", false, "is a link"),
+        ("ln -s gone ${first%log}index.swap", false, "is a link"),
+    ];
+    for (script, passes, said) in cases {
+        let kept = Kept::new("auto", false);
+        kept.shell(script);
+        let (status, output) = kept.tool(&["verify", "."]);
+        assert_eq!(status == Some(0), passes, "{script}: {output}");
+        assert_says(&output, &[said]);
+    }
+}
+
+#[test]
 fn verify_says_of_a_quarantine_and_a_dangling_link_what_the_server_does() {
     let kept = Kept::new("auto", false);
     kept.shell("echo torn > $first.quarantine; ln -sf $disk/gone ${first%log}index");

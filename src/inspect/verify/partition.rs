@@ -9,6 +9,7 @@ use super::finding::{Finding, Limited};
 use super::index::{self, Paths};
 use super::root;
 use super::transactions::{self, Event};
+use crate::disk::Listed;
 use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{partition_metadata, producer_snapshot};
@@ -96,7 +97,8 @@ impl Partition {
             }
         };
         names.sort();
-        let packed = LazyCell::new(|| packed_segments(&list_directory(path).unwrap_or_default()));
+        let listed = LazyCell::new(|| list_directory(path).unwrap_or_default());
+        let packed = LazyCell::new(|| packed_segments(&listed));
         let mut others = Vec::new();
         for name in names {
             let file = path.join(&name);
@@ -106,11 +108,13 @@ impl Partition {
                     FileKind::Snapshot => partition.snapshots.push((base.to_wire(), file)),
                     _ => others.push((base.to_wire(), file)),
                 },
+                Some(SegmentFile { suffix: Suffix::Swap, kind, .. }) => {
+                    findings.extend(check_swap(&file, kind, &listed));
+                }
                 Some(SegmentFile { suffix, .. }) => {
                     let what = match suffix {
                         Suffix::Deleted => "a deleted file that waits for its removal",
-                        Suffix::Cleaned => "a cleaner was writing it; the next start removes it",
-                        _ => "a file about to replace others; the next start goes on with that",
+                        _ => "a cleaner was writing it; the next start removes it",
                     };
                     findings.push(Finding::note(&file, what));
                 }
@@ -135,7 +139,10 @@ impl Partition {
         for (base, file) in others {
             if partition.segments.binary_search_by_key(&base, |it| it.base).is_err() {
                 let what = "there is no .log of this segment; the next start removes the file";
-                findings.push(Finding::damage(&file, None, what));
+                findings.push(match is_being_renamed(&file.with_extension("log")) {
+                    true => Finding::note(&file, what),
+                    false => Finding::damage(&file, None, what),
+                });
             }
         }
         partition
@@ -188,7 +195,7 @@ impl Partition {
         let open = self.check_snapshots(findings);
         findings.extend(transactions::check(&self.segments, &open));
         for path in &self.checkpoints {
-            findings.extend(check_checkpoint(path));
+            findings.extend(check_batches(path));
         }
     }
 
@@ -225,6 +232,11 @@ impl Partition {
                 }
             }
             findings.extend(found.into_findings());
+            let next = self.segments.get(number + 1).map(|it| it.base);
+            if let Some(next) = next.filter(|it| segment.end() < *it && cleaned < Some(*it)) {
+                let what = format!("offsets {} to {} are in no segment", segment.end(), next - 1);
+                findings.push(Finding::note(&segment.paths.log, what));
+            }
             if missing != 0 {
                 let what = format!("{missing} offsets are missing, as compaction leaves it");
                 findings.push(Finding::note(&segment.paths.log, what));
@@ -298,8 +310,28 @@ fn segment(base: i64, log: &Path) -> Segment {
     }
 }
 
-/// Every batch of a KRaft snapshot has its CRC, and nothing else is in the file.
-fn check_checkpoint(path: &Path) -> Vec<Finding> {
+/// Whether a deletion or a compaction was cut short between the files of a segment.
+pub fn is_being_renamed(path: &Path) -> bool {
+    let with = |suffix: Suffix| path.with_file_name(lossy(path) + suffix.as_str());
+    with(Suffix::Deleted).exists() || with(Suffix::Swap).exists()
+}
+
+fn check_swap(path: &Path, kind: FileKind, listed: &[Listed]) -> Vec<Finding> {
+    let found = listed.binary_search_by_key(&&lossy(path), |it| &it.name).map(|at| &listed[at]);
+    if found.is_ok_and(|it| it.is_alias || !it.is_file) {
+        let what = "it is to replace a file, and is a link to another name or no file: remove it";
+        return vec![Finding::damage(path, None, what)];
+    }
+    let damages = if kind == FileKind::Log { check_batches(path) } else { Vec::new() };
+    // A server that runs may have finished the swap meanwhile.
+    if !damages.is_empty() && path.exists() {
+        return damages;
+    }
+    vec![Finding::note(path, "a file about to replace others; the next start goes on with that")]
+}
+
+/// Every batch has its CRC, and nothing else is in the file.
+fn check_batches(path: &Path) -> Vec<Finding> {
     let mut found = Limited::new(path);
     let mut check = || -> Result<(), LogFileError> {
         let mut log = LogFile::open(path)?;

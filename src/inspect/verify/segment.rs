@@ -4,7 +4,7 @@ use indicatif::ProgressBar;
 
 use super::finding::{Finding, Limited};
 use super::index::{Indexes, Passing};
-use super::partition::{Partition, Walked};
+use super::partition::{Partition, Walked, is_being_renamed};
 use super::transactions::Event;
 use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
@@ -54,7 +54,7 @@ pub fn walk(partition: &Partition, number: usize, is_deep: bool, progress: &Prog
             [(has_offsets, &segment.paths.offsets), (has_times, &segment.paths.times)]
         {
             let was_seen = walked.findings.iter().any(|it| it.path == *path);
-            if !is_there && !was_seen {
+            if !is_there && !was_seen && !is_being_renamed(path) {
                 let what = "the index is missing; it is built anew at the next start";
                 walked.findings.push(Finding::damage(path, None, what));
             }

@@ -187,13 +187,12 @@ fn finish_swaps(
     let swaps: Vec<_> =
         segment_files(&listed).filter(|(file, _)| file.suffix == Suffix::Swap).collect();
     let logs = swaps.iter().filter(|(file, _)| file.kind == FileKind::Log);
-    let mut range: Option<(Offset, Offset)> = None;
+    // Kafka takes them for one range, and deletes the segments between two of them.
+    let mut ranges = Vec::new();
     for (file, entry) in logs {
-        let next = next_of(files, file.base, entry)?;
-        let (low, high) = range.unwrap_or((file.base, next));
-        range = Some((low.min(file.base), high.max(next)));
+        ranges.push(file.base..next_of(files, file.base, entry)?);
     }
-    let Some((low, high)) = range else {
+    if ranges.is_empty() {
         for (file, entry) in swaps {
             let name = file.with(Suffix::None).to_string();
             // A compaction has taken the old files away by now.
@@ -204,9 +203,9 @@ fn finish_swaps(
             }
         }
         return Ok(BTreeSet::new());
-    };
+    }
     for (file, entry) in segment_files(&listed) {
-        if file.suffix == Suffix::None && low <= file.base && file.base < high {
+        if file.suffix == Suffix::None && ranges.iter().any(|it| it.contains(&file.base)) {
             remove(files, report, &entry.name)?;
         }
     }

@@ -140,7 +140,13 @@ pub fn next_expiry(view: RetentionView<'_>, config: &LogConfig) -> Option<Timest
         return None;
     }
     let after = i64::try_from(retention_ms).ok()?.checked_add(1)?;
-    oldest.retention_timestamp().0.checked_add(after).map(Timestamp)
+    let filled = view.segments.iter().find(|it| 0 < it.size.0).unwrap_or(oldest);
+    oldest
+        .retention_timestamp()
+        .min(filled.retention_timestamp())
+        .0
+        .checked_add(after)
+        .map(Timestamp)
 }
 
 impl RetentionView<'_> {
@@ -323,6 +329,7 @@ mod tests {
         let segments = &segments(&[(MIB, 1), (0, -1), (MIB, 2), (0, -1), (MIB, 500)]);
         let view = RetentionView { segments, high_watermark: Offset(50), log_start: Offset(0) };
         assert_eq!(expired(view, &config(None, Some(100)), Timestamp(500)).by_time, 3);
+        assert_eq!(next_expiry(view.without(1), &config(None, Some(100))), Some(Timestamp(103)));
     }
 
     #[test]

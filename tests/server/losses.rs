@@ -95,8 +95,8 @@ fn assert_all_served_but(broker: &Broker, lost: &[i64]) {
 
 #[test]
 fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
-    for (engine, kept) in ENGINES.into_iter().zip([0, 3]) {
-        let launch = Launch::new(engine).shards(2).with(&["--durability", "page-cache"]);
+    for (engine, (kept, shards)) in ENGINES.into_iter().zip([(0, 1), (3, 2)]) {
+        let launch = Launch::new(engine).shards(shards).with(&["--durability", "page-cache"]);
         filled(&launch).kill();
         segment(&launch, 30).set_len(kept * BATCH_BYTES).expect("it is ours");
         segment(&launch, 40).set_len(0).expect("it is ours");
@@ -108,10 +108,27 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
             let header = *RecordBatch::decode(bytes.into()).expect("a batch").header();
             assert_eq!((header.last_offset().map(|it| it.0), header.record_count), (Some(39), 0));
         }
+        let behind_another = |from| {
+            let mut request = fetch_request("other", 0, 0, 1 << 20);
+            request.topics.extend(fetch_request("topic", 0, from, 100).topics);
+            let answer = broker.connect().call(&request, FETCH).responses.remove(1);
+            answer.partitions[0].records.as_ref().map_or(0, |it| it.len())
+        };
+        broker.connect().create("other", 1, &[]);
+        broker.connect().accepted("other", 0, batch::of(&["first"]));
+        assert_eq!([lost - 1, lost].map(behind_another), [0, 61], "too large is not lost");
         assert!(fetched(40).is_none_or(|it| it.is_empty()));
         assert_eq!(broker.connect().accepted("topic", 0, batch::of(&["new"])), 40);
         assert_eq!(offsets(&broker, lost), [40]);
     }
+}
+
+#[test]
+fn times_are_found_behind_a_damaged_first_batch_without_a_time_index() {
+    let (_, launch) = filled(&Launch::new("auto")).stop();
+    flip(&launch, 10, 16);
+    fs::write(folder(&launch).join(format!("{:020}.timeindex", 10)), "").expect("it is ours");
+    assert_all_served_but(&launch.start(), &[10]);
 }
 
 /// Pitfall C2: damage behind a clean stop is never looked for.

@@ -226,7 +226,7 @@ impl Examination<'_, '_> {
             (None, None) => Vec::new(),
         };
         let is_wrong =
-            if last.is_empty() { self.is_timed(base, segment)? } else { are_zeros(&last) };
+            if last.is_empty() { self.may_have_times(base, segment)? } else { are_zeros(&last) };
         if is_wrong {
             return Ok(None);
         }
@@ -252,11 +252,12 @@ impl Examination<'_, '_> {
         }))
     }
 
-    fn is_timed(&mut self, base: Offset, segment: Seen) -> Result<bool, OpenError> {
+    fn may_have_times(&mut self, base: Offset, segment: Seen) -> Result<bool, OpenError> {
         let name = SegmentFile::new(base, FileKind::Log).to_string();
         let first =
             self.files.read_range(&name, 0, segment.log_bytes.0.min(u64_of(HEADER_BYTES)))?;
-        Ok(stored::header(&first).is_ok_and(|it| Timestamp::NONE < it.max_timestamp))
+        let is_untimed = stored::header(&first).is_ok_and(|it| it.max_timestamp <= Timestamp::NONE);
+        Ok(!first.is_empty() && !is_untimed)
     }
 
     /// Walks a segment and repairs it.

@@ -4,8 +4,17 @@
 use super::share::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::net::AnswerPart;
-use crate::units::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, byte_count};
+use crate::shard::Partition;
+use crate::units::{
+    ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, byte_count,
+};
 use crate::wire::fetch::Records;
+
+/// Whether sealed segments reach from `offset` to `end`, a high watermark, and have no batch there.
+pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool {
+    let is_sealed = offset < end && partition.cell.log().is_complete(Offset(end.0 - 1));
+    is_sealed && matches!(partition.locate(offset, ByteCount(0), true).await, Ok(None))
+}
 
 /// Answers with a batch without records at the last offset, as compaction leaves one there.
 pub fn bridge(reading: &mut Reading<AnswerPart>) {

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 
+use super::gap;
 use crate::broker::homes::Home;
 use crate::broker::metadata::errors;
 use crate::broker::node::Node;
@@ -138,13 +139,13 @@ impl Share {
             records: slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length)),
         };
         let is_old = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-        let is_final = is_old || diverging.is_some();
         let end = cursors.high_watermark;
-        let is_unlimited = at_least_one && !is_final && (!self.is_committed || stable == end);
-        let is_in_last_gap = slice.is_none()
-            && offset < end
-            && is_unlimited
-            && partition.cell.log().is_complete(Offset(end.0 - 1));
+        let may_pass = slice.is_none()
+            && diverging.is_none()
+            && (at_least_one || 0 < bytes_max.0)
+            && (!self.is_committed || stable == end);
+        let is_in_last_gap = may_pass && gap::is_lost(&partition, offset, end).await;
+        let is_final = is_old || is_in_last_gap || diverging.is_some();
         Ok(Reading { answer, records: slice, is_final, is_in_last_gap, meter: None })
     }
 

@@ -12,7 +12,6 @@ from collections import namedtuple
 EVENT = struct.Struct("<dQI")
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
-XFS_DIRECTORY_MAGICS = (b"XDB3", b"XDD3")
 
 Write = namedtuple("Write", "at data")
 # The writes between two flushes, and when the second completed.
@@ -49,14 +48,10 @@ def all_but_one(writes, rng):
 
 def pieces(writes, size):
     for at, data in writes:
-        skip = 0
-        while skip < len(data):
-            # ext4's superblock and a directory block of XFS have one checksum over several
-            # sectors. Torn, they need the file system's repair tool before a mount.
-            is_whole = at == 0 or data.startswith(XFS_DIRECTORY_MAGICS, skip)
-            step = PAGE_BYTES if is_whole else size
+        # ext4's superblock has one checksum over two sectors; torn, it needs fsck before a mount.
+        step = PAGE_BYTES if at == 0 else size
+        for skip in range(0, len(data), step):
             yield Write(at + skip, data[skip : skip + step])
-            skip += step
 
 
 KINDS = {

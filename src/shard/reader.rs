@@ -6,16 +6,17 @@
 
 mod entries;
 
+mod times;
+
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
 use crate::format::batch::{BatchHeader, RecordBatch};
-use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, Window};
 use crate::format::stored;
 use crate::log::producers::Ended;
-use crate::log::{Located, Slice, TimestampScan, TimestampSearch};
+use crate::log::{Located, Slice};
 use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
@@ -133,55 +134,6 @@ impl Partition {
         }
     }
 
-    /// The first record at or after `target` in offset order (`UnifiedLog.fetchOffsetByTimestamp`).
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`], [`ReadError::Corrupt`].
-    pub async fn offset_for_timestamp(
-        &self,
-        target: Timestamp,
-    ) -> Result<Option<FoundRecord>, ReadError> {
-        let mut from = Offset(0);
-        loop {
-            let search = self.cell.log_mut().timestamp_search_from(target, from)?;
-            let Some(range) = self.searched(search).await? else { continue };
-            let sealed = range.and_then(|it| self.cell.log().sealed_of(&it));
-            match (self.first_at(range, false).await?, sealed) {
-                // The segment's newest records are lost or deleted.
-                (None, Some(sealed)) => from = sealed.next_base,
-                (found, _) => return Ok(found),
-            }
-        }
-    }
-
-    /// The first record with the partition's largest timestamp.
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`], [`ReadError::Corrupt`].
-    pub async fn offset_of_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
-        loop {
-            let search = self.cell.log_mut().max_timestamp_search()?;
-            if let Some(range) = self.searched(search).await? {
-                return self.first_at(range, true).await;
-            }
-        }
-    }
-
-    /// The range that a search names, empty when there is none; `None` when what it needs has just
-    /// been loaded and it has to be asked again.
-    async fn searched(
-        &self,
-        search: TimestampSearch,
-    ) -> Result<Option<Option<TimestampScan>>, ReadError> {
-        match search {
-            TimestampSearch::Nothing => return Ok(Some(None)),
-            TimestampSearch::Scan(range) => return Ok(Some(Some(range))),
-            TimestampSearch::Load(plan) => self.load(plan).await?,
-            TimestampSearch::Loading => self.cell.loaded.notified().await,
-        }
-        Ok(None)
-    }
-
     /// The segment and the start of the batch that holds `offset`, or of the next one behind a gap;
     /// and what keeps the segment's file open meanwhile.
     async fn start(
@@ -286,41 +238,6 @@ impl Partition {
         Ok(end - start)
     }
 
-    /// Walks the batches of a range to its record.
-    async fn first_at(
-        &self,
-        range: Option<TimestampScan>,
-        only_equal: bool,
-    ) -> Result<Option<FoundRecord>, ReadError> {
-        let Some(range) = range else { return Ok(None) };
-        self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
-        let _pin = FilePin::new(self, range.segment, range.file);
-        let from = self.cell.log().position_past_flaws(range.segment, range.from);
-        let mut walk = self.walk((range.segment, range.file), from..range.to, Position(0)).await?;
-        loop {
-            walk.at = self.cell.log().position_past_flaws(range.segment, walk.at);
-            let Some((header, at)) = walk.next().await? else { break };
-            let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            if header.max_timestamp < range.timestamp || last < range.offset_min {
-                continue;
-            }
-            if only_equal && header.max_timestamp != range.timestamp {
-                continue;
-            }
-            let bytes = self.core.bytes_of(range.file, at, header.size).await?;
-            let limit = self.cell.log().config().decompressed_bytes_max;
-            if let Some(found) = first_record(&header, &bytes, &range, (limit, at))? {
-                return Ok(Some(found));
-            }
-            if only_equal {
-                // The first batch with the largest timestamp decides, even when none of its
-                // records has it (a client's header that lied), as in Kafka.
-                return Ok(None);
-            }
-        }
-        Ok(None)
-    }
-
     /// All batches from `offset` to the high watermark, one after the other: for replaying a log
     /// of one's own at start.
     ///
@@ -387,27 +304,6 @@ impl Core {
             _ => unreachable!("the plan was one read"),
         }
     }
-}
-
-/// The first record of a batch that a search by timestamp answers with.
-fn first_record(
-    header: &BatchHeader,
-    bytes: &[u8],
-    range: &TimestampScan,
-    (limit, at): (ByteCount, Position),
-) -> Result<Option<FoundRecord>, ReadError> {
-    let corrupt = ReadError::Corrupt { at };
-    let (header, payload) = stored::unpack(header, bytes, limit).map_err(|_| corrupt)?;
-    let base = header.base().ok_or(corrupt)?;
-    for record in RecordsIter::new(&header, &payload) {
-        let record = record.map_err(|_| corrupt)?;
-        let delta = u64::try_from(record.offset_delta).map_err(|_| corrupt)?;
-        let offset = Some(base + delta).filter(|it| *it <= Offset::MAX).ok_or(corrupt)?;
-        if range.timestamp <= record.timestamp && range.offset_min <= offset {
-            return Ok(Some((record.timestamp, offset, header.leader_epoch)));
-        }
-    }
-    Ok(None)
 }
 
 /// Batch headers of a file, one after the other, read in windows.

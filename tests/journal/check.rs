@@ -37,9 +37,7 @@ impl World {
             assert_eq!(cursors.high_watermark, cursors.log_end);
             assert!(is_page_cache || cursors.durable_end == cursors.log_end, "{cursors:?}");
             if asked == Asked::All {
-                // There the first batch may be lost, and later ones be left.
-                let is_later = is_page_cache && slot.known.log_start < cursors.log_start;
-                assert!(is_later || cursors.log_start == slot.known.log_start, "{cursors:?}");
+                assert_eq!(cursors.log_start, slot.known.log_start, "{cursors:?}");
                 view.assert_acked(&found);
             }
             let gaps = view.gaps;

@@ -10,7 +10,7 @@ use uringlog::log::{
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
 
-use crate::support::{START, Store, batch, config, idempotent, spec};
+use crate::support::{KILLED, START, Store, batch, config, idempotent, spec};
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
@@ -513,6 +513,29 @@ fn resuming_behind_a_segment_that_is_all_damaged_keeps_those_before_it() {
     assert_eq!(store.append(batch(1, 10, START)).base_offset, Offset(2));
     store.settle();
     assert_eq!(store.read_from(Offset(0)), [(0, 0), (2, 2)]);
+}
+
+/// Consumers have passed the gap, and would never see records that took its offsets.
+#[test]
+fn resuming_gives_no_offset_of_a_last_gap_again() {
+    let mut fixture = fixture(config(Durability::Device));
+    let store = &mut fixture.store;
+    store.append(batch(1, 10, START));
+    store.settle();
+    store.close();
+    let folder = fixture.directory.path().join("topic-0");
+    std::fs::write(folder.join(format!("{:020}.log", 5)), "").expect("it is ours");
+    let spec = spec(&folder, config(Durability::Device));
+    let (mut store, _) = Store::open(fixture.store.disk, spec, KILLED).expect("it opens");
+    store.settle();
+    fixture.faults.short_write(1, 40, ENOSPC);
+    assert_eq!(store.append(batch(1, 10, START)).base_offset, Offset(5));
+    let finished = store.step().expect("staged");
+    store.log.complete(finished, START);
+    store.log.resume(&mut store.disk, START).expect("there is room again");
+    assert_eq!(store.append(batch(1, 10, START)).base_offset, Offset(5));
+    store.settle();
+    assert_eq!(store.read_from(Offset(0)), [(0, 0), (5, 5)]);
 }
 
 #[test]

@@ -265,7 +265,8 @@ fn check_damage(tier: Durability, segment: usize, number: usize, byte: usize) {
     let (mut store, report) = case.open(KILLED);
     let lost = case.bases[segment] + u64_of(number);
     let expected: Vec<_> = offsets(0..COUNT).into_iter().filter(|it| it.0 != lost).collect();
-    let found = store.read_from(store.log.cursors().log_start);
+    assert_eq!(store.log.cursors().log_start, Offset(0), "no consumer is put out of range");
+    let found = store.read_from(Offset(0));
     assert_eq!(found, expected, "{segment} {number} {byte} {report:?}");
     let [damage] = report.damages.as_slice() else { panic!("{report:?}") };
     assert_eq!((damage.lost_from, damage.lost_to), (Offset(lost), Offset(lost + 1)));

@@ -131,6 +131,17 @@ fn times_are_found_behind_a_damaged_first_batch_without_a_time_index() {
     assert_all_served_but(&launch.start(), &[10]);
 }
 
+#[test]
+fn a_consumer_at_a_lost_first_batch_is_not_out_of_range() {
+    let (_, launch) = filled(&Launch::new("auto")).stop();
+    flip(&launch, 0, 16);
+    fs::remove_file(folder(&launch).join(format!("{:020}.index", 0))).expect("it is ours");
+    for _ in 0..2 {
+        assert_all_served_but(&launch.start(), &[0]);
+        assert_eq!(reported(&folder(&launch)), ["quarantined 0 1"]);
+    }
+}
+
 /// Pitfall C2: damage behind a clean stop is never looked for.
 #[test]
 fn what_the_scrubber_finds_is_reported_once_never_served_and_left_in_place() {

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use uringlog::units::Timestamp;
+use uringlog::{BatchBuilder, Codec, NewRecord, Timestamp};
 
 use crate::admin::delete_records;
 use crate::support::process::{Broker, Launch};
@@ -59,5 +59,45 @@ fn deleted_records_hide_no_later_one() {
         let broker = filled(engine, &[1_000, 2_050, 2_000, 3_000]);
         assert_eq!(delete_records(&mut broker.connect(), "t", 2), (0, 2));
         assert_eq!(offsets(&broker, [0, 2_000, 2_050, 3_001]), [2, 2, 3, -1]);
+    }
+}
+
+#[test]
+fn an_emptied_time_index_is_rebuilt_where_times_begin_within_the_segment() {
+    for value_bytes in [10, 3_000] {
+        let broker = Launch::new("auto").start();
+        let mut client = broker.connect();
+        client.create("t", 1, &[("retention.ms", "-1"), ("internal.segment.bytes", "20000")]);
+        for time in [-1, -1, -1, 1_000] {
+            client.accepted("t", 0, batch::at(Timestamp(time), &[vec![0; value_bytes]]));
+        }
+        client.accepted("t", 0, batch::at(Timestamp(2_000), &[[0; 19_900]]));
+        let (_, launch) = broker.stop();
+        fs::write(launch.place().join(format!("t-0/{:020}.timeindex", 0)), "").expect("ours");
+        assert_eq!(offsets(&launch.start(), [0, 1_000, 1_001]), [3, 3, 4]);
+    }
+}
+
+#[test]
+fn the_largest_time_is_that_of_a_record_that_is_left() {
+    // They fall by and large, with ties within batches and across segments.
+    let times: Vec<i64> = (0..60).map(|it| 1_000 - it / 7 * 2 + it * it % 11).collect();
+    for engine in ENGINES {
+        let broker = Launch::new(engine).set("log.initial.task.delay.ms=3600000").start();
+        let mut client = broker.connect();
+        client.create("t", 1, &[("retention.ms", "-1"), ("internal.segment.bytes", "20000")]);
+        for three in times.chunks(3) {
+            let mut builder = BatchBuilder::new(Codec::None);
+            for time in three {
+                builder.push(&NewRecord::value(Timestamp(*time), &[0; 1_500]));
+            }
+            client.accepted("t", 0, builder.build().as_bytes().to_vec());
+        }
+        for start in 0..=60 {
+            assert_eq!(delete_records(&mut client, "t", start), (0, start));
+            let left = (0..).zip(&times).filter(|(offset, _)| start <= *offset);
+            let newest = left.min_by_key(|(_, time)| -**time).map_or(-1, |it| it.0);
+            assert_eq!(offsets(&broker, [-3]), [newest], "from {start} on");
+        }
     }
 }

@@ -216,7 +216,9 @@ fn config() -> LogConfig {
 
 async fn replay(partition: &Partition) -> Result<Replay, MetadataError> {
     let mut replay = Replay::default();
-    let start = partition.cursors().log_start;
+    // Not the log start: a recovery keeps that where it has lost the first records.
+    let filled = partition.cell.log().segments().find(|it| 0 < it.size.0);
+    let start = filled.map_or(partition.cursors().log_end, |it| it.base);
     let mut from = start;
     if Offset(0) < start {
         from = replay.take_snapshot(partition.directory(), start)?;

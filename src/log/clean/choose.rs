@@ -57,7 +57,8 @@ pub fn cleanable(
     let first_dirty = if resets_checkpoint { log_start } else { known };
     let is_dirty = |segment: &&SegmentInfo| first_dirty < segment.next_base;
     let lag_ms = i64::try_from(config.compaction_lag_min_ms).unwrap_or(i64::MAX);
-    let young = sealed.iter().filter(is_dirty).find(|segment| {
+    // An empty segment has only its file's time, which a recovery sets.
+    let young = sealed.iter().filter(is_dirty).filter(|it| 0 < it.size.0).find(|segment| {
         0 < lag_ms && now.0.saturating_sub(lag_ms) < segment.retention_timestamp().0
     });
     let young = young.map_or(active.base, |segment| segment.base);
@@ -133,6 +134,17 @@ mod tests {
         let outside = of(Some(99), 40, |_| ());
         assert!(outside.resets_checkpoint);
         assert_eq!(outside.first_dirty, Offset(0));
+    }
+
+    #[test]
+    fn an_empty_segment_is_never_young() {
+        let (mut all, mut config) = (segments(), LogConfig::defaults(Durability::PageCache));
+        config.compaction_lag_min_ms = 1_000;
+        let (size, largest_timestamp) = (ByteCount(0), Timestamp::NONE);
+        all[0] = SegmentInfo { size, largest_timestamp, modified_ms: 9_999, ..all[0] };
+        let offsets = (None, Offset(0), Offset(40));
+        let found = cleanable(&all, &FIRSTS, offsets, (&config, Timestamp(10_000)));
+        assert_eq!((found.first_uncleanable, found.dirty), (Offset(30), ByteCount(200)));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::directory::Seen;
 use super::report::OpenError;
 use super::segments::Examination;
-use super::walk::Walked;
+use super::walk::{Walked, Window};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
@@ -41,6 +41,27 @@ impl Examination<'_, '_> {
                 u64::from(it.relative_offset) < span && u64::from(it.position) < segment.log_bytes.0
             })
             && time.is_none_or(|it| u64::from(it.relative_offset) < span))
+    }
+
+    /// Whether an empty time index may be wrong. Reading all of format 0 would make a start depend
+    /// on the data, so both ends decide: times begin with an upgrade, and then go on.
+    pub(super) fn may_have_times(
+        &mut self,
+        base: Offset,
+        segment: Seen,
+    ) -> Result<bool, OpenError> {
+        let name = |kind| SegmentFile::new(base, kind).to_string();
+        let indexed = segment.index_bytes.map_or(0, |it| it.0);
+        let length = indexed.min(u64_of(index::OFFSET_ENTRY_BYTES));
+        let entry = self.files.read_range(&name(FileKind::Index), indexed - length, length)?;
+        let last = index::offset_entries(&entry).last().map_or(0, |it| u64::from(it.position));
+        let mut window = Window::new(self.files.open(&name(FileKind::Log))?, segment.log_bytes);
+        let end = window.length;
+        let is_untimed = Position(last) <= end
+            && window.is_untimed(self.files, Position(0)..end.min(Position(1)))?
+            && window.is_untimed(self.files, Position(last)..end)?;
+        self.files.close(window.file)?;
+        Ok(!is_untimed)
     }
 
     /// Both index files as they are. Those of a segment that is not known to be complete are looked

@@ -363,6 +363,8 @@ impl Recovery<'_> {
         let quarantines = others.filter(|name| name.ends_with(QUARANTINE_SUFFIX)).collect();
         report.quarantines.clone_from(&quarantines);
         let walks_all = report.epochs_rebuilt;
+        let log_start = self.how.log_start.unwrap_or(Offset(0));
+        let first_base = directory.segments.keys().next();
         Examination {
             files,
             config: &self.spec.config,
@@ -372,7 +374,8 @@ impl Recovery<'_> {
             is_deferred,
             clean: self.how.clean,
             recovery_point: self.how.recovery_point.unwrap_or(Offset(0)),
-            log_start: self.how.log_start.unwrap_or(Offset(0)),
+            log_start,
+            first_offset: first_base.map_or(log_start, |it| log_start.max(*it)),
             limit: self.start.limit,
             quarantines,
             walks_all,

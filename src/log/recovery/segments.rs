@@ -14,7 +14,6 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::stored;
 use crate::log::config::LogConfig;
 use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
@@ -33,7 +32,10 @@ pub(super) struct Examination<'a, 'b> {
     pub is_deferred: bool,
     pub clean: bool,
     pub recovery_point: Offset,
+    /// As the checkpoint has it.
     pub log_start: Offset,
+    /// The same, but not before the first segment.
+    pub first_offset: Offset,
     /// Nothing at or behind it is kept.
     pub limit: Offset,
     /// Names of the files that former recoveries have set aside.
@@ -96,7 +98,8 @@ impl Examination<'_, '_> {
                     }
                 };
             end = if is_emptied { next_base } else { Some(next) };
-            match seen.keys().next().copied().filter(|next| *next < self.limit) {
+            // After a gap, only the name of the segment at the limit says where the log ends.
+            match seen.keys().next().copied().filter(|it| next.min(*it) < self.limit) {
                 Some(next_base) => {
                     found.index.push_time(base, found.largest);
                     self.write_indexes(base, segment, &found.index)?;
@@ -207,8 +210,7 @@ impl Examination<'_, '_> {
 
     /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
     /// active: retention would take it for a segment of 1970. Likewise when it ends in an offset of
-    /// the next segment: the two may overlap. And when it is empty although the first batch has a
-    /// time.
+    /// the next segment: the two may overlap. And when it is empty although its batches have times.
     fn trust(
         &mut self,
         (base, next_base): (Offset, Offset),
@@ -250,14 +252,6 @@ impl Examination<'_, '_> {
             time_index_bytes: u32_of(ByteCount(length)),
             ..sealed(base, next_base, segment, &found)
         }))
-    }
-
-    fn may_have_times(&mut self, base: Offset, segment: Seen) -> Result<bool, OpenError> {
-        let name = SegmentFile::new(base, FileKind::Log).to_string();
-        let first =
-            self.files.read_range(&name, 0, segment.log_bytes.0.min(u64_of(HEADER_BYTES)))?;
-        let is_untimed = stored::header(&first).is_ok_and(|it| it.max_timestamp <= Timestamp::NONE);
-        Ok(!first.is_empty() && !is_untimed)
     }
 
     /// Walks a segment and repairs it.
@@ -318,8 +312,8 @@ impl Examination<'_, '_> {
         self.files.close(file)?;
         match left {
             Left::Replaced => Ok(Left::Replaced),
-            Left::Nothing => Ok(Left::Nothing),
-            Left::Batches(()) => {
+            Left::Nothing if !self.holds_log_start(base, seen) => Ok(Left::Nothing),
+            Left::Nothing | Left::Batches(()) => {
                 let next = walked.next;
                 let kept = (!is_known && (self.clean || is_durable)).then_some(existing);
                 let found = self.reindex(base, segment, walked, kept);
@@ -355,7 +349,13 @@ impl Examination<'_, '_> {
         entry.map_or(Position(0), |entry| Position(u64::from(entry.position)))
     }
 
-    /// Removes a segment of which nothing is left. If the log starts there, those before it go
+    /// Such a segment stays even when it is empty. Without it the log would start later, and a
+    /// consumer at the old start would be out of range and skip to the end.
+    fn holds_log_start(&self, base: Offset, later: &BTreeMap<Offset, Seen>) -> bool {
+        base <= self.first_offset && later.keys().next().is_some_and(|it| self.first_offset < *it)
+    }
+
+    /// Removes a segment of which nothing is left. If the log starts after it, those before it go
     /// first: they would take its place, and they were deleted, so maybe never flushed.
     fn remove_lost(
         &mut self,

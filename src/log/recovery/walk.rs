@@ -4,6 +4,8 @@
 //! On the way both indexes are built anew by the rule of an append, and the existing ones are
 //! checked: each of their entries must name the start and the last offset of a batch.
 
+use std::ops::Range;
+
 use bytes::BytesMut;
 
 use super::files::Files;
@@ -126,11 +128,35 @@ impl Window {
         at: Position,
         ahead: u64,
     ) -> Result<Option<Offset>, OpenError> {
+        Ok(self.header_at(files, at, ahead)?.and_then(|it| it.base()))
+    }
+
+    /// Whether only batches without a time begin in a range.
+    pub fn is_untimed(
+        &mut self,
+        files: &mut Files<'_>,
+        mut range: Range<Position>,
+    ) -> Result<bool, OpenError> {
+        while !range.is_empty() {
+            match self.header_at(files, range.start, HEADER_WINDOW_BYTES)? {
+                Some(it) if it.max_timestamp <= Timestamp::NONE => range.start += it.size,
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    fn header_at(
+        &mut self,
+        files: &mut Files<'_>,
+        at: Position,
+        ahead: u64,
+    ) -> Result<Option<BatchHeader>, OpenError> {
         let end = self.length;
         let bytes = self.get(files, at, u64_of(HEADER_BYTES), ahead)?;
         let scan = scan::header_at(scan::Window { bytes, at }, at, end);
         let Scan::Batch { header, .. } = scan else { return Ok(None) };
-        Ok(header.base())
+        Ok(Some(header))
     }
 
     /// Whether the batch's bytes have the CRC that its header says.

@@ -9,10 +9,8 @@ use crate::format::index::{
     check_time_index,
 };
 use crate::inspect::log_file::read_whole;
+use crate::log::{Durability, LogConfig};
 use crate::units::u64_of;
-
-/// The default of `index.interval.bytes`, which are counted anew at each start.
-const INTERVAL_BYTES: u64 = 4096;
 
 /// A file that is no `.log`, read whole; `None` when there is none.
 ///
@@ -184,7 +182,9 @@ impl Indexes {
     fn emptied(&self, log_bytes: u64) -> Option<Finding> {
         let (offsets, times) = (self.offsets.as_ref()?, self.times.as_ref()?);
         let count = times.entries.len();
-        let is_due = u64_of(count) * INTERVAL_BYTES < log_bytes;
+        // These bytes are counted anew at each start.
+        let interval = LogConfig::defaults(Durability::Device).index_interval_bytes;
+        let is_due = u64_of(count) * interval.0 < log_bytes;
         (offsets.entries.is_empty() && 1 < count && is_due).then(|| {
             Finding::note(offsets.found.path(), format!(
                 "no entry, where the time index has {count}: reads scan the segment from its start"

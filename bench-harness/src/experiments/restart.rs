@@ -39,13 +39,16 @@
 //! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
 //! `longest_connect` and `longest_answer`; with `startup_repeats`, for each `repeat`. With
 //! `part=syncs` instead, for each `case` of [`syncs`]: `load_rate`, the latency `load`, and the
-//! machine's `written_share` of the load and `stolen_cores`.
+//! machine's `written_share` of the load and `stolen_cores`. With `part=segments`, for each `case`
+//! of [`segments`]: `all_ready`, `first_ack` and `stop` in seconds, `descriptors`, and
+//! `memory_per_segment`: resident bytes beyond those of a server with one.
 
 mod cases;
 mod cost;
 mod open;
 mod outage;
 mod scene;
+mod segments;
 mod startup;
 mod syncs;
 
@@ -123,9 +126,9 @@ const PARAMETERS: &[Parameter] = &[
     number("cost_batch_bytes", same(65_536), (100, 1 << 20), "bytes", "batches of both"),
     Parameter {
         name: "part",
-        kind: Kind::Choice { default: "all", of: &["all", "startup", "syncs"] },
+        kind: Kind::Choice { default: "all", of: &["all", "startup", "syncs", "segments"] },
         unit: "",
-        help: "only start-up as clients see it, or only what background syncs cost",
+        help: "only start-up as clients see it, what background syncs cost, or very many segments",
     },
     numbers(
         "startup_partitions",
@@ -145,6 +148,7 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "data in all of them together",
     ),
+    number("startup_segments", scaled(500, 100_000, 100_000), (1, 1_000_000), "", "sealed ones"),
     number("startup_repeats", same(1), (1, 100), "", "of each start, on one filling; of each load"),
     super::warm::REST,
     number("syncs_rate", same(0), (0, 1 << 40), "bytes/s", "of the load that counts; 0: flat out"),
@@ -164,8 +168,10 @@ const PARAMETERS: &[Parameter] = &[
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    if context.parameters.choice("part") != "all" {
-        return startup::run(context, recorder);
+    match context.parameters.choice("part") {
+        "all" => {}
+        "segments" => return segments::run(context, recorder),
+        _ => return startup::run(context, recorder),
     }
     let programme = asked(context)?;
     cases::run(context, &programme, recorder)?;

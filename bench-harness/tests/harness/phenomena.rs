@@ -466,6 +466,19 @@ fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
 }
 
 #[test]
+fn sealed_segments_hold_no_descriptors_after_a_start() {
+    let folder = folder();
+    let set = ["--set", "part=segments", "--durability", "device"];
+    let arguments = [["restart", "--quick", "--engines", "plain-file"], set].concat();
+    let (out, output) = run(folder.path(), &arguments);
+    assert!(output.status.success(), "{}", said(&output));
+    let results = json(&out.join("results.json"));
+    let descriptors = values(&results, "descriptors", &[]);
+    let few = descriptors.iter().filter_map(Value::as_f64).filter(|it| *it < 100.0);
+    assert_eq!(few.count(), 3, "{descriptors:?}");
+}
+
+#[test]
 fn a_restart_scans_what_the_checkpoint_does_not_know() {
     let folder = folder();
     let arguments = ["restart", "--quick", "--engines", "plain-file", "--set", "cost=false"];

@@ -193,7 +193,7 @@ async fn start_at(due: Option<Instant>) -> Instant {
     Instant::now()
 }
 
-fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
+pub(super) fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
     block_on(async {
         let (sink, mut sum) = (Sink::attach(server, (TOPIC, partitions)).await?, 0);
         for partition in 0..partitions {
@@ -203,7 +203,7 @@ fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
     })
 }
 
-fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
+pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
     if context.parameters.flag("drop_caches") {
         let switch = Path::new("/proc/sys/vm/drop_caches");
         rustix::fs::sync();
@@ -213,7 +213,7 @@ fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
 }
 
 /// A producer and a bystander knock from before the process is there.
-fn timed_start(
+pub(super) fn timed_start(
     context: &Context,
     (address, partition): (&str, u32),
 ) -> Result<(Server, [Duration; TIMES.len()]), Failure> {

@@ -1,0 +1,105 @@
+//! Clean starts and stops with very many sealed segments in one partition (pitfalls C10 and E4).
+//!
+//! The segments are copies of one that the server wrote: rolling so often would take 100 GB.
+
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use uringlog::Offset;
+use uringlog::format::names::{FileKind, SegmentFile};
+
+use super::scene::TOPIC;
+use super::startup::{discard, drop_cache, fresh, stored, timed_start};
+use crate::engines::server::Server;
+use crate::engines::usage::Usage;
+use crate::experiments::measure::f64_of;
+use crate::experiments::{DoingTo, Failure};
+use crate::record::{Recorder, Table, unit};
+use crate::run::Context;
+
+/// Name, whether the cache is dropped, and whether the producer snapshots are removed.
+const STARTS: [(&str, bool, bool); 3] =
+    [("warm", false, false), ("cold", true, false), ("no-snapshots", false, true)];
+
+const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segment", "descriptors"];
+
+/// Each start, `startup_repeats` times.
+///
+/// # Errors
+/// Those of the server.
+pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    let sealed = context.parameters.number("startup_segments");
+    let server = fresh(context, 1, &[])?;
+    let (address, folder) = (server.address.clone(), server.data.join(format!("{TOPIC}-0")));
+    let start = || timed_start(context, (&address, 0));
+    server.stop()?;
+    let (server, _) = start()?;
+    let bare = usage(&server)?;
+    server.stop()?;
+    multiply(&folder, sealed)?;
+    let title = format!("a clean start with {sealed} sealed segments: seconds, bytes, count");
+    let mut table = Table::new(&title, &[&["case"][..], &FIGURES].concat());
+    let repeats = context.parameters.number("startup_repeats");
+    let starts = STARTS.into_iter().flat_map(|start| (0..repeats).map(move |it| (it, start)));
+    for (end, (repeat, (case, is_cold, lacks_snapshots))) in (sealed + 2..).zip(starts) {
+        if is_cold {
+            drop_cache(context, &folder)?;
+        }
+        if lacks_snapshots {
+            remove_snapshots(&folder)?;
+        }
+        recorder.vary("case", case);
+        recorder.vary("repeat", repeat);
+        let (server, [first_ack, ready, ..]) = start()?;
+        recorder.expect("log_end", (stored(&server, 1)?, end), "each start appends one record");
+        let (used, began) = (usage(&server)?, Instant::now());
+        server.stop()?;
+        let memory = used.memory_bytes.saturating_sub(bare.memory_bytes) / sealed;
+        let times = [ready, first_ack, began.elapsed()].map(|it| (it.as_secs_f64(), unit::SECONDS));
+        let held = [(memory, unit::BYTES), (used.descriptors, unit::COUNT)];
+        let figures = times.into_iter().chain(held.map(|(it, unit)| (f64_of(it), unit.told())));
+        let mut row = vec![case.to_owned()];
+        for (name, (value, unit)) in FIGURES.into_iter().zip(figures) {
+            recorder.figure(name, value, unit);
+            row.push(format!("{value:.3}").trim_end_matches(".000").to_owned());
+        }
+        table.row(row);
+    }
+    recorder.forget("case");
+    recorder.forget("repeat");
+    recorder.table(table);
+    discard(context, start()?.0)
+}
+
+fn usage(server: &Server) -> Result<Usage, Failure> {
+    Usage::of(server.pid()).ok_or_else(|| Failure::Wrong("the server has ended".to_owned()))
+}
+
+/// Copies a segment of one record to each further offset. No checksum covers a batch's offset.
+fn multiply(folder: &Path, copies: u64) -> Result<(), Failure> {
+    let path = |base, kind| folder.join(SegmentFile::new(Offset(base), kind).to_string());
+    let mut files = Vec::new();
+    for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot] {
+        let original = path(u64::from(kind == FileKind::Snapshot), kind);
+        files.push((kind, fs::read(&original).doing_to("read", &original)?));
+    }
+    for base in 1..=copies {
+        files[0].1[..size_of::<u64>()].copy_from_slice(&base.to_be_bytes());
+        for (kind, bytes) in &files {
+            let copy = path(base, *kind);
+            fs::write(&copy, bytes).doing_to("write", &copy)?;
+        }
+    }
+    rustix::fs::syncfs(fs::File::open(folder).doing_to("open", folder)?).doing_to("sync", folder)
+}
+
+fn remove_snapshots(folder: &Path) -> Result<(), Failure> {
+    for entry in fs::read_dir(folder).doing_to("list", folder)? {
+        let path = entry.doing_to("list", folder)?.path();
+        if path.extension().is_some_and(|it| it == "snapshot") {
+            fs::remove_file(&path).doing_to("remove", &path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,45 +1,15 @@
 """What clients asked for and what they were promised, each with its time."""
 
 import math
-import time
 from collections import namedtuple
 from dataclasses import dataclass, field
+
+from ledger import Ledger
+from rising import Rising, settled
 
 GROUP, GROUP_TOPIC = "readers", "small"
 
 Batch = namedtuple("Batch", "base end data")
-
-
-@dataclass
-class Rising:
-    """A number that only grows, such as a log's end. After a power cut it must be at least what
-    was promised by then, and at most what was asked for."""
-
-    initial: int = 0
-    asks: list = field(default_factory=list)
-    promises: list = field(default_factory=list)
-    answered: int = 0
-
-    def ask(self, value):
-        self.asks.append((time.monotonic(), value))
-
-    def answer(self, value, is_promise=True):
-        self.answered = value
-        if is_promise:
-            self.promise(value)
-
-    def promise(self, value):
-        self.promises.append((time.monotonic(), value))
-
-    def asked(self, moment=math.inf):
-        return max([self.initial, *(value for at, value in self.asks if at < moment)])
-
-    def promised(self, moment=math.inf):
-        return max([self.initial, *(value for at, value in self.promises if at < moment)])
-
-
-def settled(value):
-    return Rising(value, answered=value)
 
 
 @dataclass
@@ -76,12 +46,15 @@ class History:
     topics: list = field(default_factory=list)
     committed: Rising = field(default_factory=lambda: settled(-1))
     producer: Rising = field(default_factory=lambda: settled(-1))
+    ledger: Ledger = field(default_factory=Ledger)
 
     def current(self, moment=math.inf):
         return {it.name: it for it in self.topics if it.stage.asked(moment) != ABSENT}
 
     def promise_everything(self):
         self.committed.promise(self.committed.answered)
+        for end in self.ledger.ends.values():
+            end.promise(end.answered)
         for topic in self.topics:
             for partition in topic.partitions:
                 partition.end.promise(partition.end.answered)

@@ -12,7 +12,7 @@ import lib
 # The least that mkfs.xfs takes. Only blocks in use cost memory and time.
 IMAGE_BYTES = 300 << 20
 MKFS = {
-    "ext4": "mkfs.ext4 -q -b 4096 -N 2048 -J size=4 -E lazy_itable_init=0,lazy_journal_init=0",
+    "ext4": "mkfs.ext4 -q -b 4096 -N {inodes} -J size=4 -E lazy_itable_init=0,lazy_journal_init=0",
     "xfs": "mkfs.xfs -q",
 }
 # Copies of one XFS are mounted side by side.
@@ -32,10 +32,10 @@ def run(*command):
         raise ToolFailed(f"{' '.join(map(str, command))}: {done.stdout}{done.stderr}".strip())
 
 
-def make(image, file_system):
+def make(image, file_system, is_crowded=False):
     with open(image, "wb") as out:
         out.truncate(IMAGE_BYTES)
-    run(*MKFS[file_system].split(), image)
+    run(*MKFS[file_system].format(inodes=16_384 if is_crowded else 2048).split(), image)
     run("fallocate", "--dig-holes", image)
 
 
@@ -59,6 +59,15 @@ def mounted(image, file_system, folder):
         yield folder
     finally:
         unmount(folder)
+
+
+@contextmanager
+def frozen(folder):
+    run("fsfreeze", "--freeze", folder)
+    try:
+        yield
+    finally:
+        run("fsfreeze", "--unfreeze", folder)
 
 
 def unmount(folder):

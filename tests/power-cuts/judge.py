@@ -7,9 +7,11 @@ from collections import defaultdict, namedtuple
 
 import images
 import protocol
+import txn_judge
 from history import CREATED, GROUP, GROUP_TOPIC
+from ledger import LEDGER
 from process import STILL, Server
-from protocol import expect
+from protocol import Lost, expect
 
 Case = namedtuple("Case", "setup history moment")
 # `topics` has the logs of each name.
@@ -27,11 +29,22 @@ SIGNS = {
 }
 
 
-class Lost(protocol.Wrong):
-    """Less is there than was promised."""
+def judge_records(client, case, claims):
+    served = read(client)
+    seen = compare(served, case, claims())
+    go_on(client, served, case)
+    return seen
 
 
-def judge(image, case, work):
+def judge_transactions(client, case, claims):
+    return txn_judge.judge(client, case, claims)[1]
+
+
+# In this order: fencing takes producer ids, which would hide one that is given out twice.
+PARTS = (judge_records, judge_transactions)
+
+
+def judge(image, case, work, parts=PARTS):
     """Raises `Wrong`, or names what the image has exercised."""
     log = work / "server.log"
     log.unlink(missing_ok=True)
@@ -41,24 +54,25 @@ def judge(image, case, work):
         points = recovery_points(data)
         with Server(case.setup, data, log, STILL) as server:
             with server.client() as client:
-                served = read(client)
-                seen.update(compare(served, case, Claims(points, reported_gaps(data, log))))
-                go_on(client, served, case)
+                names = client.topics()
+                for part in parts:
+                    # A gap is reported when its partition opens, which may be at the first read.
+                    seen |= part(client, case, lambda: Claims(points, reported_gaps(data, log)))
             server.stop()
         expect(not any(data.glob("*.damaged-*")), "a journal is reported as damaged")
         if any(data.glob("*/*.quarantine*")):
             seen.add("bytes put in quarantine")
-        verify(case.setup.binary, data, served)
+        verify(case.setup.binary, data, names)
     expect("had reached" not in log.read_text(), "a log ends before its durable point")
     if re.search(r"journal: \d+ records, [1-9]\d* bytes written", log.read_text()):
         seen.add("records that only the journal had")
     return seen
 
 
-def verify(binary, data, served):
+def verify(binary, data, names):
     # Nobody recovers the folders of deleted topics.
     for folder in list(data.glob("[a-z]*-*")):
-        if folder.is_dir() and folder.name.rsplit("-", 1)[0] not in served.topics:
+        if folder.is_dir() and folder.name.rsplit("-", 1)[0] not in names:
             folder.rename(data.parent / folder.name)
     command = [binary, "verify", "--threads", "1", data]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -84,7 +98,7 @@ def reported_gaps(data, log):
 
 
 def read(client):
-    counts = client.topics().items()
+    counts = [it for it in client.topics().items() if it[0] != LEDGER]
     topics = {name: [client.log((name, it)) for it in range(count)] for name, count in counts}
     return Served(topics, client.committed(GROUP, GROUP_TOPIC))
 

@@ -19,7 +19,7 @@ import judge
 from process import Setup
 from trial import CONTROLS, FAILURES, Plan, Trial
 
-IMAGES_PER_SEED = 200
+IMAGES_PER_SEED, CROWDED_IMAGES_PER_SEED = 200, 25
 # A kill, an orderly stop, a kill. The first run is long enough for a journal to wrap.
 BATCHES = (350, 120, 60)
 SAMPLE_IMAGES, SAMPLE_BATCHES = 12, (100, 30)
@@ -30,6 +30,7 @@ def arguments():
     add = parser.add_argument
     add("--binary", type=Path, required=True, help="the server (default: the release build)")
     add("--images", type=int, default=2000, help="for each file system (default: %(default)s)")
+    add("--crowded", type=int, help="further images of crowded shards (default: IMAGES / 20)")
     add("--seed", type=int, default=random.randrange(10**6), help="the first (default: random)")
     add("--file-system", choices=images.MKFS, help="only this one")
     add("--jobs", type=int, default=4, help="seeds at a time (default: %(default)s)")
@@ -41,8 +42,12 @@ def arguments():
     options.binary = options.binary.resolve()
     if not options.binary.is_file():
         parser.error(f"{options.binary} is missing; run cargo build --release")
-    if min(options.images, options.jobs) < 1:
-        parser.error("--images and --jobs must be at least 1")
+    if options.crowded is None:
+        options.crowded = 0 if options.sample else options.images // 20
+    if min(options.images, options.crowded) < 0 or options.images + options.crowded < 1:
+        parser.error("--images and --crowded must not be negative, nor both 0")
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
     return options
 
 
@@ -53,11 +58,13 @@ def setup_of(binary, file_system, seed):
     return Setup(binary, file_system, tier, engine, 1 + seed // 4 % 2, seed % 5 != 4)
 
 
+def shares_of(total, share_max):
+    count = math.ceil(total / share_max)
+    return [(total + it) // count for it in range(count)]
+
+
 def plans(options, file_systems):
-    shares = [SAMPLE_IMAGES] * 2
-    if not options.sample:
-        count = math.ceil(options.images / IMAGES_PER_SEED)
-        shares = [(options.images + it) // count for it in range(count)]
+    shares = [SAMPLE_IMAGES] * 2 if options.sample else shares_of(options.images, IMAGES_PER_SEED)
     batches = SAMPLE_BATCHES if options.sample else BATCHES
     seed = options.seed
     for file_system in file_systems:
@@ -68,6 +75,11 @@ def plans(options, file_systems):
     for (control, tier), file_system in zip(CONTROLS.items(), file_systems * 2):
         setup = Setup(options.binary, file_system, tier, "plain-file", 1, True)
         yield Plan(setup, seed, 0, SAMPLE_BATCHES[:1], control, options.keep)
+    for file_system in file_systems:
+        for share in shares_of(options.crowded, CROWDED_IMAGES_PER_SEED):
+            setup = setup_of(options.binary, file_system, seed)
+            yield Plan(setup, seed, share, BATCHES, None, options.keep, is_crowded=True)
+            seed += 1
 
 
 @contextmanager
@@ -120,9 +132,10 @@ def report(trial):
     setup = trial.plan.setup
     outcome = f"{trial.counts['images']} images"
     if trial.plan.control:
-        outcome = f"control {trial.plan.control}, noticed: {trial.noticed}"
+        outcome = f"control {trial.plan.control}, noticed: {'; '.join(trial.noticed)}"
     journal = "" if setup.has_journal else ", no journal"
     cell = f"{setup.file_system}, {setup.tier}, {setup.engine}, shards {setup.shards}{journal}"
+    cell += ", crowded" if trial.plan.is_crowded else ""
     print(f"seed {trial.plan.seed} ({cell}): {outcome}", flush=True)
     for failure in trial.failures:
         print(f"  FAILED {failure}", flush=True)
@@ -132,10 +145,11 @@ def summarize(trials, seconds):
     counts = defaultdict(Counter)
     for trial in trials:
         if not trial.plan.control:
-            counts[trial.plan.setup.file_system] += trial.counts
-    print("".join(f"{name:>9}" for name in counts))
+            suffix = " crowded" if trial.plan.is_crowded else ""
+            counts[trial.plan.setup.file_system + suffix] += trial.counts
+    print("".join(f"{name:>13}" for name in counts))
     for what in sorted(set().union(*counts.values())):
-        print("".join(f"{it[what]:9}" for it in counts.values()), "", what)
+        print("".join(f"{it[what]:13}" for it in counts.values()), "", what)
     failed = sum(bool(it.failures) for it in trials)
     print(f"{seconds:.0f} s, {sum(os.times()[:4]):.0f} s of CPU")
     print(f"{len(trials) - failed} passed, {failed} failed")

@@ -21,6 +21,7 @@ SETTINGS = {
     "log.segment.bytes": 1 << 20,
     "offsets.topic.num.partitions": 1,
     "producer.id.expiration.ms": 2**31 - 1,
+    "transaction.state.log.num.partitions": 2,
     "uringlog.ring.entries": 256,
     "uringlog.ring.files.max": 1024,
 }

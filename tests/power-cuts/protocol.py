@@ -10,22 +10,32 @@ from raw import array, i8, i16, i32, i64, text, zigzag
 
 FETCH, LIST_OFFSETS, DELETE_TOPICS = 1, 2, 20
 EARLIEST, LATEST = -2, -1
+READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 UNKNOWN_TOPIC, TOPIC_EXISTS = 3, 36
 # No leader, not the leader, timed out, and the three of a coordinator that is not there yet.
 RETRIABLE = {5, 6, 7, 14, 15, 16}
 PATIENCE_S = 60
 FETCH_BYTES = 16 << 20
-# Base offset, length, checksum, last offset delta, base timestamp, number of records.
-HEADER = struct.Struct(">qi5xI2xiq22xi")
+# Base offset, length, checksum, attributes, last offset delta, base timestamp, producer id, epoch,
+# number of records.
+HEADER = struct.Struct(">qi5xIhiq8xqh4xi")
+TRANSACTIONAL, CONTROL = 1 << 4, 1 << 5
 LENGTH_END, CRC_END = 12, 21
 
 Record = namedtuple("Record", "timestamp key value")
 # `records` are by offset.
 Log = namedtuple("Log", "start end records")
+Decoded = namedtuple("Decoded", "base end records producer epoch is_marker")
+# `aborted` has pairs of producer id and first offset.
+Fetched = namedtuple("Fetched", "stable aborted batches")
 
 
 class Wrong(Exception):
     """The server broke a promise."""
+
+
+class Lost(Wrong):
+    """Less is there than was promised."""
 
 
 def expect(condition, message):
@@ -33,14 +43,14 @@ def expect(condition, message):
         raise Wrong(message)
 
 
-def retried(what, ask, allowed=()):
+def retried(what, ask, allowed=(), retriable=RETRIABLE):
     """`ask` gives an error code and a value; this gives the value."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         code, value = ask()
         if code == 0 or code in allowed:
             return value
-        expect(code in RETRIABLE and time.monotonic() < deadline, f"{what}: error {code}")
+        expect(code in retriable and time.monotonic() < deadline, f"{what}: error {code}")
         time.sleep(0.005)
 
 
@@ -48,10 +58,12 @@ def sized(data):
     return zigzag(-1) if data is None else zigzag(len(data)) + data
 
 
-def encode(records, producer, sequence):
+def encode(records, producer, sequence, epoch=None):
+    """With an epoch the batch is part of a transaction."""
     first = records[0].timestamp
-    rest = i16(0) + i32(len(records) - 1) + i64(first) + i64(records[-1].timestamp)
-    rest += i64(producer) + i16(0) + i32(sequence) + i32(len(records))
+    rest = i16(0 if epoch is None else TRANSACTIONAL)
+    rest += i32(len(records) - 1) + i64(first) + i64(records[-1].timestamp)
+    rest += i64(producer) + i16(epoch or 0) + i32(sequence) + i32(len(records))
     for delta, (timestamp, key, value) in enumerate(records):
         head = b"\0" + zigzag(timestamp - first) + zigzag(delta)
         rest += sized(head + sized(key) + sized(value) + zigzag(0))
@@ -64,10 +76,9 @@ def signed(answer):
 
 
 def decode(data):
-    """Of each batch its base offset, the offset behind it, and its records by offset."""
     answer = raw.Answer(data)
     while answer.at < len(data):
-        base, size, crc, last, first, count = HEADER.unpack_from(data, answer.at)
+        base, size, crc, flags, last, first, *producer, count = HEADER.unpack_from(data, answer.at)
         covered = data[answer.at + CRC_END : answer.at + LENGTH_END + size]
         expect(crc32c(covered) == crc, f"the batch at offset {base} has a wrong checksum")
         answer.at += HEADER.size
@@ -77,7 +88,7 @@ def decode(data):
             key, value = answer.bytes(signed(answer)), answer.bytes(signed(answer))
             records[base + delta] = Record(first + age, key, value)
             signed(answer)
-        yield base, base + last + 1, records
+        yield Decoded(base, base + last + 1, records, *producer, bool(flags & CONTROL))
 
 
 def only(place, fields):
@@ -158,25 +169,32 @@ class Client(raw.Connection):
 
         return retried(f"ListOffsets {place}", ask)
 
-    def fetch(self, place, offset):
+    def fetch(self, place, offset, isolation=READ_UNCOMMITTED):
         def ask():
-            head = i32(-1) + i32(0) + i32(0) + i32(FETCH_BYTES) + i8(0)
+            head = i32(-1) + i32(0) + i32(0) + i32(FETCH_BYTES) + i8(isolation)
             answer = self.ask(FETCH, 4, head + only(place, i64(offset) + i32(FETCH_BYTES)))
             answer.i32()
-            code = of_only(answer).i16()
-            answer.i64(), answer.i64(), answer.bytes(16 * answer.i32())
-            return code, answer.blob()
+            code, _, stable = of_only(answer).i16(), answer.i64(), answer.i64()
+            aborted = [(answer.i64(), answer.i64()) for _ in range(answer.i32())]
+            return code, Fetched(stable, aborted, list(decode(answer.blob() or b"")))
 
         return retried(f"Fetch {place} at {offset}", ask)
 
+    def fetches(self, place, offsets, isolation=READ_UNCOMMITTED):
+        """The answers that take a consumer through a range of offsets."""
+        offset, end = offsets.start, offsets.stop
+        while offset < end:
+            fetched = self.fetch(place, offset, isolation)
+            expect(fetched.batches, f"{place}: a consumer is held up at {offset}, before {end}")
+            for batch in fetched.batches:
+                is_next = offset < batch.end and offset <= max(batch.base, offsets.start)
+                expect(is_next, f"{place}: a batch from {batch.base} follows offset {offset - 1}")
+                offset = batch.end
+            yield fetched
+
     def log(self, place):
         log = Log(self.offset(place, EARLIEST), self.offset(place, LATEST), {})
-        offset = log.start
-        while offset < log.end and (data := self.fetch(place, offset)):
-            for base, behind, records in decode(data):
-                is_next = offset < behind and offset <= max(base, log.start)
-                expect(is_next, f"{place}: a batch from {base} follows offset {offset - 1}")
-                log.records.update(it for it in records.items() if log.start <= it[0])
-                offset = behind
-        expect(log.end <= offset, f"{place}: a consumer is held up at {offset}, before {log.end}")
+        for fetched in self.fetches(place, range(log.start, log.end)):
+            for batch in fetched.batches:
+                log.records.update(it for it in batch.records.items() if log.start <= it[0])
         return log

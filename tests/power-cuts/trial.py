@@ -1,5 +1,6 @@
 """One seed: records a workload and judges cuts of it, then does both again from one of the cuts."""
 
+import copy
 import pickle
 import random
 import shutil
@@ -9,12 +10,14 @@ import time
 from collections import Counter, namedtuple
 from pathlib import Path
 
+import crowd
 import cuts
 import images
 import judge
+import txn_judge
 from history import History
 from process import BUSY, STILL, Server
-from protocol import Wrong
+from protocol import Lost, Wrong, expect
 from workload import Workload
 
 FAILURES = (Wrong, images.ToolFailed, ConnectionError, TimeoutError, subprocess.TimeoutExpired)
@@ -24,7 +27,7 @@ IGNORED_FLUSHES = 40
 FAILURES_MAX = 3
 
 # `batches` has the length of each server's run within a recording.
-Plan = namedtuple("Plan", "setup seed images batches control keep")
+Plan = namedtuple("Plan", "setup seed images batches control keep is_crowded", defaults=[False])
 # The history holds from `since`. Until then the server recovers from the cut of the case `before`.
 Recording = namedtuple("Recording", "intervals history since before")
 
@@ -38,14 +41,16 @@ class Trial:
         self.origin = work / "origin"
         self.counts = Counter()
         self.failures = []
-        self.noticed = None
+        self.noticed = []
 
     def run(self):
-        images.make(self.origin, self.plan.setup.file_system)
+        images.make(self.origin, self.plan.setup.file_system, self.plan.is_crowded)
         try:
-            first = self.record(judge.Case(self.plan.setup, History(), 0))
+            history = History([self.make_crowd()] if self.plan.is_crowded else [])
+            first = self.record(judge.Case(self.plan.setup, history, 0))
             if self.plan.control:
-                self.expect_loss(first)
+                for part in judge.PARTS:
+                    self.expect_loss(first, part)
                 return
             self.judge_cuts(first, self.plan.images // 2)
             if not self.failures:
@@ -54,6 +59,19 @@ class Trial:
         except FAILURES as error:
             self.fail(f"while recording: {error}")
 
+    def make_crowd(self):
+        """Before the recording, or most cuts would fall into the making of these partitions."""
+        setup = self.plan.setup
+        with images.mounted(self.origin, setup.file_system, self.work / "mount") as top:
+            with self.start(top / "data", STILL) as server, server.client() as client:
+                topic = crowd.create(client, setup.shards)
+                server.stop()
+            # The unmount is lazy and may write later, so the origin is a copy made at rest.
+            with images.frozen(top):
+                images.copy(self.origin, self.work / "crowded")
+        (self.work / "crowded").replace(self.origin)
+        return topic
+
     def record(self, before):
         setup, work = self.plan.setup, self.work
         images.copy(self.origin, work / "live")
@@ -61,7 +79,10 @@ class Trial:
             images.recorded(work / "live", work / "trace", work / "fuse") as disk,
             images.mounted(disk, setup.file_system, work / "mount") as top,
         ):
-            history = self.recover(before, top / "data") if before.moment else History()
+            if before.moment:
+                history = self.recover(before, top / "data")
+            else:
+                history = copy.deepcopy(before.history)
             since = time.monotonic()
             self.serve(history, top / "data")
         intervals = cuts.intervals((work / "trace").read_bytes())
@@ -73,11 +94,16 @@ class Trial:
         return Server(self.plan.setup, data, self.work / "recording.log", settings)
 
     def recover(self, case, data):
+        def claims():
+            return judge.Claims({}, judge.reported_gaps(data, self.work / "recording.log"))
+
         with self.start(data, STILL) as server, server.client() as client:
             served = judge.read(client)
-        gaps = judge.reported_gaps(data, self.work / "recording.log")
-        judge.compare(served, case, judge.Claims({}, gaps))
-        return case.history.reduced_to(served, case.moment)
+            views, _ = txn_judge.judge(client, case, claims)
+        judge.compare(served, case, claims())
+        history = case.history.reduced_to(served, case.moment)
+        history.ledger = case.history.ledger.reduced_to(views, case.setup.tier == "device")
+        return history
 
     def serve(self, history, data):
         acks_are_promises = self.plan.setup.tier == "device" or bool(self.plan.control)
@@ -89,6 +115,9 @@ class Trial:
                 else:
                     workload.run(server, batches, server.stop)
                     history.promise_everything()
+        if self.plan.is_crowded:
+            self.counts["appends seen with index entries held back"] += workload.held_entries
+            expect(workload.held_entries, "the crowded shard has held no index entry back")
 
     def case(self, recording, cut):
         moment = recording.intervals[cut.interval].end
@@ -122,19 +151,20 @@ class Trial:
                 if len(self.failures) == FAILURES_MAX:
                     return
 
-    def expect_loss(self, recording):
+    def expect_loss(self, recording, part):
         """A control ends at its first loss. A disk that ignores flushes keeps the order of writes
         here, or the file system would break before the judge has its say."""
         lag = IGNORED_FLUSHES if self.plan.control == "ignored-flushes" else 0
         image = self.work / "image"
         for number in reversed(range(lag, len(recording.intervals))):
             images.copy(self.origin, image, cuts.flatten(recording.intervals[: number - lag]))
+            case = self.case(recording, cuts.Cut(number, "none", []))
             try:
-                judge.judge(image, self.case(recording, cuts.Cut(number, "none", [])), self.work)
-            except judge.Lost as loss:
-                self.noticed = str(loss)
+                judge.judge(image, case, self.work, [part])
+            except Lost as loss:
+                self.noticed.append(str(loss))
                 return
-        self.fail("no image has lost anything")
+        self.fail(f"no image has lost anything, says {part.__name__}")
 
     def fail(self, message):
         self.plan.keep.mkdir(parents=True, exist_ok=True)

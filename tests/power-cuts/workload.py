@@ -10,7 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
+import crowd
+import ledger
 import protocol
+import txn_protocol
+import txn_workload
 from history import CREATED, DELETED, GROUP, GROUP_TOPIC, Batch, Partition, Topic
 from protocol import expect
 
@@ -28,6 +32,7 @@ TOPICS = {
     "compacted": (1, [40, 700], {"segment.ms": 15, **COMPACT}),
     "recreated": (2, [40, 9_000], {}),
 }
+SIZES = {name: it[1] for name, it in TOPICS.items()} | {crowd.CROWD: [crowd.VALUE_BYTES]}
 KEYS = 12
 SYNC_FILE_RANGE_WRITE = 2
 sync_file_range = ctypes.CDLL(None).sync_file_range
@@ -40,6 +45,11 @@ class Workload:
         self.data = data
         self.acks_are_promises = acks_are_promises
         self.rng = rng
+        self.transactors = [
+            txn_workload.Transactor(history, it, acks_are_promises) for it in txn_protocol.VERSIONS
+        ]
+        self.crowd = history.current().get(crowd.CROWD)
+        self.held_entries = 0
 
     def run(self, server, batches, end):
         """Calls `end`, which kills or stops the server, amid requests after so many batches."""
@@ -51,6 +61,9 @@ class Workload:
         actors += [(0.01, partial(self.watch, partitions)), (0.03, self.commit)]
         actors += [(0.03, self.recreate), (0.03, self.write_back)]
         actors += [(0.4, partial(self.trim, "trimmed"))]
+        actors += [(0.008, it.step) for it in self.transactors] + [(0.02, self.watch_ledger)]
+        if self.crowd:
+            actors += [(0.015, self.produce_in_crowd)]
         with ThreadPoolExecutor(len(actors)) as pool:
             try:
                 running = [pool.submit(self.act, server, *it, self.rng.random()) for it in actors]
@@ -68,6 +81,11 @@ class Workload:
         for name in lasting:
             if name not in self.history.current():
                 self.create(client, self.new_topic(name))
+        txn_workload.create(client, self.history.ledger)
+        for transactor in self.transactors:
+            transactor.prepare(client, self.rng)
+        if self.crowd:
+            crowd.open_all(client, self.crowd)
         return [it for name in lasting for it in self.history.current()[name].partitions]
 
     def act(self, server, pause_s, step, seed):
@@ -121,9 +139,14 @@ class Workload:
         if next(self.batches_left) <= 0:
             self.is_ending.set()
 
+    def produce_in_crowd(self, client, rng):
+        partition = self.crowd.partitions[0]
+        self.produce(partition, client, rng)
+        self.held_entries += crowd.is_entry_held(self.data, partition)
+
     def add_batch(self, partition, rng):
         base = len(partition.records)
-        size = rng.choice(TOPICS[partition.place[0]][1])
+        size = rng.choice(SIZES[partition.place[0]])
         for offset in range(base, base + rng.randint(1, 3)):
             value = None if rng.random() < 0.1 else rng.randbytes(rng.randint(size // 2, size))
             # Some keys never come again, so that every compacted segment has something to lose.
@@ -139,6 +162,11 @@ class Workload:
         end = client.offset(partition.place, protocol.LATEST)
         if self.acks_are_promises:
             partition.end.promise(end)
+
+    def watch_ledger(self, client, rng):
+        place = rng.choice(ledger.PLACES)
+        end = client.offset(place, protocol.LATEST)
+        self.history.ledger.ends[place].answer(end, self.acks_are_promises)
 
     def commit(self, client, _rng):
         offset = self.history.committed.asked() + 1

@@ -86,7 +86,8 @@ impl PartitionLog {
     pub fn max_timestamp_search(&mut self) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
         // The first segment with the newest one has the first record.
-        let visible = self.visible_largest().enumerate();
+        let is_filled = |number| self.sealed.get(number).is_none_or(|it| 0 < it.size.0);
+        let visible = self.visible_largest().enumerate().filter(|it| is_filled(it.0));
         let newest = visible.reduce(
             |one, other| {
                 if one.1.timestamp < other.1.timestamp { other } else { one }

@@ -53,16 +53,16 @@ pub fn offsets(broker: &Broker, from: i64) -> Vec<i64> {
     batch::consume(&mut broker.connect(), "topic", 0, from).iter().map(|it| it.0).collect()
 }
 
-fn folder(launch: &Launch) -> PathBuf {
+pub fn folder(launch: &Launch) -> PathBuf {
     launch.place().join("topic-0")
 }
 
-fn segment(launch: &Launch, base: u64) -> fs::File {
+pub fn segment(launch: &Launch, base: u64) -> fs::File {
     let path = folder(launch).join(format!("{base:020}.log"));
     fs::File::options().read(true).write(true).open(path).expect("it is there")
 }
 
-fn flip(launch: &Launch, offset: u64, byte: u64) {
+pub fn flip(launch: &Launch, offset: u64, byte: u64) {
     let (file, mut found) = (segment(launch, offset / 10 * 10), [0]);
     let at = offset % 10 * BATCH_BYTES + byte;
     file.read_exact_at(&mut found, at).expect("it is that long");
@@ -136,8 +136,11 @@ fn a_consumer_at_a_lost_first_batch_is_not_out_of_range() {
     let (_, launch) = filled(&Launch::new("auto")).stop();
     flip(&launch, 0, 16);
     fs::remove_file(folder(&launch).join(format!("{:020}.index", 0))).expect("it is ours");
+    let written = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000);
+    segment(&launch, 0).set_modified(written).expect("it is ours");
     for _ in 0..2 {
         assert_all_served_but(&launch.start(), &[0]);
+        assert_eq!(segment(&launch, 0).metadata().and_then(|it| it.modified()).ok(), Some(written));
         assert_eq!(reported(&folder(&launch)), ["quarantined 0 1"]);
     }
 }
@@ -275,6 +278,20 @@ fn repaired(launch: Launch, to: &Path) -> Launch {
     let repair = launch.command(&["repair", "--to"]).args([to, launch.place()]).output();
     assert_eq!(repair.expect("it runs").status.code(), Some(1));
     launch.in_directory(to)
+}
+
+#[test]
+fn losses_that_adjoin_are_not_reported_again_as_one() {
+    let (launch, kept) =
+        (filled(&Launch::new("auto")).stop().1, crate::support::process::directory());
+    segment(&launch, 0).set_len(0).expect("it is ours");
+    flip(&launch, 10, 900);
+    let launch = repaired(launch, &kept.path().join("copy"));
+    for name in ["recovery-point-offset-checkpoint", "durable-points"] {
+        fs::remove_file(launch.place().join(name)).expect("a stop has written it");
+    }
+    assert_all_served_but(&launch.start(), &Vec::from_iter(0..11));
+    assert_eq!(reported(&folder(&launch)), ["quarantined 10 11", "missing 0 10"]);
 }
 
 #[test]

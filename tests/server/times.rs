@@ -101,3 +101,15 @@ fn the_largest_time_is_that_of_a_record_that_is_left() {
         }
     }
 }
+
+#[test]
+fn an_empty_segment_does_not_win_among_those_without_times() {
+    let broker = Launch::new("auto").start();
+    broker.connect().create("t", 1, &[("internal.segment.bytes", "1024")]);
+    for _ in 0..2 {
+        broker.connect().accepted("t", 0, batch::at(Timestamp::NONE, &[[0; 600]]));
+    }
+    let (_, launch) = broker.stop();
+    fs::write(launch.place().join(format!("t-0/{:020}.log", 0)), "").expect("ours");
+    assert_eq!(offsets(&launch.start(), [-3]), [1]);
+}

@@ -1,5 +1,7 @@
 //! From what a recovery did to the lines that the loss report lacks.
 
+use std::collections::BTreeSet;
+
 use super::report::{Damage, Gap, RecoveryReport, Truncated};
 use crate::format::loss_report::{Entry, Extent, Loss, LossKind};
 use crate::units::Offset;
@@ -18,15 +20,16 @@ pub struct Evidence {
 impl RecoveryReport {
     /// What is lost and not among the `known`.
     pub fn losses(&self, evidence: Evidence, known: &[Entry]) -> Vec<Loss> {
+        let holes = holes(known);
         let known = || known.iter().map(|it| &it.loss);
         let reached = evidence.point.max(evidence.checkpoint).filter(|it| self.log_end < *it);
         let mut losses: Vec<Loss> = self.damages.iter().map(of_damage).collect();
-        let gaps = self.gaps.iter().map(|&Gap { from, to }| Loss {
-            from: Some(from),
-            to: Some(to),
-            ..Loss::default()
-        });
-        losses.extend(gaps.filter(|gap| known().all(|it| it != gap)));
+        let gaps = self
+            .gaps
+            .iter()
+            .filter(|it| !is_made_of(**it, &holes))
+            .map(|&Gap { from, to }| Loss { from: Some(from), to: Some(to), ..Loss::default() });
+        losses.extend(gaps);
         losses.extend(self.of_tail(evidence, reached));
         // Also what a recovery has set aside that was killed before it could report.
         for name in self.kept.iter().chain(&self.quarantines) {
@@ -50,6 +53,18 @@ impl RecoveryReport {
         let loss = Loss { kind, from, to: reached, extent, kept_in, segment_bytes: None };
         (cut.is_some() || reached.is_some()).then_some(loss)
     }
+}
+
+/// The ranges of offsets that are known to be in no segment.
+fn holes(known: &[Entry]) -> BTreeSet<(Offset, Offset)> {
+    let is_hole = |it: &&Loss| matches!(it.kind, LossKind::Missing | LossKind::Quarantined);
+    known.iter().map(|it| &it.loss).filter(is_hole).filter_map(|it| it.from.zip(it.to)).collect()
+}
+
+/// Holes that adjoin are one gap to the next recovery.
+fn is_made_of(Gap { from, to }: Gap, holes: &BTreeSet<(Offset, Offset)>) -> bool {
+    let within = holes.range((from, from)..=(to, to)).filter(|it| it.1 <= to);
+    to == within.fold(from, |end, it| if it.0 <= end { end.max(it.1) } else { end })
 }
 
 fn of_damage(damage: &Damage) -> Loss {

@@ -306,6 +306,10 @@ impl Examination<'_, '_> {
         self.report.checked += walked.checked;
         let broken = Broken { base, next_base, limit, segment, walked: &walked };
         let left = self.repair(&broken, &mut window, seen)?;
+        if walked.end < window.length && !seen.is_empty() {
+            // A cut must not make a sealed segment young: Kafka's retention would stop at it.
+            self.files.date(&name, segment.modified_ms)?;
+        }
         if !self.clean && !is_doubted {
             self.files.step(Step::Sync { file })?;
         }

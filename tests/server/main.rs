@@ -34,6 +34,7 @@ mod producer_ids;
 mod proofs;
 mod quotas;
 mod readers;
+mod repairs;
 mod requests;
 mod restarts;
 mod scarce;

@@ -81,7 +81,7 @@ fn is_passed_over(path: &Path) -> bool {
 }
 
 /// Copies a file: only where something was written, so that a sparse index stays one.
-fn file(from: &Path, to: &Path) -> io::Result<()> {
+pub fn file(from: &Path, to: &Path) -> io::Result<()> {
     let (mut source, length) = open_regular(from)?;
     let target = fs::File::create_new(to)?;
     target.set_len(length)?;

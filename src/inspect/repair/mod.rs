@@ -9,6 +9,7 @@
 pub mod args;
 mod checkpoints;
 mod copy;
+mod journals;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::{Evidence, packed_segments};
-use crate::log::{LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
+use crate::log::{JournalError, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
 use crate::units::{LeaderEpoch, Timestamp, TopicId};
 
@@ -76,6 +77,9 @@ pub enum RepairError {
     /// A server runs on the directory.
     #[error(transparent)]
     Lock(#[from] LockError),
+    /// The commit journals can't be replayed.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
     /// Nothing to repair.
     #[error(
         "{} is no log directory and no folder of a partition: there is no .log file in it, nor in \
@@ -91,9 +95,9 @@ pub enum RepairError {
 /// What came out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Outcome {
-    /// Partitions of which something is lost.
+    /// Partitions of which something is lost; the journals count as one.
     pub lossy: usize,
-    /// Partitions that could not be repaired.
+    /// Partitions that could not be repaired; the same.
     pub failed: usize,
 }
 
@@ -116,24 +120,10 @@ impl Outcome {
 pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, RepairError> {
     let source = &options.directory;
     let is_single = partition_of(source).is_some() && has_log(source);
+    let root = if is_single { parent(source) } else { source.clone() };
     let (target, lock) = match &options.to {
-        Some(to) => {
-            copy::check(source, to)?;
-            // The name of a partition's folder says what it is.
-            let target = match is_single {
-                true => to.join(source.file_name().unwrap_or_default()),
-                false => to.clone(),
-            };
-            copy::tree(source, &target).inspect_err(|_| {
-                // Nothing was there before; half a copy would be in the way of the next try.
-                let _ = std::fs::remove_dir_all(to);
-            })?;
-            (target, None)
-        }
-        None => {
-            let root = if is_single { parent(source) } else { source.clone() };
-            (source.clone(), Some(DirectoryLock::acquire(&root)?))
-        }
+        Some(to) => (copied(source, to, is_single)?, None),
+        None => (source.clone(), Some(DirectoryLock::acquire(&root)?)),
     };
     let held = match (&options.to, is_single) {
         (None, _) => None,
@@ -144,22 +134,20 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     if folders.is_empty() {
         return Err(RepairError::NoLogs(source.clone()));
     }
-    if !is_single {
-        // The next start must look for itself: partitions may have been left as they are.
-        remove(&target.join(clean_shutdown::FILE_NAME))?;
-    }
     let (mut outcome, mut report, mut repaired) = (Outcome::default(), Vec::new(), Vec::new());
     if let Some(held) = held {
         writeln!(report, "{}: {held}", source.display())?;
     }
+    let replayed = match options.to {
+        None => prepare_in_place(&root, &folders, &mut report)?,
+        Some(_) => prepare_copy(if is_single { &root } else { &target }, is_single, &mut report)?,
+    };
+    if !is_single {
+        // The next start must look for itself: partitions may have been left as they are.
+        remove(&target.join(clean_shutdown::FILE_NAME))?;
+    }
     for folder in &folders {
-        match repair(folder, options, &mut outcome, &mut report) {
-            Ok(found) => repaired.extend(found),
-            Err(error) => {
-                out.write_all(&report)?;
-                return Err(error);
-            }
-        }
+        repaired.extend(repair(folder, options, &mut outcome, &mut report)?);
     }
     // Beside what was saved, or beside what was made.
     let backups = backup_of(&folders[0]);
@@ -179,7 +167,64 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     std::fs::write(&path, &report).map_err(failed)?;
     writeln!(out, "the same stands in {}", path.display())?;
     drop(lock);
-    Ok(outcome)
+    Ok(Outcome { lossy: lossy + replayed.lossy, failed: outcome.failed + replayed.failed })
+}
+
+/// Makes the copy that is to be repaired.
+fn copied(source: &Path, to: &Path, is_single: bool) -> Result<PathBuf, RepairError> {
+    copy::check(source, to)?;
+    // The name of a partition's folder says what it is.
+    let target = match is_single {
+        true => to.join(source.file_name().unwrap_or_default()),
+        false => to.to_owned(),
+    };
+    copy::tree(source, &target).inspect_err(|_| {
+        // Nothing was there before; half a copy would be in the way of the next try.
+        let _ = std::fs::remove_dir_all(to);
+    })?;
+    Ok(target)
+}
+
+/// Makes the backups, then replays the journals.
+fn prepare_in_place(
+    root: &Path,
+    folders: &[PathBuf],
+    out: &mut dyn Write,
+) -> Result<Outcome, RepairError> {
+    let are_live = journals::are_live(root)?;
+    if let Some(backup) = folders.iter().map(|it| backup_of(it)).find(|it| it.exists()) {
+        return Err(RepairError::Exists(backup));
+    }
+    folders.iter().try_for_each(|folder| copy::tree(folder, &backup_of(folder)))?;
+    if !are_live {
+        return Ok(Outcome::default());
+    }
+    journals::back_up(root, &parent(&backup_of(&folders[0])))?;
+    replay(root, out)
+}
+
+/// A copy is repaired even where its journals can't be replayed: the original still has them.
+fn prepare_copy(root: &Path, is_single: bool, out: &mut dyn Write) -> Result<Outcome, RepairError> {
+    if journals::are_live(root) == Ok(false) {
+        return Ok(Outcome::default());
+    }
+    if is_single {
+        let what = "its commit journals may hold records that this copy lacks: repair all of it";
+        writeln!(out, "{}: {what}", root.display())?;
+        return Ok(Outcome::default());
+    }
+    replay(root, out).or_else(|error| {
+        writeln!(out, "the commit journals are not replayed: {error}")?;
+        Ok(Outcome { lossy: 0, failed: 1 })
+    })
+}
+
+fn replay(root: &Path, out: &mut dyn Write) -> Result<Outcome, RepairError> {
+    let replayed = journals::replay(root)?;
+    if !replayed.is_uneventful() {
+        writeln!(out, "{replayed}")?;
+    }
+    Ok(Outcome { lossy: usize::from(replayed.is_lossy()), failed: 0 })
 }
 
 /// Where a partition is copied to before it is repaired in place: beside the log directory, since
@@ -200,12 +245,7 @@ fn repair(
 ) -> Result<Option<Repaired>, RepairError> {
     let name = folder.display();
     if options.to.is_none() {
-        let backup = backup_of(folder);
-        if backup.exists() {
-            return Err(RepairError::Exists(backup));
-        }
-        copy::tree(folder, &backup)?;
-        writeln!(out, "{name}: copied to {} first", backup.display())?;
+        writeln!(out, "{name}: copied to {} first", backup_of(folder).display())?;
     }
     match open_and_close(folder, Timestamp(options.now)) {
         Ok(report) => {

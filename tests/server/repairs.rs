@@ -1,0 +1,77 @@
+//! `repair` on the directory of a killed server, whose journal still holds records.
+
+use std::fs;
+use std::path::Path;
+
+use crate::losses::{epoch, filled, flip, folder, offsets, reported, segment};
+use crate::support::files::contents;
+use crate::support::process::{Launch, directory};
+
+/// The last segment has a flipped bit and lacks its end; the journal has both.
+fn crashed(within: &Path) -> Launch {
+    let launch = Launch::new("auto").shards(1).journal(true).set("uringlog.sync.interval.ms=0");
+    let launch = filled(&launch.in_directory(&within.join("data"))).kill();
+    flip(&launch, 42, 900);
+    segment(&launch, 40).set_len(9_000).expect("it is ours");
+    launch
+}
+
+fn repair(launch: &Launch, words: &[&str]) -> (Option<i32>, String) {
+    let within = launch.place().parent().expect("it lies in a temporary one");
+    let done = launch.command(&["repair"]).args(words).current_dir(within).output();
+    let done = done.expect("it runs");
+    (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).expect("text"))
+}
+
+#[test]
+fn what_the_journal_has_is_not_lost() {
+    for (words, result, kept) in [
+        (&["data", "--to", "copy"][..], "copy", "data"),
+        (&["data", "--in-place"], "data", "data.before-repair"),
+        (&["data/topic-0", "--in-place"], "data", "data.before-repair"),
+    ] {
+        let within = directory();
+        let launch = crashed(within.path());
+        let originals = |name: &str| {
+            let names = ["shard-0.journal", "commit-journals", "topic-0/00000000000000000040.log"];
+            names.map(|it| fs::read(within.path().join(name).join(it)).expect("it is there"))
+        };
+        let before = originals("data");
+        let (status, said) = repair(&launch, words);
+        assert_eq!(status, Some(0), "{said}");
+        assert!(originals(kept) == before, "{words:?}");
+        let launch = launch.in_directory(&within.path().join(result));
+        assert_eq!(offsets(&launch.start(), 0), Vec::from_iter(0..45));
+        assert_eq!(reported(&folder(&launch)), [""; 0]);
+    }
+}
+
+#[test]
+fn a_journal_that_cannot_be_used_is_named_and_the_original_stays() {
+    let within = directory();
+    let launch = crashed(within.path());
+    let (status, said) = repair(&launch, &["data/topic-0", "--to", "single"]);
+    assert!(status == Some(1) && said.contains("records that this copy lacks"), "{said}");
+    fs::remove_file(launch.place().join("shard-0.journal")).expect("it is ours");
+    let before = contents(launch.place());
+    for words in [&["data", "--in-place"][..], &["data", "--to", "copy"]] {
+        let (status, said) = repair(&launch, words);
+        assert!(status == Some(2) && said.contains("shard-0.journal"), "{said}");
+        assert!(contents(launch.place()) == before, "{words:?}");
+    }
+    assert!(within.path().join("copy/repair-report.txt").exists());
+    assert!(!within.path().join("data.before-repair").exists(), "it would bar the next try");
+}
+
+#[test]
+fn what_the_journal_cannot_place_is_a_loss_that_consumers_learn_of() {
+    let within = directory();
+    let launch = crashed(within.path());
+    // The first batch of a segment goes past the journal.
+    segment(&launch, 40).set_len(0).expect("it is ours");
+    let (status, said) = repair(&launch, &["data", "--in-place"]);
+    assert_eq!(status, Some(1), "{said}");
+    assert_eq!(reported(launch.place()), ["journal null null"]);
+    let broker = launch.start();
+    assert_eq!((offsets(&broker, 0).len(), epoch(&broker)), (40, 1));
+}

@@ -1,7 +1,7 @@
 //! Looking at all files of a directory. Each costs a system call or three, and a partition may have
 //! 400,000, so a large directory is looked at by several threads.
 
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::OsStr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::thread;
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::{Errno, Result as Outcome};
+use smallvec::SmallVec;
 
 use crate::disk::errors;
 use crate::disk::listed::Listed;
@@ -21,6 +22,10 @@ const SHARE_MIN: usize = 4096;
 const THREADS_MAX: usize = 4;
 /// Linux follows no more in a row.
 const LINKS_MAX: usize = 40;
+
+/// That of a segment's file needs no allocation: following and freeing 400,000 in another order
+/// than they were made costs 0.2 s.
+type Name = SmallVec<[u8; 32]>;
 
 /// The entries of a directory, sorted by name: blocks.
 ///
@@ -60,13 +65,15 @@ fn list(directory: &Path, part: &str) -> Outcome<Vec<Listed>> {
         let entry = entry?;
         let name = entry.file_name();
         if ![c".", c".."].contains(&name) && name.to_string_lossy().contains(part) {
-            entries.push((entry.ino(), name.to_owned()));
+            entries.push((entry.ino(), Name::from_slice(name.to_bytes())));
         }
     }
     // Names come in the order of their hashes; this is the order of the device.
     entries.sort_unstable_by_key(|(inode, _)| *inode);
-    let mut listed = Vec::new();
-    for share in in_shares(directory.fd()?, &entries, look_at) {
+    let shares = in_shares(directory.fd()?, &entries, look_at);
+    let mut listed = Vec::with_capacity(entries.len());
+    drop(entries);
+    for share in shares {
         listed.append(&mut share?);
     }
     // A merge sort: the shares are sorted already.
@@ -106,9 +113,9 @@ fn open(within: BorrowedFd<'_>, directory: &Path) -> Outcome<OwnedFd> {
     rustix::io::retry_on_intr(|| openat(within, directory, flags, Mode::empty()))
 }
 
-fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec<Listed>> {
+fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, Name)]) -> Outcome<Vec<Listed>> {
     let mut listed = Vec::with_capacity(entries.len());
-    for (_, name) in entries {
+    for name in entries.iter().map(|(_, name)| OsStr::from_bytes(name)) {
         let (found, is_alias) = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(link) if FileType::from_raw_mode(link.st_mode).is_symlink() => (
                 statat(directory, name, AtFlags::empty()).unwrap_or(link),
@@ -135,14 +142,13 @@ fn look_at(directory: BorrowedFd<'_>, entries: &[(u64, CString)]) -> Outcome<Vec
 }
 
 /// Follows a chain of links to its end.
-fn is_alias(directory: BorrowedFd<'_>, link: &CStr) -> bool {
-    let path = |name: &CStr| PathBuf::from(OsStr::from_bytes(name.to_bytes()));
+fn is_alias(directory: BorrowedFd<'_>, link: &OsStr) -> bool {
     let follow = |link: &PathBuf| {
         let target = readlinkat(directory, link, []).ok()?;
-        Some(link.with_file_name(path(&target)))
+        Some(link.with_file_name(OsStr::from_bytes(target.to_bytes())))
     };
-    let end = std::iter::successors(Some(path(link)), follow).take(LINKS_MAX + 1).last();
-    end.is_some_and(|end| end.file_name() != path(link).file_name())
+    let end = std::iter::successors(Some(PathBuf::from(link)), follow).take(LINKS_MAX + 1).last();
+    end.is_some_and(|end| end.file_name() != Some(link))
 }
 
 #[cfg(test)]

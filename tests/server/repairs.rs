@@ -1,6 +1,7 @@
 //! `repair` on the directory of a killed server, whose journal still holds records.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use crate::losses::{epoch, filled, flip, folder, offsets, reported, segment};
@@ -29,9 +30,14 @@ fn what_the_journal_has_is_not_lost() {
         (&["data", "--to", "copy"][..], "copy", "data"),
         (&["data", "--in-place"], "data", "data.before-repair"),
         (&["data/topic-0", "--in-place"], "data", "data.before-repair"),
+        (&["data/topic-0/..", "--in-place"], "data", "data.before-repair"),
+        (&["data/topic-0/../topic-0", "--in-place"], "data", "data.before-repair"),
+        (&["links/topic-0", "--in-place"], "data", "links.before-repair"),
     ] {
         let within = directory();
         let launch = crashed(within.path());
+        fs::create_dir(within.path().join("links")).expect("it is ours");
+        symlink("../data/topic-0", within.path().join("links/topic-0")).expect("it is ours");
         let originals = |name: &str| {
             let names = ["shard-0.journal", "commit-journals", "topic-0/00000000000000000040.log"];
             names.map(|it| fs::read(within.path().join(name).join(it)).expect("it is there"))
@@ -59,7 +65,8 @@ fn a_journal_that_cannot_be_used_is_named_and_the_original_stays() {
         assert!(status == Some(2) && said.contains("shard-0.journal"), "{said}");
         assert!(contents(launch.place()) == before, "{words:?}");
     }
-    assert!(within.path().join("copy/repair-report.txt").exists());
+    fs::remove_file(within.path().join("copy/commit-journals")).expect("as it is advised");
+    assert_eq!(repair(&launch, &["copy", "--in-place"]).0, Some(1));
     assert!(!within.path().join("data.before-repair").exists(), "it would bar the next try");
 }
 
@@ -74,4 +81,30 @@ fn what_the_journal_cannot_place_is_a_loss_that_consumers_learn_of() {
     assert_eq!(reported(launch.place()), ["journal null null"]);
     let broker = launch.start();
     assert_eq!((offsets(&broker, 0).len(), epoch(&broker)), (40, 1));
+}
+
+#[test]
+fn the_journals_of_a_further_crash_are_kept_apart() {
+    let within = directory();
+    let (mut launch, backup) = (crashed(within.path()), within.path().join("data.before-repair"));
+    for (name, journals) in [("topic-0", ""), ("__cluster_metadata-0", "journals.2")] {
+        let mut command = launch.command(&["repair", ".", "--in-place"]);
+        let done = command.current_dir(launch.place().join(name)).output().expect("it runs");
+        assert!(done.status.success(), "{done:?}");
+        assert!(backup.join(name).join("partition.metadata").exists());
+        assert!(backup.join(journals).join("shard-0.journal").exists());
+        launch = launch.start().kill();
+    }
+}
+
+#[test]
+fn a_partition_that_was_repaired_without_its_journal_serves_and_the_journal_is_kept() {
+    let within = directory();
+    let launch = crashed(within.path());
+    assert_eq!(repair(&launch, &["data/topic-0", "--to", "single"]).0, Some(1));
+    fs::remove_dir_all(folder(&launch)).expect("it is ours");
+    fs::rename(within.path().join("single/topic-0"), folder(&launch)).expect("it is ours");
+    assert_eq!(offsets(&launch.start(), 40), [40, 41, 43]);
+    assert_eq!(reported(launch.place()), ["journal null null"]);
+    assert!(launch.place().join("shard-0.journal.damaged-1").exists());
 }

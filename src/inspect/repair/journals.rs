@@ -20,23 +20,21 @@ pub fn are_live(root: &Path) -> Result<bool, JournalError> {
     }
 }
 
-/// Copies them to the backup of the partitions, which is not whole without them.
+/// Copies them to the backup of the partitions, which is not whole without them. Those of a further
+/// crash get a folder of their own there.
 pub fn back_up(root: &Path, backup: &Path) -> Result<(), RepairError> {
-    let journals = (0..).map(journal::file_name).take_while(|name| root.join(name).exists());
-    for name in journals.chain([journal_count::FILE_NAME.to_owned()]) {
-        let (path, to) = (root.join(&name), backup.join(&name));
-        if to.exists() {
-            return Err(RepairError::Exists(to));
-        }
-        if path.exists() {
-            copy::file(&path, &to).map_err(|error| RepairError::Io {
-                what: "copy",
-                path,
-                error,
-            })?;
-        }
+    let failed = |error| RepairError::Io { what: "copy the journals of", path: root.into(), error };
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(root).map_err(failed)? {
+        names.extend(entry.map_err(failed)?.file_name().into_string());
     }
-    Ok(())
+    names.retain(|it| it == journal_count::FILE_NAME || journal::shard_of(it).is_some());
+    let further = (2_u64..).map(|number| backup.join(format!("journals.{number}")));
+    let mut folders = std::iter::once(backup.to_owned()).chain(further);
+    let free = folders.find(|folder| names.iter().all(|it| !folder.join(it).exists()));
+    let free = free.expect("numbers don't end");
+    std::fs::create_dir_all(&free).map_err(failed)?;
+    names.iter().try_for_each(|it| copy::file(&root.join(it), &free.join(it))).map_err(failed)
 }
 
 /// Replays them and reports what they have lost, as a start does.

@@ -10,12 +10,14 @@ pub mod args;
 mod checkpoints;
 mod copy;
 mod journals;
+mod places;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use checkpoints::Repaired;
+use places::{backup_of, named, parent, root_of};
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
@@ -28,14 +30,14 @@ use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::{Evidence, packed_segments};
-use crate::log::{JournalError, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
+use crate::log::{
+    JournalError, JournalReplay, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport,
+};
 use crate::shard::losses::LossReport;
 use crate::units::{LeaderEpoch, Timestamp, TopicId};
 
 /// Files that are open at the same time, at most.
 const FILES_MAX: usize = 64;
-/// What follows the directory's name in that of the folder with copies of what is changed.
-const BACKUP_SUFFIX: &str = ".before-repair";
 /// Exit status when something could not be repaired, or nothing at all.
 pub const NOT_REPAIRED: u8 = 2;
 /// What was done, as it was printed. Kafka passes over files in a log directory's root.
@@ -66,7 +68,7 @@ pub enum RepairError {
         error: io::Error,
     },
     /// The copy would be mixed with what is there.
-    #[error("{} is there already: name a folder that isn't", .0.display())]
+    #[error("{} is there already: move it away, or give --to a new folder", .0.display())]
     Exists(PathBuf),
     /// A copy inside of what is copied.
     #[error(
@@ -80,6 +82,9 @@ pub enum RepairError {
     /// The commit journals can't be replayed.
     #[error(transparent)]
     Journal(#[from] JournalError),
+    /// Those of a copy can't.
+    #[error("{0}. The copy is made and not repaired: mend it, then repair it with --in-place")]
+    CopiedJournal(JournalError),
     /// Nothing to repair.
     #[error(
         "{} is no log directory and no folder of a partition: there is no .log file in it, nor in \
@@ -97,7 +102,7 @@ pub enum RepairError {
 pub struct Outcome {
     /// Partitions of which something is lost; the journals count as one.
     pub lossy: usize,
-    /// Partitions that could not be repaired; the same.
+    /// Partitions that could not be repaired.
     pub failed: usize,
 }
 
@@ -120,7 +125,7 @@ impl Outcome {
 pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, RepairError> {
     let source = &options.directory;
     let is_single = partition_of(source).is_some() && has_log(source);
-    let root = if is_single { parent(source) } else { source.clone() };
+    let root = if is_single { root_of(source) } else { source.clone() };
     let (target, lock) = match &options.to {
         Some(to) => (copied(source, to, is_single)?, None),
         None => (source.clone(), Some(DirectoryLock::acquire(&root)?)),
@@ -139,9 +144,18 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
         writeln!(report, "{}: {held}", source.display())?;
     }
     let replayed = match options.to {
-        None => prepare_in_place(&root, &folders, &mut report)?,
-        Some(_) => prepare_copy(if is_single { &root } else { &target }, is_single, &mut report)?,
+        None => prepare_in_place(&root, &folders)?,
+        Some(_) if journals::are_live(&root) == Ok(false) => JournalReplay::default(),
+        Some(_) if is_single => {
+            let what = "commit journals may hold records that this copy lacks: repair all of it";
+            writeln!(report, "{}: {what}", root.display())?;
+            JournalReplay::default()
+        }
+        Some(_) => journals::replay(&target).map_err(RepairError::CopiedJournal)?,
     };
+    if !replayed.is_uneventful() {
+        writeln!(report, "{replayed}")?;
+    }
     if !is_single {
         // The next start must look for itself: partitions may have been left as they are.
         remove(&target.join(clean_shutdown::FILE_NAME))?;
@@ -159,7 +173,8 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     }
     let (count, Outcome { lossy, failed }) = (folders.len(), outcome);
     let partitions = if count == 1 { "partition" } else { "partitions" };
-    writeln!(report, "{count} {partitions}: {lossy} with losses, {failed} not repaired")?;
+    let more = if replayed.is_lossy() { "; a commit journal has losses" } else { "" };
+    writeln!(report, "{count} {partitions}: {lossy} with losses, {failed} not repaired{more}")?;
     out.write_all(&report)?;
     let beside = backups.or_else(|| options.to.clone()).unwrap_or_default();
     let path = beside.join(REPORT_FILE);
@@ -167,7 +182,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     std::fs::write(&path, &report).map_err(failed)?;
     writeln!(out, "the same stands in {}", path.display())?;
     drop(lock);
-    Ok(Outcome { lossy: lossy + replayed.lossy, failed: outcome.failed + replayed.failed })
+    Ok(Outcome { lossy: lossy + usize::from(replayed.is_lossy()), ..outcome })
 }
 
 /// Makes the copy that is to be repaired.
@@ -175,7 +190,7 @@ fn copied(source: &Path, to: &Path, is_single: bool) -> Result<PathBuf, RepairEr
     copy::check(source, to)?;
     // The name of a partition's folder says what it is.
     let target = match is_single {
-        true => to.join(source.file_name().unwrap_or_default()),
+        true => to.join(named(source).file_name().unwrap_or_default()),
         false => to.to_owned(),
     };
     copy::tree(source, &target).inspect_err(|_| {
@@ -186,54 +201,17 @@ fn copied(source: &Path, to: &Path, is_single: bool) -> Result<PathBuf, RepairEr
 }
 
 /// Makes the backups, then replays the journals.
-fn prepare_in_place(
-    root: &Path,
-    folders: &[PathBuf],
-    out: &mut dyn Write,
-) -> Result<Outcome, RepairError> {
+fn prepare_in_place(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, RepairError> {
     let are_live = journals::are_live(root)?;
     if let Some(backup) = folders.iter().map(|it| backup_of(it)).find(|it| it.exists()) {
         return Err(RepairError::Exists(backup));
     }
     folders.iter().try_for_each(|folder| copy::tree(folder, &backup_of(folder)))?;
     if !are_live {
-        return Ok(Outcome::default());
+        return Ok(JournalReplay::default());
     }
     journals::back_up(root, &parent(&backup_of(&folders[0])))?;
-    replay(root, out)
-}
-
-/// A copy is repaired even where its journals can't be replayed: the original still has them.
-fn prepare_copy(root: &Path, is_single: bool, out: &mut dyn Write) -> Result<Outcome, RepairError> {
-    if journals::are_live(root) == Ok(false) {
-        return Ok(Outcome::default());
-    }
-    if is_single {
-        let what = "its commit journals may hold records that this copy lacks: repair all of it";
-        writeln!(out, "{}: {what}", root.display())?;
-        return Ok(Outcome::default());
-    }
-    replay(root, out).or_else(|error| {
-        writeln!(out, "the commit journals are not replayed: {error}")?;
-        Ok(Outcome { lossy: 0, failed: 1 })
-    })
-}
-
-fn replay(root: &Path, out: &mut dyn Write) -> Result<Outcome, RepairError> {
-    let replayed = journals::replay(root)?;
-    if !replayed.is_uneventful() {
-        writeln!(out, "{replayed}")?;
-    }
-    Ok(Outcome { lossy: usize::from(replayed.is_lossy()), failed: 0 })
-}
-
-/// Where a partition is copied to before it is repaired in place: beside the log directory, since
-/// Kafka refuses to start with a strange folder in it.
-fn backup_of(folder: &Path) -> PathBuf {
-    let root = parent(folder);
-    let mut beside = root.file_name().unwrap_or_default().to_owned();
-    beside.push(BACKUP_SUFFIX);
-    parent(&root).join(beside).join(folder.file_name().unwrap_or_default())
+    Ok(journals::replay(root)?)
 }
 
 /// One partition.
@@ -329,19 +307,13 @@ fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
 }
 
 fn partition_of(path: &Path) -> Option<PartitionDirectory> {
-    let absolute = std::path::absolute(path).ok()?;
-    PartitionDirectory::parse(absolute.file_name()?.to_str()?).ok()
+    PartitionDirectory::parse(named(path).file_name()?.to_str()?).ok()
 }
 
 fn has_log(folder: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(folder) else { return false };
     entries.flatten().any(|it| it.path().extension().is_some_and(|it| it == "log"))
         || list_directory(folder).is_ok_and(|listed| !packed_segments(&listed).is_empty())
-}
-
-fn parent(path: &Path) -> PathBuf {
-    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    absolute.parent().map_or_else(|| PathBuf::from("/"), Path::to_owned)
 }
 
 fn remove(path: &Path) -> Result<(), RepairError> {

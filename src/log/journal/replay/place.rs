@@ -1,6 +1,6 @@
 //! Where entries go: the segments of the partitions that are in use.
 
-use std::collections::{BTreeMap, HashMap, btree_map};
+use std::collections::{BTreeMap, BTreeSet, HashMap, btree_map};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use bytes::BytesMut;
 
 use super::Replayed;
 use super::scan::Stored;
-use crate::disk::{FileId, Finished, Step};
+use crate::disk::{FileId, Finished, Listed, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
-use crate::format::names::{FileKind, SegmentFile};
+use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::scan::{self, Scan};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::{Window, are_zeros};
-use crate::log::recovery::{OpenError, strangers};
+use crate::log::recovery::{OpenError, QUARANTINE_SUFFIX, strangers};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Longest piece that is read and written at a time, but for a single entry.
@@ -92,6 +92,33 @@ struct Piece<'a> {
     bytes: u64,
 }
 
+impl Piece<'_> {
+    /// Whether one of its batches begins at this offset or later.
+    fn reaches(
+        &self,
+        files: &mut Files<'_>,
+        (source, journal): &Journal,
+        offset: Offset,
+    ) -> Result<bool, JournalError> {
+        let last = self.entries.last().expect("a piece has entries");
+        let batches = last.batches(files, *source).map_err(|it| JournalError::disk(journal, it))?;
+        let (mut at, mut base) = (0, None);
+        while let Some(header) = header_at(&batches, at, Position(last.length.0)) {
+            (at, base) = (at + usize_of(header.size.0), header.base());
+        }
+        Ok(Some(offset) <= base)
+    }
+}
+
+/// Bases of the segments with records, in a folder where damage was ever set aside.
+fn maybe_split_off(listed: &[Listed]) -> BTreeSet<Offset> {
+    let was_repaired = listed.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX));
+    let filled = listed.iter().filter(|it| was_repaired && 0 < it.length.0);
+    let named = filled.filter_map(|it| SegmentFile::parse(&it.name));
+    let logs = named.filter(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None));
+    logs.map(|it| it.base).collect()
+}
+
 /// Entries in pieces; one that is longer than a piece may be is a piece of its own.
 fn pieces<'a>(entries: &'a [&'a Stored]) -> Vec<Piece<'a>> {
     let mut pieces = Vec::new();
@@ -146,6 +173,7 @@ impl Partition {
             listed.iter().map(|entry| (entry.name.as_str(), entry.length.0)).collect();
         let named = listed.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
         let newest = named.filter(|it| it.kind == FileKind::Log).map(|it| it.base).max();
+        let split_off = maybe_split_off(&listed);
         let mut open: BTreeMap<Offset, OpenLog> = BTreeMap::new();
         for piece in pieces(entries) {
             let segment = piece.entries[0].segment;
@@ -172,6 +200,14 @@ impl Partition {
                     })
                 }
             };
+            // A repair that did not see the journal has split the segment: it must not grow back.
+            if let Some(next_base) = split_off.range(segment..).find(|it| segment < **it)
+                && log.length < piece.entries[0].at.0 + piece.bytes
+                && piece.reaches(files, from, *next_base)?
+            {
+                report.holes.push(self.hole(&piece));
+                continue;
+            }
             self.put(files, log, &piece, (report, from))?;
         }
         Ok(open.into_values().collect())

@@ -57,7 +57,7 @@ pub fn cleanable(
     let first_dirty = if resets_checkpoint { log_start } else { known };
     let is_dirty = |segment: &&SegmentInfo| first_dirty < segment.next_base;
     let lag_ms = i64::try_from(config.compaction_lag_min_ms).unwrap_or(i64::MAX);
-    // An empty segment has only its file's time, which a recovery sets.
+    // An empty segment has only its file's time, which says nothing of records.
     let young = sealed.iter().filter(is_dirty).filter(|it| 0 < it.size.0).find(|segment| {
         0 < lag_ms && now.0.saturating_sub(lag_ms) < segment.retention_timestamp().0
     });

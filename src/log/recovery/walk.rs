@@ -98,13 +98,10 @@ impl Window {
         files: &mut Files<'_>,
         at: Position,
     ) -> Result<Option<(Offset, Offset, Position)>, OpenError> {
-        let end = self.length;
-        let bytes = self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?;
-        let scan = scan::header_at(scan::Window { bytes, at }, at, end);
-        let Scan::Batch { header, next, .. } = scan else { return Ok(None) };
+        let Some(header) = self.header_at(files, at, WINDOW_BYTES)? else { return Ok(None) };
         let is_whole = self.is_crc_right(files, at, &header)?;
         let offsets = header.base().zip(header.last_offset()).filter(|_| is_whole);
-        Ok(offsets.map(|(first, last)| (first, last, next)))
+        Ok(offsets.map(|(first, last)| (first, last, at + header.size)))
     }
 
     /// Whether the batch at a position has a damaged offset, which no checksum covers: it jumps

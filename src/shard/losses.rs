@@ -78,7 +78,9 @@ impl LossReport {
     ) -> LossReport {
         let mut report = LossReport::load(log.directory());
         report.entries.iter().for_each(|entry| hide_again(log, &entry.loss));
-        report.add(recovery.losses(evidence, &report.entries), epoch);
+        let mut losses = recovery.losses(evidence, &report.entries);
+        losses.retain(|loss| !report.entries.iter().any(|it| is_same_end(it, loss, epoch)));
+        report.add(losses, epoch);
         report
     }
 
@@ -110,6 +112,11 @@ impl LossReport {
     /// All losses, oldest first.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
         self.entries.iter().map(|it| &it.loss)
+    }
+
+    /// Those that were added since it was read.
+    pub fn added(&self) -> impl Iterator<Item = &Loss> {
+        self.losses().skip(self.old)
     }
 
     /// The least leader epoch that the partition may have. A crash may have kept it from the
@@ -186,6 +193,16 @@ pub(crate) fn is_whole(directory: &Path, flaw: Flaw, admit: &dyn Fn(ByteCount) -
     Uncached::open(&path, admit).is_ok_and(|(mut file, _)| {
         Scrub::new(&mut file, flaw.from, flaw.to).pass_good() == Ok(true)
     })
+}
+
+/// Whether a lost end is the one that a repair or a killed start has reported: the epoch that they
+/// asked for has not begun, so its offsets were not given again.
+fn is_same_end(known: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
+    [known.loss.kind, loss.kind] == [LossKind::Truncated; 2]
+        && loss.extent.is_none()
+        && known.loss.from == loss.from
+        && loss.to <= known.loss.to
+        && epoch < known.epoch
 }
 
 /// The segment may have been deleted, repaired or restored since.

@@ -17,7 +17,7 @@ use crate::support::{ENGINES, batch, files, wait};
 use crate::transactions::client::Cluster;
 
 const FENCED_LEADER_EPOCH: i16 = 74;
-const BATCH_BYTES: u64 = 2_070;
+pub const BATCH_BYTES: u64 = 2_070;
 
 pub fn scrubbing(launch: &Launch) -> Launch {
     let launch = launch.clone().set("log.initial.task.delay.ms=0");
@@ -274,7 +274,7 @@ fn what_a_start_finds_is_reported_once_and_consumers_learn_where_the_log_parts()
     }
 }
 
-fn repaired(launch: Launch, to: &Path) -> Launch {
+pub fn repaired(launch: Launch, to: &Path) -> Launch {
     let repair = launch.command(&["repair", "--to"]).args([to, launch.place()]).output();
     assert_eq!(repair.expect("it runs").status.code(), Some(1));
     launch.in_directory(to)
@@ -316,4 +316,14 @@ fn after_a_power_cut_the_page_cache_tier_has_a_new_epoch_and_after_a_kill_it_has
         broker.connect().accepted("topic", 0, batch::of(&["new"; 5]));
         assert_eq!((epoch(&broker), resume(&broker, 1).diverging_epoch.end_offset), (1, 42));
     }
+}
+
+#[test]
+fn a_segment_that_a_killed_recovery_has_set_aside_is_one_loss() {
+    let launch = filled(&Launch::new("auto")).stop().1;
+    let path = folder(&launch).join("00000000000000000010.log");
+    fs::copy(&path, path.with_extension("log.quarantine")).expect("it is ours");
+    segment(&launch, 10).set_len(0).expect("it is ours");
+    assert_all_served_but(&launch.start(), &Vec::from_iter(10..20));
+    assert_eq!(reported(&folder(&launch)), ["quarantined 10 20"]);
 }

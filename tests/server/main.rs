@@ -16,6 +16,7 @@ mod faults;
 mod frames;
 mod full_disk;
 mod groups;
+mod holes;
 mod in_place;
 mod journal;
 mod journal_files;

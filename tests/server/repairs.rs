@@ -4,9 +4,10 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use crate::losses::{epoch, filled, flip, folder, offsets, reported, segment};
+use crate::losses::{BATCH_BYTES, epoch, filled, flip, folder, offsets, reported, segment};
 use crate::support::files::contents;
 use crate::support::process::{Launch, directory};
+use crate::support::{batch, wait};
 
 /// The last segment has a flipped bit and lacks its end; the journal has both.
 fn crashed(within: &Path) -> Launch {
@@ -107,4 +108,45 @@ fn a_partition_that_was_repaired_without_its_journal_serves_and_the_journal_is_k
     assert_eq!(offsets(&launch.start(), 40), [40, 41, 43]);
     assert_eq!(reported(launch.place()), ["journal null null"]);
     assert!(launch.place().join("shard-0.journal.damaged-1").exists());
+}
+
+#[test]
+fn a_lost_end_is_reported_by_the_repair_and_again_only_if_it_is_lost_again() {
+    for (words, result, without, more) in [
+        (&["data", "--to", "copy"][..], "copy", "durable-points", 0),
+        (&["data", "--in-place"], "data", "recovery-point-offset-checkpoint", 0),
+        (&["data/topic-0", "--in-place"], "data", "boot-id", 99),
+    ] {
+        let within = directory();
+        let launch = Launch::new("auto").in_directory(&within.path().join("data"));
+        filled(&launch).stop();
+        fs::remove_file(launch.place().join(without)).expect("it is there");
+        segment(&launch, 40).set_len(3 * BATCH_BYTES + more).expect("it is ours");
+        let (status, said) = repair(&launch, words);
+        assert!(status == Some(1) && said.contains("43 to before 45 are gone"), "{said}");
+        assert_eq!(repair(&launch, &[result, "--to", "again"]).0, Some(0));
+        let launch = launch.in_directory(&within.path().join(result));
+        for times in [1_u8, 2] {
+            let broker = launch.start();
+            assert_eq!(broker.connect().accepted("topic", 0, batch::of(&["new"; 2])), 43);
+            wait::until("the epoch is raised", || epoch(&broker) == i32::from(times));
+            assert_eq!(reported(&folder(&launch)), ["truncated 43 45"].repeat(times.into()));
+            broker.stop();
+            // A time so much later has begun a segment.
+            segment(&launch, 43).set_len(0).expect("it is ours");
+        }
+    }
+}
+
+#[test]
+fn verify_of_one_partition_names_the_journals() {
+    let within = directory();
+    let launch = crashed(within.path());
+    let names_them = || {
+        let done = launch.command(&["verify"]).arg(folder(&launch)).output().expect("it runs");
+        String::from_utf8(done.stdout).expect("text").contains("commit journals may hold")
+    };
+    assert!(names_them());
+    launch.start().stop();
+    assert!(!names_them());
 }

@@ -13,6 +13,7 @@ use uringlog::broker::config::{ServerConfig, Sources};
 use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions, StopError};
 use uringlog::disk::faults::FaultHook;
 use uringlog::format::durable_points::{self, FILE_NAME};
+use uringlog::format::id::CLUSTER_METADATA_ID;
 
 use crate::support::client::{Client, PRODUCE, only, produce_request, text};
 use crate::support::process::{Broker, Launch};
@@ -39,7 +40,8 @@ fn stop(broker: Broker) -> Launch {
 fn await_point(root: &Path, next: u64) {
     wait::until("the point is written", || {
         let bytes = fs::read(root.join(FILE_NAME)).unwrap_or_default();
-        let mut frames = durable_points::frames(&bytes).into_iter().flatten();
+        let frames = durable_points::frames(&bytes).into_iter().flatten();
+        let mut frames = frames.filter(|(name, _)| name.topic != CLUSTER_METADATA_ID);
         frames.any(|(_, point)| point.is_some_and(|it| it.next.0 == next))
     });
 }

@@ -10,6 +10,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
@@ -21,6 +22,7 @@ use crate::broker::node::Shared;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::format::codec;
 use crate::format::id::CLUSTER_METADATA_ID;
+use crate::format::journal::PartitionName;
 use crate::format::kraft::{KraftError, MetadataRecord};
 use crate::format::names::{CLUSTER_METADATA, TopicName};
 use crate::format::record::{BatchBuilder, NewRecord, RecordsIter};
@@ -38,6 +40,7 @@ const BATCH_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
 
 const PARTITION: PartitionId = PartitionId(0);
+const NAME: PartitionName = PartitionName { topic: CLUSTER_METADATA_ID, partition: PARTITION };
 
 /// Why the metadata can't be had.
 #[derive(Debug, thiserror::Error)]
@@ -116,7 +119,7 @@ impl MetadataLog {
     /// [`MetadataError`].
     pub async fn open(
         engine: &Engine,
-        shared: &Shared,
+        shared: &Arc<Shared>,
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
         let topic = TopicName::cluster_metadata();
         let key = (topic.clone(), PARTITION);
@@ -131,14 +134,14 @@ impl MetadataLog {
             let root = shared.root.clone();
             engine.beside(move || root.begin())
         };
+        let point = shared.past().points.found(NAME).iter().map(|it| it.next).max();
         let (partition, opened) = if shared.root.metadata_log()?.is_some_and(|it| it.has_records) {
             let clean = shared.past().was_clean;
             // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
-            let opening =
-                Opening { clean, recovery_point: None, log_start: None, leader_epoch_bump: false };
+            let opening = (Opening { clean, ..Opening::UNKNOWN }, point.unwrap_or(Offset(0)));
             let opened = engine.bring((spec, &engine.core.workers), move |disk, spec| {
-                let (mut log, report) = PartitionLog::open(disk, spec, opening, now())?;
-                let evidence = Evidence { tears_unacknowledged: !clean, ..Evidence::default() };
+                let (mut log, report) = PartitionLog::open_synced(disk, spec, opening, now())?;
+                let evidence = Evidence { tears_unacknowledged: !clean, point, checkpoint: None };
                 let tally = LossReport::after_recovery(&mut log, &report, evidence, None).tally();
                 Ok::<_, EngineError>((log, (report, tally)))
             });
@@ -152,6 +155,9 @@ impl MetadataLog {
             begin().await?;
             (engine.create(spec).await?, None)
         };
+        let (shared, is_short) = (shared.clone(), Some(partition.cursors().log_end) < point);
+        let voided = engine.beside(move || shared.past().points.opened(NAME, is_short)).await;
+        voided.map_err(EngineError::from)?;
         let replay = replay(&partition).await?;
         begin().await?;
         let is_begun = replay.put_off.is_some();

@@ -12,6 +12,7 @@ use crate::broker::metadata::image::Image;
 use crate::broker::node::Node;
 use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
+use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::log::points::{KeptPoints, PointFile};
 use crate::log::{Logs, OpenError};
@@ -63,7 +64,7 @@ impl Points {
 
     /// Forgets the points of topics that the image lacks.
     pub fn follow(&self, image: &Image) {
-        lock(&self.file).retain(|name| image.topic_by_id(name.topic).is_some());
+        lock(&self.file).retain(|name| is_kept(image, *name));
     }
 
     fn add(&self, frames: Vec<Frame>) {
@@ -113,11 +114,15 @@ async fn record(node: Rc<Node>) {
 pub async fn write(node: &Node, mut frames: Vec<Frame>) {
     let _turn = node.point_writes.lock().await;
     let (shared, image) = (node.shared.clone(), node.image());
-    // The metadata log is read whole at every start.
-    frames.retain(|(name, _)| image.topic_by_id(name.topic).is_some());
+    frames.retain(|(name, _)| is_kept(&image, *name));
     if !frames.is_empty() {
         node.engine.beside(move || shared.past().points.add(frames)).await;
     }
+}
+
+/// The metadata log is read whole at every start, but only its point says how far it had come.
+fn is_kept(image: &Image, name: PartitionName) -> bool {
+    name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()
 }
 
 fn disk() -> PlainDisk {

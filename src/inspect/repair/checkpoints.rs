@@ -11,13 +11,10 @@ use crate::format::names::PartitionDirectory;
 use crate::inspect::log_file::read_whole;
 use crate::units::Offset;
 
+pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
-const NAMES: [&str; 4] = [
-    "recovery-point-offset-checkpoint",
-    LOG_STARTS,
-    "replication-offset-checkpoint",
-    "cleaner-offset-checkpoint",
-];
+const NAMES: [&str; 4] =
+    [RECOVERY_POINTS, LOG_STARTS, "replication-offset-checkpoint", "cleaner-offset-checkpoint"];
 
 /// A partition as it is now.
 #[derive(Clone, PartialEq, Eq, Debug)]

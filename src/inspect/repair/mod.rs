@@ -10,7 +10,8 @@ pub mod args;
 mod checkpoints;
 mod copy;
 mod journals;
-mod places;
+pub(super) mod places;
+mod reached;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -18,23 +19,23 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 use places::{backup_of, named, parent, root_of};
+use reached::Reached;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
+use crate::format::loss_report::LossKind;
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::{clean_shutdown, partition_metadata};
 use crate::inspect::explain;
 use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::{Evidence, packed_segments};
-use crate::log::{
-    JournalError, JournalReplay, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport,
-};
+use crate::log::recovery::packed_segments;
+use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
-use crate::units::{LeaderEpoch, Timestamp, TopicId};
+use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 /// Files that are open at the same time, at most.
 const FILES_MAX: usize = 64;
@@ -126,6 +127,8 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     let source = &options.directory;
     let is_single = partition_of(source).is_some() && has_log(source);
     let root = if is_single { root_of(source) } else { source.clone() };
+    // Before the copy: a server may be running, and what this promises must be there.
+    let reached = Reached::read(&root);
     let (target, lock) = match &options.to {
         Some(to) => (copied(source, to, is_single)?, None),
         None => (source.clone(), Some(DirectoryLock::acquire(&root)?)),
@@ -161,7 +164,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
         remove(&target.join(clean_shutdown::FILE_NAME))?;
     }
     for folder in &folders {
-        repaired.extend(repair(folder, options, &mut outcome, &mut report)?);
+        repaired.extend(repair(folder, (options, &reached), &mut outcome, &mut report)?);
     }
     // Beside what was saved, or beside what was made.
     let backups = backup_of(&folders[0]);
@@ -217,7 +220,7 @@ fn prepare_in_place(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, R
 /// One partition.
 fn repair(
     folder: &Path,
-    options: &RepairOptions,
+    (options, reached): (&RepairOptions, &Reached),
     outcome: &mut Outcome,
     out: &mut dyn Write,
 ) -> Result<Option<Repaired>, RepairError> {
@@ -225,10 +228,14 @@ fn repair(
     if options.to.is_none() {
         writeln!(out, "{name}: copied to {} first", backup_of(folder).display())?;
     }
-    match open_and_close(folder, Timestamp(options.now)) {
-        Ok(report) => {
-            outcome.lossy += usize::from(report.is_lossy());
+    match open_and_close(folder, reached, Timestamp(options.now)) {
+        Ok((report, former_end)) => {
+            outcome.lossy += usize::from(report.is_lossy() || former_end.is_some());
             writeln!(out, "{name}: {report}")?;
+            if let Some(to) = former_end {
+                let from = report.log_end;
+                writeln!(out, "{name}: offsets {from} to before {to} are gone from its end")?;
+            }
             for removed in &report.removed {
                 writeln!(out, "{name}: {removed} was a leftover or damaged, and is gone")?;
             }
@@ -243,8 +250,12 @@ fn repair(
     }
 }
 
-/// A start that trusts nothing, and a clean stop.
-fn open_and_close(folder: &Path, now: Timestamp) -> Result<RecoveryReport, OpenError> {
+/// A start that trusts nothing, and a clean stop. Also says where the log had ended, if later.
+fn open_and_close(
+    folder: &Path,
+    reached: &Reached,
+    now: Timestamp,
+) -> Result<(RecoveryReport, Option<Offset>), OpenError> {
     let server = ServerConfig::defaults();
     let overrides = explain::configs(folder).unwrap_or_default();
     let config = TopicConfigs::new(&server).resolve(&overrides);
@@ -261,15 +272,15 @@ fn open_and_close(folder: &Path, now: Timestamp) -> Result<RecoveryReport, OpenE
         leader_epoch: LeaderEpoch(0),
         jitter_seed: 0,
     };
-    let how =
-        Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
     let mut disk = PlainDisk::new(FILES_MAX, None);
     // Recovery forgets an epoch that has no records.
     let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
-    let (mut log, report) = PartitionLog::open(&mut disk, spec, how, now)?;
+    let (mut log, report) = PartitionLog::salvage(&mut disk, spec, now)?;
     let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
-    LossReport::after_recovery(&mut log, &report, Evidence::default(), epoch);
+    let evidence = partition_of(folder).map(|it| reached.of(it, topic_id)).unwrap_or_default();
+    let losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
+    let former_end = losses.added().find(|it| it.kind == LossKind::Truncated).and_then(|it| it.to);
     let mut plan = log.close(now);
     if topic_id.is_none() {
         // With an id that was made up, the folder would be a stray to its own topic.
@@ -282,7 +293,7 @@ fn open_and_close(folder: &Path, now: Timestamp) -> Result<RecoveryReport, OpenE
         return Err(OpenError::Disk { what, error });
     }
     log.complete(finished, now);
-    Ok(report)
+    Ok((report, former_end))
 }
 
 fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {

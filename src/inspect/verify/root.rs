@@ -10,6 +10,7 @@ use crate::format::checkpoint::{self, PartitionOffset};
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::{clean_shutdown, properties};
 use crate::inspect::holder;
+use crate::inspect::repair::places::root_of;
 
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
@@ -41,6 +42,7 @@ impl Root {
     /// Reads the files; `None` in the folder of a single partition.
     pub fn read(directory: &Path, findings: &mut Vec<Finding>) -> Option<Root> {
         if partition_of(directory).is_some() && !directory.join(properties::FILE_NAME).exists() {
+            note_writers(&root_of(directory), findings);
             return None;
         }
         let mut files = BTreeMap::new();
@@ -60,8 +62,7 @@ impl Root {
             }
         }
         check_small(directory, findings);
-        let held = holder::of(directory);
-        findings.extend(held.map(|it| Finding::note(directory, it)));
+        note_writers(directory, findings);
         Some(Root { path: directory.to_owned(), files })
     }
 
@@ -161,9 +162,14 @@ fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
         }
         None => {}
     }
+}
+
+/// Why the logs may not be all there is.
+fn note_writers(directory: &Path, findings: &mut Vec<Finding>) {
     if directory.join(crate::format::journal_count::FILE_NAME).exists() {
         let what = "uringlog's commit journals may hold records that the logs lack: `uringlog \
                     recover` brings them there";
         findings.push(Finding::note(directory, what));
     }
+    findings.extend(holder::of(directory).map(|it| Finding::note(directory, it)));
 }

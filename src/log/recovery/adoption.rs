@@ -10,7 +10,7 @@ use super::{OpenError, Opening, Recovery, RecoveryReport, Start, producers};
 use crate::disk::Disk;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::partition::{LogSpec, PartitionLog};
-use crate::units::{Offset, Timestamp};
+use crate::units::Timestamp;
 
 impl PartitionLog {
     /// Opens a log of which nothing is known, and forgets its producers. Those with an open
@@ -24,13 +24,7 @@ impl PartitionLog {
         spec: LogSpec,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let how = Opening {
-            clean: false,
-            recovery_point: None,
-            log_start: None,
-            leader_epoch_bump: false,
-        };
-        let (mut log, report) = PartitionLog::open(disk, spec.clone(), how, now)?;
+        let (mut log, report) = PartitionLog::salvage(disk, spec.clone(), now)?;
         if log.producers.is_empty() {
             return Ok((log, report));
         }
@@ -46,8 +40,8 @@ impl PartitionLog {
         let file = files.create(&SegmentFile::new(report.log_end, FileKind::Log).to_string())?;
         files.close(file)?;
         files.sync_directory()?;
-        let start = Start { files: files.count, limit: Offset::MAX, may_defer: false };
-        let how = Opening { clean: true, ..how };
+        let start = Start { files: files.count, ..Start::PLAIN };
+        let how = Opening { clean: true, ..Opening::UNKNOWN };
         let (log, _) = Recovery { spec, how, now, start, points: &[] }.run(&mut files)?;
         Ok((log, report))
     }

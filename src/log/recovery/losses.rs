@@ -34,10 +34,13 @@ impl RecoveryReport {
         // Also what a recovery has set aside that was killed before it could report.
         for name in self.kept.iter().chain(&self.quarantines) {
             let names_it = |it: &Loss| it.kept_in.as_ref() == Some(name);
-            if !known().any(names_it) && !losses.iter().any(names_it) {
-                let (kind, kept_in) = (LossKind::Quarantined, Some(name.clone()));
-                losses.push(Loss { kind, from: first_offset(name), kept_in, ..Loss::default() });
+            if known().any(names_it) || losses.iter().any(names_it) {
+                continue;
             }
+            let (kind, from) = (LossKind::Quarantined, first_offset(name));
+            let gap = losses.iter().position(|it| (it.kind, it.from) == (LossKind::Missing, from));
+            let to = gap.and_then(|at| losses.remove(at).to);
+            losses.push(Loss { kind, from, to, kept_in: Some(name.clone()), ..Loss::default() });
         }
         losses
     }

@@ -95,6 +95,12 @@ pub struct Opening {
     pub leader_epoch_bump: bool,
 }
 
+impl Opening {
+    /// Without a clean marker or a line in the checkpoint files.
+    pub(crate) const UNKNOWN: Opening =
+        Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
+}
+
 /// What a recovery begins with.
 struct Start {
     /// How many file numbers were given before.
@@ -103,6 +109,14 @@ struct Start {
     limit: Offset,
     /// Whether a tail may be left to a sync in the background.
     may_defer: bool,
+    /// No hole before it is a write that a crash lost. Unlike a recovery point it spares no check.
+    synced: Offset,
+}
+
+impl Start {
+    /// For all of a log, when only its [`Opening`] is known.
+    const PLAIN: Start =
+        Start { files: 0, limit: Offset::MAX, may_defer: false, synced: Offset(0) };
 }
 
 impl PartitionLog {
@@ -117,12 +131,31 @@ impl PartitionLog {
         how: Opening,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        PartitionLog::open_synced(disk, spec, (how, Offset(0)), now)
+    }
+
+    /// The same for a log of unknown past: any batch may be damaged, and any was acknowledged.
+    pub(crate) fn salvage(
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        now: Timestamp,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        PartitionLog::open_synced(disk, spec, (Opening::UNKNOWN, Offset::MAX), now)
+    }
+
+    /// The same for a log that was once on the device up to `synced`.
+    pub(crate) fn open_synced(
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        (how, synced): (Opening, Offset),
+        now: Timestamp,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        let start = Start { files: 0, limit: Offset::MAX, may_defer: false };
+        let start = Start { synced, ..Start::PLAIN };
         Recovery { spec, how, now, start, points: &[] }.run(&mut files)
     }
 
-    /// The same, reading only what lies behind the first of these points that the files bear out.
+    /// Opens it, reading only what lies behind the first of these points that the files bear out.
     /// In the page-cache tier it may be left to a background sync.
     ///
     /// # Errors
@@ -135,8 +168,10 @@ impl PartitionLog {
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        // Also by a point that doesn't hold: the very damage may be why.
+        let synced = points.iter().map(|it| it.next).max().unwrap_or(Offset(0));
         let mut open = |may_defer| {
-            let start = Start { files: files.count, limit: Offset::MAX, may_defer };
+            let start = Start { files: files.count, limit: Offset::MAX, may_defer, synced };
             let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
             (opened, files.has_failed_sync)
         };
@@ -175,7 +210,12 @@ impl PartitionLog {
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
         };
-        let start = Start { files: self.files, limit: cursors.log_end, may_defer: false };
+        let start = Start {
+            files: self.files,
+            limit: cursors.log_end,
+            may_defer: false,
+            synced: cursors.log_end,
+        };
         let points = self.pointing.last.as_slice();
         let recovery = Recovery { spec: self.spec(), how, now, start, points };
         let mut files = Files::new(disk, self.directory.clone(), self.number);
@@ -365,6 +405,7 @@ impl Recovery<'_> {
         let walks_all = report.epochs_rebuilt;
         let log_start = self.how.log_start.unwrap_or(Offset(0));
         let first_base = directory.segments.keys().next();
+        let recovery_point = self.how.recovery_point.unwrap_or(Offset(0));
         Examination {
             files,
             config: &self.spec.config,
@@ -373,7 +414,12 @@ impl Recovery<'_> {
             proven,
             is_deferred,
             clean: self.how.clean,
-            recovery_point: self.how.recovery_point.unwrap_or(Offset(0)),
+            recovery_point,
+            synced: if self.how.clean {
+                Offset::MAX
+            } else {
+                recovery_point.max(self.start.synced)
+            },
             log_start,
             first_offset: first_base.map_or(log_start, |it| log_start.max(*it)),
             limit: self.start.limit,

@@ -207,7 +207,7 @@ impl Examination<'_, '_> {
         has_misfit: bool,
     ) -> Result<Left, OpenError> {
         let Walked { end: at, next, .. } = *broken.walked;
-        let was_unsynced = !self.clean && self.recovery_point <= next;
+        let was_unsynced = self.synced <= next;
         let is_torn = !has_misfit
             && (was_unsynced
                 || formats::is_cut_short(self.files, window, at)?
@@ -264,9 +264,7 @@ impl Examination<'_, '_> {
         to: Position,
     ) -> Result<bool, OpenError> {
         let Walked { end, next, .. } = *broken.walked;
-        let is_possible = !self.clean
-            && self.config.durability() == Durability::Device
-            && next >= self.recovery_point;
+        let is_possible = self.config.durability() == Durability::Device && self.synced <= next;
         Ok(is_possible && has_empty_sector(self.files, window, end, to)?)
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Examination<'a, 'b> {
     pub is_deferred: bool,
     pub clean: bool,
     pub recovery_point: Offset,
+    /// First offset that a crash may have found unsynced.
+    pub synced: Offset,
     /// As the checkpoint has it.
     pub log_start: Offset,
     /// The same, but not before the first segment.

@@ -330,6 +330,18 @@ fn behind_a_hole_that_was_never_synced_nothing_was_acknowledged() {
     }
 }
 
+#[test]
+fn within_a_sector_only_zeros_from_batch_to_batch_are_a_lost_write() {
+    for (zeros, is_lost_write) in [(0..size(), true), (0..size() - 2, false), (8..size(), false)] {
+        let case = Case::new(Durability::Device, false);
+        case.edit(&case.segment(2, "log"), |bytes| bytes[size()..][zeros].fill(0));
+        let (store, report) = case.open(KILLED);
+        let end = if is_lost_write { case.bases[2] + 1 } else { COUNT };
+        assert_eq!(report.log_end, Offset(end), "{report:?}");
+        check_goes_on(&case, store);
+    }
+}
+
 /// Pitfalls A1, A10: a wrong or missing index breaks the next append, or is rebuilt at every start.
 #[test]
 fn missing_and_wrong_indexes_are_rebuilt() {

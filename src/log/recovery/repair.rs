@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::directory::{CUT_SIGN_MS, Seen};
 use super::formats;
 use super::report::{Damage, OpenError, Truncated};
-use super::search::{Behind, Search, has_empty_sector};
+use super::search::{Behind, Search, is_lost_write};
 use super::segments::Examination;
 use super::walk::{WINDOW_BYTES, Walked, Window};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -265,7 +265,7 @@ impl Examination<'_, '_> {
     ) -> Result<bool, OpenError> {
         let Walked { end, next, .. } = *broken.walked;
         let is_possible = self.config.durability() == Durability::Device && self.synced <= next;
-        Ok(is_possible && has_empty_sector(self.files, window, end, to)?)
+        Ok(is_possible && is_lost_write(self.files, window, end, to)?)
     }
 
     /// Copies the bytes from the last valid batch up to `to` to a file of their own. Without an

@@ -8,7 +8,7 @@ use crate::format::{legacy, stored};
 use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
-/// How a disk writes: a write that was lost leaves at least one of these empty.
+/// How a disk writes, and so how a write tears.
 const SECTOR_BYTES: u64 = 512;
 
 /// Length of a base offset.
@@ -104,7 +104,9 @@ fn candidate(bytes: &[u8], left: u64) -> Option<BatchHeader> {
 /// Whether `[from, to)` looks like a write that never reached the device, and not like damage to
 /// one that did: a whole sector of it is empty, or the part of the first sector behind what was
 /// synced before. A part shorter than a base offset proves nothing: that is mostly zeros anyway.
-pub(super) fn has_empty_sector(
+///
+/// So do zeros from one batch exactly to the next, however few: damage knows no batch boundaries.
+pub(super) fn is_lost_write(
     files: &mut Files<'_>,
     window: &mut Window,
     from: Position,
@@ -114,7 +116,7 @@ pub(super) fn has_empty_sector(
     while at < to {
         let end = Position((at.0 + 1).next_multiple_of(SECTOR_BYTES));
         // The batch behind may begin in the sector's last bytes, with zeros.
-        if end.0 >= to.0 + PROOF_BYTES_MIN {
+        if from < at && end.0 >= to.0 + PROOF_BYTES_MIN {
             return Ok(false);
         }
         let length = (end.min(to) - at).0;

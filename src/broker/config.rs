@@ -159,6 +159,8 @@ pub struct ServerConfig {
     pub scrub_bytes_per_second: u64,
     /// `uringlog.scrub.interval.ms`.
     pub scrub_interval_ms: u64,
+    /// `uringlog.metadata.loss.pause.ms`.
+    pub loss_pause_ms: u64,
     /// `uringlog.splice.bytes.min`.
     pub splice_bytes_min: ByteCount,
     /// `uringlog.frames.bytes.max`.
@@ -429,6 +431,7 @@ impl ServerConfig {
             cache_bytes_max: values.bytes("uringlog.cache.bytes.max"),
             scrub_bytes_per_second: values.bytes("uringlog.scrub.bytes.per.second").0,
             scrub_interval_ms: values.bytes("uringlog.scrub.interval.ms").0,
+            loss_pause_ms: values.bytes("uringlog.metadata.loss.pause.ms").0,
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
             connections_follow: values.text("uringlog.connection.follow.enable") == "true",

@@ -20,3 +20,7 @@ pub mod verify;
 pub mod explain;
 
 pub mod repair;
+
+mod places;
+
+mod reached;

@@ -102,6 +102,15 @@ pub struct House {
     pub has_retained: Cell<bool>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
     pub is_opening: Cell<bool>,
+    /// Until when retention and compaction pause.
+    pub keep_all_until: Cell<Option<Timestamp>>,
+}
+
+impl House {
+    /// Whether no record may be removed now.
+    pub fn keeps_all(&self, now: Timestamp) -> bool {
+        Some(now) < self.keep_all_until.get()
+    }
 }
 
 /// The task that starts the next housekeeping plan where one is over; ends with the engine. A turn
@@ -153,6 +162,9 @@ impl Core {
 
     /// One log's old segments go.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
+        if self.house.keeps_all(now) {
+            return;
+        }
         let mut retained = self.change(cell, |log| log.retain(now));
         // The active segment may be what fills the disk. Cutting its failed write off leaves too
         // little room for producers, but as a rule enough for the roll that lets it go.

@@ -178,6 +178,9 @@ impl Core {
 
     /// The compacted log with the largest dirty part, if one is dirty enough or late.
     fn filthiest(&self, now: Timestamp) -> Option<(Rc<PartitionCell>, Cleanable)> {
+        if self.house.keeps_all(now) {
+            return None;
+        }
         let (mut best, mut most_dirty) = (None::<(Rc<PartitionCell>, Cleanable)>, 0);
         let mut uncleanable = 0;
         for cell in self.cells() {

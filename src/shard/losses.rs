@@ -78,10 +78,20 @@ impl LossReport {
     ) -> LossReport {
         let mut report = LossReport::load(log.directory());
         report.entries.iter().for_each(|entry| hide_again(log, &entry.loss));
-        let mut losses = recovery.losses(evidence, &report.entries);
-        losses.retain(|loss| !report.entries.iter().any(|it| is_same_end(it, loss, epoch)));
-        report.add(losses, epoch);
+        report.add_recovered(recovery, evidence, epoch);
         report
+    }
+
+    /// Adds what a recovery has lost, as far as it is news.
+    pub fn add_recovered(
+        &mut self,
+        recovery: &RecoveryReport,
+        evidence: Evidence,
+        epoch: Option<LeaderEpoch>,
+    ) {
+        let mut losses = recovery.losses(evidence, &self.entries);
+        losses.retain(|loss| !self.entries.iter().any(|it| is_same_end(it, loss, epoch)));
+        self.add(losses, epoch);
     }
 
     /// Tells of losses that end `epoch`. The log has them even if the disk has no room; says
@@ -125,15 +135,19 @@ impl LossReport {
         self.entries.iter().filter_map(|it| it.epoch).max()
     }
 
+    /// When something acknowledged was last lost.
+    pub fn newest(&self) -> Option<Timestamp> {
+        self.entries.iter().filter(|it| it.loss.kind != LossKind::Torn).map(|it| it.time).max()
+    }
+
     /// Counts what was added since it was read.
     pub fn tally(&self) -> Tally {
         let counts = |it: &&Entry| it.loss.kind != LossKind::Torn;
         let new = self.entries[self.old..].iter().filter(counts);
-        let newest = self.entries.iter().filter(counts).map(|it| it.time).max();
         Tally {
             losses: u64_of(new.clone().count()),
             offsets: new.map(|it| it.loss.offsets()).fold(0, u64::saturating_add),
-            newest_seconds: newest.map_or(0, seconds),
+            newest_seconds: self.newest().map_or(0, seconds),
         }
     }
 }
@@ -202,6 +216,7 @@ fn is_same_end(known: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
         && loss.extent.is_none()
         && known.loss.from == loss.from
         && loss.to <= known.loss.to
+        && epoch.is_some()
         && epoch < known.epoch
 }
 

@@ -21,7 +21,7 @@ use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
 use crate::shard::slice::{FilePin, ReadSlice};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, usize_of};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of, usize_of};
 
 /// How much of a file is read at a time while only headers matter.
 const WINDOW_BYTES: u64 = 8 << 10;
@@ -44,6 +44,16 @@ pub enum ReadError {
         /// Where in the segment's `.log`.
         at: Position,
     },
+}
+
+impl ReadError {
+    /// What the operator of a server can do, to follow the message.
+    pub(crate) fn remedy(self) -> &'static str {
+        match self {
+            ReadError::Corrupt { .. } => "; stop the server and run `uringlog repair`",
+            ReadError::Log(_) | ReadError::Disk(_) => "",
+        }
+    }
 }
 
 /// A record found by its time.
@@ -250,14 +260,15 @@ impl Partition {
         mut take: impl FnMut(RecordBatch),
     ) -> Result<Offset, ReadError> {
         loop {
-            let bytes = self.read(offset, bytes_max).await?;
-            if bytes.is_empty() {
+            let Some(slice) = self.locate(offset, bytes_max, true).await? else {
                 return Ok(offset);
-            }
+            };
+            let bytes = slice.bytes().await?;
             let limit = self.config().decompressed_bytes_max;
             let mut rest = BytesMut::from(bytes);
             while !rest.is_empty() {
-                let corrupt = ReadError::Corrupt { at: Position(0) };
+                let at = slice.at + ByteCount(slice.length.0 - u64_of(rest.len()));
+                let corrupt = ReadError::Corrupt { at };
                 let batch = stored::take(&mut rest, limit).map_err(|_| corrupt)?;
                 // Offsets that fall back would have the same batches read for ever.
                 offset =

@@ -25,6 +25,7 @@ mod kills;
 mod large;
 mod losses;
 mod many_partitions;
+mod metadata_losses;
 mod monitoring;
 mod no_io_uring;
 mod old_formats;

@@ -150,3 +150,13 @@ fn verify_of_one_partition_names_the_journals() {
     launch.start().stop();
     assert!(!names_them());
 }
+
+#[test]
+fn the_checkpoint_of_a_deleted_namesake_shows_no_loss() {
+    let within = directory();
+    let (launch, data) = (crashed(within.path()), within.path().join("data"));
+    fs::write(data.join("recovery-point-offset-checkpoint"), "0\n1\ntopic 0 99\n").expect("ours");
+    assert_eq!(repair(&launch, &["data", "--to", "alone"]).0, Some(1));
+    fs::create_dir(data.join(format!("topic-0.{:032}-delete", 7))).expect("it is ours");
+    assert_eq!(repair(&launch, &["data", "--to", "beside"]).0, Some(0));
+}

@@ -479,6 +479,12 @@ const BROKER: &[Setting] = &[
         "Least time from the beginning of one pass of the scrubber to that of the next.",
     ),
     of(
+        "uringlog.metadata.loss.pause.ms",
+        Kind::LONG_NOT_NEGATIVE,
+        Some("86400000"),
+        "How long retention and compaction pause after a loss in the metadata log. 0 ends it.",
+    ),
+    of(
         "uringlog.splice.bytes.min",
         Kind::LONG_NOT_NEGATIVE,
         Some("131072"),

@@ -37,6 +37,7 @@ pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>
         };
         match order {
             ShardOrder::Publish { image, phase, answer } => {
+                node.engine.core.house.keep_all_until.set(image.keep_all_until);
                 let applied =
                     apply_and_tell(&node, (image, phase), (&mut inbox, &mut deferred)).await;
                 // Whoever asked may have given up waiting; what was done stays done.

@@ -105,6 +105,7 @@ impl Bringing {
         let (mut log, report) = match arrival {
             // A folder of an old topic has only lost its topic id, and its producers are ours.
             Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
+            Arrival::Adopt => PartitionLog::salvage(disk, spec, now()),
             _ => PartitionLog::open_at(disk, spec, (opening, &points), now()),
         }?;
         tell(key, &report);

@@ -24,7 +24,7 @@ pub enum LoadError {
     #[error("the partition is offline")]
     Offline,
     /// The log can't be read.
-    #[error(transparent)]
+    #[error("{0}{remedy}", remedy = .0.remedy())]
     Read(#[from] ReadError),
 }
 

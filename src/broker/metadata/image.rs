@@ -13,7 +13,7 @@ use crate::format::acl::AclId;
 use crate::format::id;
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
-use crate::units::{LeaderEpoch, Offset, PartitionId, TopicId};
+use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 /// Topic configs as they were set: Kafka's names and the values' text.
 pub type Overrides = BTreeMap<String, String>;
@@ -96,6 +96,8 @@ pub struct Image {
     acls: Arc<Acls>,
     /// Where the metadata log ended when this image was published.
     pub log_end: Offset,
+    /// Until when its configs are not trusted to remove records, after a loss in that log.
+    pub keep_all_until: Option<Timestamp>,
 }
 
 impl Image {

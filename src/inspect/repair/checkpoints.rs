@@ -9,9 +9,9 @@ use super::RepairError;
 use crate::format::checkpoint::{self, PartitionOffset};
 use crate::format::names::PartitionDirectory;
 use crate::inspect::log_file::read_whole;
+use crate::inspect::reached::RECOVERY_POINTS;
 use crate::units::Offset;
 
-pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const NAMES: [&str; 4] =
     [RECOVERY_POINTS, LOG_STARTS, "replication-offset-checkpoint", "cleaner-offset-checkpoint"];

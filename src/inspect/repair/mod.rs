@@ -1,7 +1,7 @@
 //! `uringlog repair`: a log directory brought in order without a server, in a copy, or in place
 //! with a backup of every partition that is changed.
 //!
-//! The work is that of a start ([`PartitionLog::open`]) which trusts nothing: every checksum is
+//! The work is that of a start which trusts nothing: every checksum is
 //! computed, torn tails are cut off, damaged ranges set aside in files of their own, indexes and
 //! producer snapshots rebuilt. What was lost is said exactly, and stays as [`REPORT_FILE`] with the
 //! copy, or with the backup.
@@ -10,27 +10,25 @@ pub mod args;
 mod checkpoints;
 mod copy;
 mod journals;
-pub(super) mod places;
-mod reached;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use checkpoints::Repaired;
-use places::{backup_of, named, parent, root_of};
-use reached::Reached;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
 use crate::format::loss_report::LossKind;
-use crate::format::names::{DirectoryState, PartitionDirectory};
+use crate::format::names::DirectoryState;
 use crate::format::{clean_shutdown, partition_metadata};
 use crate::inspect::explain;
 use crate::inspect::holder;
 use crate::inspect::log_file::read_whole;
+use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
+use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::packed_segments;
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
@@ -259,9 +257,7 @@ fn open_and_close(
     let server = ServerConfig::defaults();
     let overrides = explain::configs(folder).unwrap_or_default();
     let config = TopicConfigs::new(&server).resolve(&overrides);
-    let topic_id = read_whole(&folder.join(partition_metadata::FILE_NAME))
-        .ok()
-        .and_then(|bytes| partition_metadata::parse(&bytes).ok());
+    let topic_id = topic_id_of(folder);
     let directory: Arc<Path> =
         std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned()).into();
     let spec = LogSpec {
@@ -272,13 +268,13 @@ fn open_and_close(
         leader_epoch: LeaderEpoch(0),
         jitter_seed: 0,
     };
+    let evidence = reached.of(folder);
     let mut disk = PlainDisk::new(FILES_MAX, None);
     // Recovery forgets an epoch that has no records.
     let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
     let (mut log, report) = PartitionLog::salvage(&mut disk, spec, now)?;
     let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
-    let evidence = partition_of(folder).map(|it| reached.of(it, topic_id)).unwrap_or_default();
     let losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
     let former_end = losses.added().find(|it| it.kind == LossKind::Truncated).and_then(|it| it.to);
     let mut plan = log.close(now);
@@ -315,10 +311,6 @@ fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
     }
     folders.sort();
     Ok(folders)
-}
-
-fn partition_of(path: &Path) -> Option<PartitionDirectory> {
-    PartitionDirectory::parse(named(path).file_name()?.to_str()?).ok()
 }
 
 fn has_log(folder: &Path) -> bool {

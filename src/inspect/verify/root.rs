@@ -7,12 +7,15 @@ use super::finding::{Finding, Limited};
 use super::index;
 use super::partition::Partition;
 use crate::format::checkpoint::{self, PartitionOffset};
+use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::{clean_shutdown, properties};
 use crate::inspect::holder;
-use crate::inspect::repair::places::root_of;
+use crate::inspect::places::root_of;
+use crate::inspect::reached::{RECOVERY_POINTS, Reached};
+use crate::shard::losses::LossReport;
+use crate::units::Offset;
 
-const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 const CLEANED: &str = "cleaner-offset-checkpoint";
@@ -23,6 +26,7 @@ const REMOTE_INDEXES: &str = "remote-log-index-cache";
 #[derive(Debug)]
 pub struct Root {
     path: PathBuf,
+    reached: Reached,
     files: BTreeMap<&'static str, Vec<PartitionOffset>>,
 }
 
@@ -63,7 +67,7 @@ impl Root {
         }
         check_small(directory, findings);
         note_writers(directory, findings);
-        Some(Root { path: directory.to_owned(), files })
+        Some(Root { path: directory.to_owned(), reached: Reached::read(directory), files })
     }
 
     /// Up to where the cleaner has been.
@@ -79,6 +83,7 @@ impl Root {
         partitions: impl Iterator<Item = &'a Partition> + Clone,
         findings: &mut Vec<Finding>,
     ) {
+        findings.extend(partitions.clone().filter_map(|it| self.lost_end(it)));
         for (name, lines) in &self.files {
             let path = self.path.join(name);
             let mut found = Limited::new(&path);
@@ -109,6 +114,16 @@ impl Root {
                 findings.push(Finding::note(&path, what));
             }
         }
+    }
+
+    /// Of a log that ends before its durable point, unless a repair has said so already.
+    fn lost_end(&self, partition: &Partition) -> Option<Finding> {
+        let (path, end) = (&partition.path, partition.range().1);
+        let point =
+            self.reached.of(path).point.filter(|it| partition.is_seen && end < it.to_wire())?;
+        let is_it = |it: &Loss| it.from == Offset::from_wire(end) && Some(point) <= it.to;
+        let what = format!("the log ends with {end}, and had reached {point} on the device");
+        (!LossReport::load(path).losses().any(is_it)).then(|| Finding::damage(path, None, what))
     }
 }
 

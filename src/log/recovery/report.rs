@@ -158,7 +158,11 @@ impl fmt::Display for RecoveryReport {
         for damage in &self.damages {
             let Damage { segment, at, bytes, quarantine, lost_from, lost_to, .. } = damage;
             write!(f, "; segment {segment}: {bytes} damaged bytes at {at} kept in {quarantine}, ")?;
-            write!(f, "offsets {lost_from} to before {lost_to} are lost")?;
+            if damage.was_unsynced {
+                write!(f, "with all offsets from {lost_from} on: a hole, as if never synced")?;
+            } else {
+                write!(f, "offsets {lost_from} to before {lost_to} are lost")?;
+            }
         }
         for Gap { from, to } in &self.gaps {
             write!(f, "; offsets {from} to before {to} are missing")?;

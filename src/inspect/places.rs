@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use crate::format::names::PartitionDirectory;
 use crate::format::properties;
 
 /// What follows the directory's name in that of the folder with copies of what is changed.
@@ -18,6 +19,11 @@ pub fn named(path: &Path) -> PathBuf {
         }
     }
     named
+}
+
+/// What the name of a folder says.
+pub fn partition_of(path: &Path) -> Option<PartitionDirectory> {
+    PartitionDirectory::parse(named(path).file_name()?.to_str()?).ok()
 }
 
 /// The folder that holds this one.

@@ -168,10 +168,8 @@ impl PartitionLog {
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        // Also by a point that doesn't hold: the very damage may be why.
-        let synced = points.iter().map(|it| it.next).max().unwrap_or(Offset(0));
         let mut open = |may_defer| {
-            let start = Start { files: files.count, limit: Offset::MAX, may_defer, synced };
+            let start = Start { files: files.count, may_defer, ..Start::PLAIN };
             let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
             (opened, files.has_failed_sync)
         };
@@ -290,8 +288,8 @@ impl Recovery<'_> {
         let mut rebuilt = Rebuilt { epochs: on_disk.clone().unwrap_or_default() };
         let (snapshots, aborted_bytes) = (directory.snapshots.clone(), directory.txn_indexes());
         let proven = self.prove(files, &directory, on_disk.as_ref())?;
-        let proven = proven.as_ref();
-        let recovered = self.recovered(&directory);
+        self.raise_synced(files, &directory)?;
+        let (proven, recovered) = (proven.as_ref(), self.recovered(&directory));
         let deferred = self.deferred_tail(files, &directory, proven)?;
         let known = (directory, proven, deferred.is_some());
         let mut examined = self.examine(files, known, &mut report, &mut rebuilt)?;

@@ -1,5 +1,5 @@
 //! Whether a durable point is about the files at hand. Anybody may have been at them since: Kafka,
-//! an older uringlog, a backup. Nothing of a point is believed before they have shown
+//! an older uringlog, a backup. No recovery begins at a point before they have shown
 //!
 //! - the very batch that ended there, whole, with its offset and leader epoch;
 //! - indexes that begin with the bytes that they had.
@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 
-use super::Recovery;
 use super::directory::{Directory, Seen};
 use super::files::Files;
 use super::report::OpenError;
 use super::walk::Window;
+use super::{Opening, Recovery};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Point, Prefix};
 use crate::format::names::{FileKind, SegmentFile};
@@ -51,6 +51,32 @@ impl Recovery<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// A point that doesn't hold, maybe for the very damage, still says how far the log was synced
+    /// if the header of its batch is in place.
+    pub(super) fn raise_synced(
+        &mut self,
+        files: &mut Files<'_>,
+        directory: &Directory,
+    ) -> Result<(), OpenError> {
+        let Opening { clean, recovery_point, .. } = self.how;
+        for point in self.points.iter().filter(|it| !clean && recovery_point < Some(it.next)) {
+            let (mark, length) = (point.last_batch, u64_of(HEADER_BYTES));
+            let seen = directory.segments.get(&point.segment);
+            if seen.is_none_or(|it| it.log_bytes.0.saturating_sub(mark.at.0) < length) {
+                continue;
+            }
+            let name = SegmentFile::new(point.segment, FileKind::Log).to_string();
+            let header = stored::header(&files.read_range(&name, mark.at.0, length)?);
+            if header.is_ok_and(|it| {
+                it.crc == mark.crc
+                    && it.last_offset().is_some_and(|last| last.0 + 1 == point.next.0)
+            }) {
+                self.start.synced = self.start.synced.max(point.next);
+            }
+        }
+        Ok(())
     }
 
     fn prove_one(

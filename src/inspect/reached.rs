@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::format::names::{DirectoryState, PartitionDirectory};
-use crate::format::{checkpoint, durable_points, partition_metadata};
+use crate::format::{checkpoint, clean_shutdown, durable_points, partition_metadata};
 use crate::inspect::log_file::read_whole;
 use crate::inspect::places::partition_of;
 use crate::log::recovery::Evidence;
@@ -18,6 +19,7 @@ pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// Durable points and recovery points.
 #[derive(Debug)]
 pub struct Reached {
+    was_clean: bool,
     points: BTreeMap<PartitionName, Option<Offset>>,
     checkpoints: BTreeMap<PartitionKey, Offset>,
 }
@@ -42,7 +44,7 @@ impl Reached {
                 checkpoints.remove(&(it.topic, it.partition));
             }
         }
-        Reached { points, checkpoints }
+        Reached { was_clean: root.join(clean_shutdown::FILE_NAME).exists(), points, checkpoints }
     }
 
     /// What they say of a folder; nothing of a stray, a copy, or one without a topic id.
@@ -51,7 +53,8 @@ impl Reached {
         let Some((it, topic)) = live.zip(topic_id_of(folder)) else { return Evidence::default() };
         let name = PartitionName { topic, partition: it.partition };
         Evidence {
-            tears_unacknowledged: false,
+            // Only of this log is the tier known.
+            tears_unacknowledged: !self.was_clean && topic == CLUSTER_METADATA_ID,
             point: self.points.get(&name).copied().flatten(),
             checkpoint: self.checkpoints.get(&(it.topic, it.partition)).copied(),
         }

@@ -9,9 +9,10 @@ use bytes::BytesMut;
 
 use super::cleaning::Slice;
 use super::complete::Completed;
+use super::config::LogConfig;
 use super::locate::opened;
 use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
-use super::retention::{self, FutureTimestamp, RetentionView, SegmentInfo};
+use super::retention::{self, Expired, FutureTimestamp, RetentionView, SegmentInfo};
 use super::segment::{Extras, SealedSegment, SegmentFiles};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step, StepFailure};
@@ -142,6 +143,19 @@ impl PartitionLog {
     /// files follow with [`PartitionLog::housekeeping`]. Producers that were silent for too
     /// long are forgotten, too.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
+        self.retain_by(now, retention::expired)
+    }
+
+    /// The same of only those before the log start, which no config has a say in.
+    pub(crate) fn retain_readable(&mut self, now: Timestamp) -> Retained {
+        self.retain_by(now, |view, _, _| retention::unreadable(view))
+    }
+
+    fn retain_by(
+        &mut self,
+        now: Timestamp,
+        rule: fn(RetentionView<'_>, &LogConfig, Timestamp) -> Expired,
+    ) -> Retained {
         if matches!(self.state, LogState::Offline(_)) {
             return Retained::default();
         }
@@ -153,7 +167,7 @@ impl PartitionLog {
         let segments: Vec<SegmentInfo> = self.segments().collect();
         let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
         let view = RetentionView { segments: &segments, high_watermark, log_start };
-        let expired = retention::expired(view, &self.config, now);
+        let expired = rule(view, &self.config, now);
         let is_serving = self.state == LogState::Serving;
         let asks_active = self.config.cleanup_policy.delete && self.config.retention_ms.is_some();
         if is_serving && asks_active && expired.count() + 1 >= segments.len() {

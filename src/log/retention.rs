@@ -111,7 +111,7 @@ impl Expired {
 
 /// Decides which segments go now.
 pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> Expired {
-    let mut expired = Expired { by_log_start: before_log_start(view), ..Expired::default() };
+    let mut expired = unreadable(view);
     if !config.cleanup_policy.delete {
         return expired;
     }
@@ -129,6 +129,11 @@ pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> E
         expired.blocked_by = stopped_at.and_then(|segment| rule.future(segment));
     }
     expired
+}
+
+/// Only those that lie before the log start.
+pub(super) fn unreadable(view: RetentionView<'_>) -> Expired {
+    Expired { by_log_start: before_log_start(view), ..Expired::default() }
 }
 
 /// When the oldest segment will have outlived `retention.ms`; `None` when that never happens.

@@ -107,7 +107,7 @@ pub struct House {
 }
 
 impl House {
-    /// Whether no record may be removed now.
+    /// Whether no readable record may be removed now.
     pub fn keeps_all(&self, now: Timestamp) -> bool {
         Some(now) < self.keep_all_until.get()
     }
@@ -162,16 +162,18 @@ impl Core {
 
     /// One log's old segments go.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        if self.house.keeps_all(now) {
-            return;
-        }
-        let mut retained = self.change(cell, |log| log.retain(now));
+        let retain = || {
+            self.change(cell, |log| {
+                if self.house.keeps_all(now) { log.retain_readable(now) } else { log.retain(now) }
+            })
+        };
+        let mut retained = retain();
         // The active segment may be what fills the disk. Cutting its failed write off leaves too
         // little room for producers, but as a rule enough for the roll that lets it go.
         let is_stuck = retained.is_held_up && retained.segments == 0;
         if is_stuck && self.in_turn(|logs| logs.may_resume(cell.number)) {
             self.resume_one(cell, now);
-            retained = self.change(cell, |log| log.retain(now));
+            retained = retain();
         }
         self.stats.segments_deleted.add(u64_of(retained.segments));
         if let Some(first) = cell.log().segments().next()

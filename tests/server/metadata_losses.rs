@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use uringlog::Timestamp;
+use uringlog::units::{Timestamp, u64_of, usize_of};
 
+use crate::admin::delete_records;
 use crate::losses::{await_pass, repaired, reported, scrubbing};
 use crate::support::process::{Launch, directory};
 use crate::support::{batch, wait};
@@ -93,6 +94,9 @@ fn no_record_is_removed_during_the_pause() {
     }
     let work = ["segments_deleted", "cleaner_rounds"];
     assert_eq!(work.map(|it| broker.count(it)), [0, 0]);
+    client.accepted("old", 0, batch::at(Timestamp(1 << 40), &["expired, in the next segment"]));
+    assert_eq!(delete_records(&mut client, "old", 1), (0, 1));
+    wait::until("its space is freed", || broker.count("segments_deleted") == 1);
     broker.stop();
     let broker = launch.set("uringlog.metadata.loss.pause.ms=1").start();
     wait::until("both go on", || work.iter().all(|it| 0 < broker.count(it)));
@@ -107,4 +111,16 @@ fn damage_that_only_the_replay_meets_is_named_with_its_place_and_remedy() {
     assert!(said.contains(&format!("position {first}; stop the server and run")), "{said}");
     let broker = repaired(launch, &within.path().join("copy")).start();
     assert_eq!(broker.connect().list_offset("later", 0, -1), (0, 0));
+}
+
+#[test]
+fn a_write_that_a_crash_tore_is_no_loss_to_a_repair_either() {
+    let (launch, within) = (Launch::new("auto"), directory());
+    let (file, [last]) = changed(&launch, [("topic", 1)]);
+    launch.start().kill();
+    let log = fs::read(folder(&launch).join("00000000000000000000.log")).expect("it is there");
+    file.write_all_at(&log[usize_of(last)..][..70], u64_of(log.len())).expect("it is ours");
+    let launch = repaired(launch, &within.path().join("copy"));
+    assert_eq!(launch.start().gauge("last_loss_timestamp_seconds"), 0);
+    assert_eq!(kinds(&launch), ["torn"]);
 }

@@ -52,7 +52,8 @@ pub fn settle(shared: &Shared, image: &Image) {
     if !foreign.is_empty() {
         tracing::warn!(
             "to take such records over: remove partition.metadata from each of the topic's \
-             directories, then create the topic with as many partitions and retention.ms=-1"
+             directories, then create the topic with as many partitions and retention.ms=-1. If \
+             the topic exists with fewer partitions, only add these"
         );
     }
 }

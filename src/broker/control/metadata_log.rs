@@ -79,7 +79,7 @@ pub enum MetadataError {
     #[error(
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far; restore \
          its .checkpoint files or the folder. Without a backup, move the folder away and take the \
-         topics over anew: see docs/data-directory.md"
+         topics over anew (docs/faults.md); ACLs, users, quotas and configs are gone then"
     )]
     NoSnapshot {
         /// First offset of the log.
@@ -89,7 +89,9 @@ pub enum MetadataError {
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// A record that contradicts those before it.
-    #[error("{CLUSTER_METADATA}-0: record {offset}: {error}")]
+    #[error(
+        "{CLUSTER_METADATA}-0: record {offset}: {error}; if some are lost, run `uringlog repair`"
+    )]
     Image {
         /// Its offset.
         offset: i64,

@@ -105,9 +105,9 @@ struct Counts {
 pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, VerifyError> {
     let started = Instant::now();
     let mut findings = Vec::new();
-    let mut looks = looks(&options.directory, &mut findings)?;
-    // Before the logs, which may grow meanwhile: what it promises must be there.
+    // Before the logs are listed, which may roll meanwhile: what it promises must be there.
     let at_root = root::Root::read(&options.directory, &mut findings);
+    let mut looks = looks(&options.directory, &mut findings)?;
     walk(&mut looks, options);
     let mut counts = Counts { partitions: looks.len(), ..Counts::default() };
     for look in &mut looks {

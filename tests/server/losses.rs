@@ -124,6 +124,25 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
 }
 
 #[test]
+fn a_reader_of_committed_records_passes_a_gap_up_to_an_open_transaction() {
+    let launch = Launch::new("auto").set("transaction.state.log.num.partitions=1");
+    let cluster = Cluster::new(filled(&launch));
+    let open = batch::transactional(cluster.init("id", 600_000), 0, &["in a new segment"]);
+    assert_eq!(cluster.produce(("id", PRODUCE), ("topic", 0), open), 0);
+    cluster.broker.stop();
+    segment(&launch, 40).set_len(0).expect("it is ours");
+    let broker = launch.start();
+    let fetched = |from| {
+        let request = fetch_request("topic", 0, from, 1 << 20).with_isolation_level(1);
+        let answer = broker.connect().call(&request, FETCH).responses.remove(0);
+        answer.partitions[0].records.clone().unwrap_or_default()
+    };
+    let header = *RecordBatch::decode(fetched(40).into()).expect("a batch").header();
+    assert_eq!((header.base_offset, header.last_offset_delta, header.record_count), (44, 0, 0));
+    assert!(fetched(45).is_empty());
+}
+
+#[test]
 fn times_are_found_behind_a_damaged_first_batch_without_a_time_index() {
     let (_, launch) = filled(&Launch::new("auto")).stop();
     flip(&launch, 10, 16);

@@ -91,7 +91,7 @@ pub async fn answer(
         round.read(true).await;
     }
     round.cut_to_limit(&request).await;
-    round.readings.iter_mut().filter(|it| it.is_in_last_gap).for_each(gap::bridge);
+    round.readings.iter_mut().for_each(gap::bridge);
     if acls_version != node.acls().version() {
         rights::check_again(&node, caller, &request, &mut round.readings);
     }

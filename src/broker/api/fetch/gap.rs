@@ -1,5 +1,6 @@
 //! Lost records at the end of a log. A consumer moves on only by the batches that it gets, so one
-//! that reads up to the high watermark would wait there until somebody produces.
+//! that reads up to the high watermark would wait there until somebody produces. For a reader of
+//! committed records the log ends at the last stable offset.
 
 use super::share::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
@@ -10,16 +11,18 @@ use crate::units::{
 };
 use crate::wire::fetch::Records;
 
-/// Whether sealed segments reach from `offset` to `end`, a high watermark, and have no batch there.
+/// Whether sealed segments reach from `offset` to `end`, the reader's, and have no batch there.
 pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool {
     let is_sealed = offset < end && partition.cell.log().is_complete(Offset(end.0 - 1));
-    is_sealed && matches!(partition.locate(offset, ByteCount(0), true).await, Ok(None))
+    is_sealed
+        && matches!(partition.locate_stable((offset, end), ByteCount(0), true).await, Ok(None))
 }
 
 /// Answers with a batch without records at the last offset, as compaction leaves one there.
 pub fn bridge(reading: &mut Reading<AnswerPart>) {
+    let Some(end) = reading.lost_to else { return };
     let header = BatchHeader {
-        base_offset: reading.answer.high_watermark - 1,
+        base_offset: end.to_wire() - 1,
         size: byte_count(HEADER_BYTES),
         leader_epoch: LeaderEpoch::NONE,
         crc: 0,

@@ -45,8 +45,8 @@ pub struct Reading<R> {
     pub records: Option<R>,
     /// Whether waiting is of no use: an error, or an older segment.
     pub is_final: bool,
-    /// Whether all records from the wanted one to the high watermark are lost.
-    pub is_in_last_gap: bool,
+    /// The end of what may be read, if all records from the wanted one to there are lost.
+    pub lost_to: Option<Offset>,
     /// Where a copy counts, if it is sent; a slice counts itself.
     pub meter: Option<Arc<AtomicU64>>,
 }
@@ -139,14 +139,11 @@ impl Share {
             records: slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length)),
         };
         let is_old = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-        let end = cursors.high_watermark;
-        let may_pass = slice.is_none()
-            && diverging.is_none()
-            && (at_least_one || 0 < bytes_max.0)
-            && (!self.is_committed || stable == end);
-        let is_in_last_gap = may_pass && gap::is_lost(&partition, offset, end).await;
-        let is_final = is_old || is_in_last_gap || diverging.is_some();
-        Ok(Reading { answer, records: slice, is_final, is_in_last_gap, meter: None })
+        let end = if self.is_committed { stable } else { cursors.high_watermark };
+        let may_pass = slice.is_none() && diverging.is_none() && (at_least_one || 0 < bytes_max.0);
+        let lost_to = (may_pass && gap::is_lost(&partition, offset, end).await).then_some(end);
+        let is_final = is_old || lost_to.is_some() || diverging.is_some();
+        Ok(Reading { answer, records: slice, is_final, lost_to, meter: None })
     }
 
     /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
@@ -185,7 +182,7 @@ impl<R> Reading<R> {
             matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
         let answer = PartitionAnswer { aborted, ..PartitionAnswer::refused(index, code) };
-        Reading { answer, records: None, is_final: true, is_in_last_gap: false, meter: None }
+        Reading { answer, records: None, is_final: true, lost_to: None, meter: None }
     }
 
     pub fn length(&self) -> ByteCount {
@@ -198,7 +195,7 @@ impl<R> Reading<R> {
             answer: self.answer,
             records: self.records.and_then(form),
             is_final: self.is_final,
-            is_in_last_gap: self.is_in_last_gap,
+            lost_to: self.lost_to,
             meter: self.meter,
         }
     }
@@ -351,13 +348,7 @@ mod tests {
         let found = |bytes| {
             let records = Records::Slice(ByteCount(bytes));
             let answer = PartitionAnswer { records, ..refused().answer };
-            Reading {
-                answer,
-                records: Some(()),
-                is_final: false,
-                is_in_last_gap: false,
-                meter: None,
-            }
+            Reading { answer, records: Some(()), is_final: false, lost_to: None, meter: None }
         };
         assert!(!limits.is_due(&[found(60), found(39)]));
         assert!(limits.is_due(&[found(60), found(40)]));

@@ -1,5 +1,9 @@
 //! Storage without a server: Kafka's formats, the partition log, its three disks, the engine.
+//!
+//! `scripts/test core` builds this without the feature `server`, so a module that needs the
+//! broker's settings or a coordinator is gated.
 
+#[cfg(feature = "server")]
 #[path = "../support/archives.rs"]
 mod archives;
 mod batches;
@@ -9,6 +13,7 @@ mod disks;
 mod edge;
 mod engine;
 mod format_golden;
+#[cfg(feature = "server")]
 mod golden;
 mod histories;
 mod journal_settles;
@@ -19,4 +24,5 @@ mod reopening;
 mod ring;
 mod simulation;
 mod support;
+#[cfg(feature = "server")]
 mod transaction_state;

@@ -27,7 +27,8 @@ class ToolFailed(Exception):
 
 
 def run(*command):
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    english = os.environ | {"LC_ALL": "C"}
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env=english)
     if done.returncode:
         raise ToolFailed(f"{' '.join(map(str, command))}: {done.stdout}{done.stderr}".strip())
 

@@ -23,6 +23,8 @@ IMAGES_PER_SEED, CROWDED_IMAGES_PER_SEED = 200, 25
 # A kill, an orderly stop, a kill. The first run is long enough for a journal to wrap.
 BATCHES = (350, 120, 60)
 SAMPLE_IMAGES, SAMPLE_BATCHES = 12, (100, 30)
+# From here each file system gets both tiers and both engines, with the journal in the device tier.
+SAMPLE_SEED = 19
 
 
 def arguments():
@@ -31,7 +33,7 @@ def arguments():
     add("--binary", type=Path, required=True, help="the server (default: the release build)")
     add("--images", type=int, default=2000, help="for each file system (default: %(default)s)")
     add("--crowded", type=int, help="further images of crowded shards (default: IMAGES / 20)")
-    add("--seed", type=int, default=random.randrange(10**6), help="the first (default: random)")
+    add("--seed", type=int, help=f"the first (default: random, {SAMPLE_SEED} for --sample)")
     add("--file-system", choices=images.MKFS, help="only this one")
     add("--jobs", type=int, default=4, help="seeds at a time (default: %(default)s)")
     add("--sample", action="store_true", help="a few images of short workloads")
@@ -42,6 +44,8 @@ def arguments():
     options.binary = options.binary.resolve()
     if not options.binary.is_file():
         parser.error(f"{options.binary} is missing; run cargo build --release")
+    if options.seed is None:
+        options.seed = SAMPLE_SEED if options.sample else random.randrange(10**6)
     if options.crowded is None:
         options.crowded = 0 if options.sample else options.images // 20
     if min(options.images, options.crowded) < 0 or options.images + options.crowded < 1:

@@ -1,4 +1,4 @@
-"""Each check of transactions and of crowded shards fails on a case that is made for it."""
+"""The checks of transactions, crowded shards and torn blocks, on cases that are made for them."""
 
 import math
 import tempfile
@@ -8,6 +8,8 @@ from pathlib import Path
 
 import crowd
 import txn_judge
+import xfs
+from cuts import SECTOR_BYTES, Write, pieces
 from history import Batch, History, Partition
 from judge import Case, Claims
 from ledger import PLACES, Transaction
@@ -116,6 +118,16 @@ class Checks(unittest.TestCase):
                 index.write_bytes(crowd.INDEX_ENTRY.pack(newest, 1) + bytes(8))
                 found = crowd.is_entry_held(Path(data), Partition(("crowd", 0), sent))
                 self.assertEqual(found, is_held)
+
+    def test_only_metadata_that_is_partly_there_is_torn(self) -> None:
+        for head, is_metadata in [(b"XDB3", True), (bytes(8) + b"\x3d\xf1", True), (b"ab", False)]:
+            block = Write(8192, head.ljust(4096, b"x"))
+            # The device has merged it with the sector before.
+            writes = [Write(block.at - SECTOR_BYTES, bytes(SECTOR_BYTES) + block.data)]
+            sectors = list(pieces(writes, SECTOR_BYTES))
+            for whole_or_absent in (writes, sectors, sectors[:1], []):
+                self.assertEqual(xfs.torn_blocks(writes, whole_or_absent), [])
+            self.assertEqual(xfs.torn_blocks(writes, sectors[:-1]), [block] * is_metadata)
 
 
 if __name__ == "__main__":

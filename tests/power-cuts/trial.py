@@ -15,6 +15,7 @@ import cuts
 import images
 import judge
 import txn_judge
+import xfs
 from history import History
 from process import BUSY, STILL, Server
 from protocol import Lost, Wrong, expect
@@ -128,8 +129,23 @@ class Trial:
     def cut_origin(self, recording):
         count = len(recording.intervals)
         cut = cuts.cut(recording.intervals, self.rng.randrange(count // 3, count), self.rng)
-        images.apply(self.origin, cuts.flatten(recording.intervals[: cut.interval]) + cut.survivors)
+        images.apply(self.origin, cuts.flatten(recording.intervals[: cut.interval]))
+        images.apply(self.origin, self.mountable(self.origin, recording, cut).survivors)
         return self.case(recording, cut)
+
+    def mountable(self, flushed: Path, recording: Recording, cut: cuts.Cut) -> cuts.Cut:
+        """The cut, unless it tears XFS's metadata and XFS refuses it: then the same cut with those
+        blocks whole. That image has to mount, and is judged like any other."""
+        if self.plan.setup.file_system != "xfs":
+            return cut
+        torn = xfs.torn_blocks(recording.intervals[cut.interval].writes, cut.survivors)
+        if not torn:
+            return cut
+        images.copy(flushed, self.work / "torn", cut.survivors)
+        if not xfs.refuses(self.work / "torn", self.work / "mount"):
+            return cut
+        self.counts["refused by XFS for a torn metadata block, and judged with it whole"] += 1
+        return cut._replace(survivors=cut.survivors + torn)
 
     def judge_cuts(self, recording, count):
         flushed, image, applied = self.work / "flushed", self.work / "image", 0
@@ -137,6 +153,7 @@ class Trial:
         for cut in cuts.choose(recording.intervals, count, self.rng):
             images.apply(flushed, cuts.flatten(recording.intervals[applied : cut.interval]))
             applied = cut.interval
+            cut = self.mountable(flushed, recording, cut)
             images.copy(flushed, image, cut.survivors)
             case = self.case(recording, cut)
             self.counts["images"] += 1

@@ -208,7 +208,7 @@ const BETTER: &[Better] = &[
 /// Nothing differs silently: the manual's table names the cases above, and no others.
 #[test]
 fn the_manual_names_every_difference() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/kafka-directories.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/dev/kafka-format.md");
     let page = std::fs::read_to_string(path).expect("the page is there");
     let (_, behind) = page.split_once("## Where uringlog keeps more").expect("its section");
     let section = behind.split("\n## ").next().unwrap_or_default();

@@ -1,4 +1,4 @@
-"""A topic so wide that every shard holds index entries back; see docs/dev/durable-points.md."""
+"""A topic so wide that every shard holds index entries back; see docs/dev/internals.md."""
 
 import struct
 

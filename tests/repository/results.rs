@@ -1,5 +1,5 @@
-//! `results/` stays light, by the rule of docs/dev/results.md. Only what git tracks counts: runs
-//! leave their raw data there, ignored.
+//! `results/` stays light, by the rule of bench-harness/README.md. Only what git tracks counts:
+//! runs leave their raw data there, ignored.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -20,7 +20,7 @@ fn tracked() -> Vec<PathBuf> {
 #[test]
 fn results_are_light() {
     let bytes: u64 = tracked().iter().map(|it| it.metadata().expect("it is there").len()).sum();
-    assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see docs/dev/results.md");
+    assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see bench-harness/README.md");
 }
 
 #[test]

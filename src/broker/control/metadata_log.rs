@@ -79,7 +79,7 @@ pub enum MetadataError {
     #[error(
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far; restore \
          its .checkpoint files or the folder. Without a backup, move the folder away and take the \
-         topics over anew (docs/faults.md); ACLs, users, quotas and configs are gone then"
+         topics over anew (docs/recovery.md); ACLs, users, quotas and configs are gone then"
     )]
     NoSnapshot {
         /// First offset of the log.

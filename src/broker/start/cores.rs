@@ -9,7 +9,7 @@ use crate::ring::affinity;
 /// client's requests finer.
 const SHARDS_DEFAULT_MAX: usize = 8;
 
-/// The number of shards where nobody names one; `docs/shards.md` has the figures behind it.
+/// The number of shards where nobody names one; `docs/dev/decisions.md` has the reason.
 pub fn default_shards() -> usize {
     cpus().min(SHARDS_DEFAULT_MAX)
 }

@@ -33,7 +33,7 @@ async fn write_and_follow(engine: &Engine) -> Result<(), Box<dyn Error>> {
     let mut acknowledgements = Vec::new();
     for number in 0..BATCHES {
         let appended = partition.append(batch(number))?;
-        acknowledgements.push(partition.reached(appended.due));
+        acknowledgements.push(partition.wait_for_high_watermark(appended.due));
     }
     assert_eq!(follow(&partition, begin).await?, BATCHES * RECORDS_A_BATCH);
     for acknowledgement in acknowledgements {

@@ -33,8 +33,9 @@
 //!
 //! # What to rely on
 //!
-//! The types and functions on this page, [`edge`], [`ring::probe`] and `client` are the interface.
-//! Modules marked *Internal* are public for the tests and benchmarks, and change without notice.
+//! The types and functions on this page, [`runtime`], [`ring::probe`] and `client` are the
+//! interface. Modules marked *Internal* are public for the tests and benchmarks, and change without
+//! notice.
 //!
 //! The default feature `server` brings the broker, the client and the command line.
 //! `default-features = false` leaves them and their dependencies out.
@@ -89,13 +90,19 @@ pub use format::names::TopicName;
 #[doc(inline)]
 pub use format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter};
 #[doc(inline)]
-pub use log::{AppendError, Appended, Cursors, Durability, Guard, LogConfig};
+pub use log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig};
 #[doc(inline)]
-pub use shard::edge::{self, EdgeKind};
+pub use shard::runtime::{self, RuntimeKind};
 #[doc(inline)]
 pub use shard::{
-    Engine, EngineError, EngineKind, EngineOptions, Follow, Partition, PartitionSpec, Reached,
-    ReadError, now,
+    Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
+    PartitionSpec, ReadError, now,
 };
 #[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+
+// The names of release 0.1.0, which stay usable.
+#[doc(no_inline)]
+pub use {
+    AppendOrigin as Guard, HighWatermarkWait as Reached, RuntimeKind as EdgeKind, runtime as edge,
+};

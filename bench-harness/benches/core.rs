@@ -12,7 +12,7 @@ use uringlog::disk::{Disk, Finished};
 use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
 use uringlog::format::index::{self, OffsetEntry};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::{Durability, Guard, LogConfig, LogSpec, Opening, PartitionLog};
+use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, Opening, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, byte_count, u64_of};
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::fetch::FetchRequest;
@@ -110,7 +110,7 @@ fn append_planning(criterion: &mut Criterion) {
                 || (0..batches).map(|_| batch_of(10_000)).collect::<Vec<_>>(),
                 |batches| {
                     for batch in batches {
-                        log.append(batch, Guard::Unverified, NOW).expect("a valid batch");
+                        log.append(batch, AppendOrigin::Unverified, NOW).expect("a valid batch");
                     }
                     let plan = log.plan(NOW).expect("something is staged");
                     log.complete(Finished { plan, result: Ok(()) }, NOW);
@@ -141,7 +141,7 @@ fn recovery_scan(criterion: &mut Criterion) {
         let directory = root.path().join("topic-0");
         let (mut log, mut disk) = created(&directory);
         for _ in 0..BYTES / bytes {
-            log.append(batch_of(bytes), Guard::Unverified, NOW).expect("a valid batch");
+            log.append(batch_of(bytes), AppendOrigin::Unverified, NOW).expect("a valid batch");
             let finished = disk.run(log.plan(NOW).expect("something is staged"));
             finished.result.expect("there is room");
             log.complete(finished, NOW);

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides, Topic};
-use crate::broker::peers::Letter;
+use crate::broker::peers::Message;
 use crate::format::kraft::MetadataRecord;
 use crate::format::names::TopicName;
 use crate::log::{JournalError, RecoveryReport};
@@ -108,7 +108,7 @@ pub enum ShardOrder {
         answer: oneshot::Sender<ShardStats>,
     },
     /// Something that only looks, and so waits for no other order.
-    Look(Letter),
+    Look(Message),
     /// Let due answers leave and close everything in order; the thread's result says how it went.
     Stop,
 }

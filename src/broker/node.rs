@@ -29,12 +29,12 @@ use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::{Complaints, Refusal};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::log_levels::LogLevels;
-use crate::broker::peers::{Letter, Peers};
+use crate::broker::peers::{Message, Peers};
 use crate::broker::start::progress::Progress;
 use crate::format::kraft::MetadataRecord;
 use crate::format::properties::DirectoryId;
 use crate::net::ConnectionInfo;
-use crate::shard::{Engine, Mailbox, Partition, Post, Pulse};
+use crate::shard::{Channel, Engine, Mailbox, Partition, Watchdog};
 use crate::units::{BrokerId, PartitionId, ProducerId, TopicId, usize_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::{NodeEndpoint, TopicKey};
@@ -57,7 +57,7 @@ pub struct Shared {
     /// How many shards there are.
     pub shards: usize,
     /// Whether each of them runs.
-    pub pulses: Vec<Pulse>,
+    pub watchdogs: Vec<Watchdog>,
     /// Files that one shard lends to others at a time.
     pub lent_files_max: usize,
     /// What shards have copied for one another instead.
@@ -153,13 +153,13 @@ impl Node {
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
-        (controller, post): (Mailbox<ControllerOrder>, Rc<Post<Letter>>),
+        (controller, channel): (Mailbox<ControllerOrder>, Rc<Channel<Message>>),
     ) -> Rc<Node> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|node| Node {
             coordinators: Coordinators::new(node, &shared.config.coordinators),
-            peers: Peers::new(shard, node.clone(), post, &shared.pulses),
+            peers: Peers::new(shard, node.clone(), channel, &shared.watchdogs),
             shard,
             config,
             shared,

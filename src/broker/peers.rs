@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::broker::node::Node;
-use crate::shard::{Post, Pulse, edge};
+use crate::shard::{Channel, Watchdog, runtime};
 
 /// Longer than any pause of a sound shard, and well within the 30 s that clients wait.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// What a shard is sent: something to do on its thread.
-pub type Letter = Box<dyn FnOnce(&Rc<Node>) + Send>;
+pub type Message = Box<dyn FnOnce(&Rc<Node>) + Send>;
 
 /// The shard doesn't answer. It may run the errand all the same, when it is back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,13 +32,13 @@ pub struct Away;
 pub struct Peers {
     shard: usize,
     node: Weak<Node>,
-    pub(crate) post: Rc<Post<Letter>>,
+    pub(crate) channel: Rc<Channel<Message>>,
     peers: Vec<Peer>,
     tickets: Cell<u64>,
 }
 
 struct Peer {
-    pulse: Pulse,
+    watchdog: Watchdog,
     /// Looks in a row that found it silent.
     silent_looks: Cell<u32>,
     /// Who waits for errands there, by ticket: each a `oneshot::Sender` of its outcome's type.
@@ -57,10 +57,16 @@ pub enum Asked<T> {
 
 impl Peers {
     /// Those of a node that is about to be made.
-    pub fn new(shard: usize, node: Weak<Node>, post: Rc<Post<Letter>>, pulses: &[Pulse]) -> Peers {
-        let peer = |pulse| Peer { pulse, silent_looks: Cell::new(0), waiting: RefCell::default() };
-        let peers = pulses.iter().cloned().map(peer).collect();
-        Peers { shard, node, post, peers, tickets: Cell::new(0) }
+    pub fn new(
+        shard: usize,
+        node: Weak<Node>,
+        channel: Rc<Channel<Message>>,
+        watchdogs: &[Watchdog],
+    ) -> Peers {
+        let peer =
+            |watchdog| Peer { watchdog, silent_looks: Cell::new(0), waiting: RefCell::default() };
+        let peers = watchdogs.iter().cloned().map(peer).collect();
+        Peers { shard, node, channel, peers, tickets: Cell::new(0) }
     }
 
     /// Has a shard, this one or another, run an errand. The call of `errand` is what keeps its
@@ -85,7 +91,7 @@ impl Peers {
         self.peers[shard].waiting.borrow_mut().insert(ticket, Box::new(sender));
         self.tell(shard, move |node| {
             let (running, node) = (errand(node.clone()), node.clone());
-            edge::spawn(async move {
+            runtime::spawn(async move {
                 let outcome = running.await;
                 node.peers
                     .tell(asker, move |node| node.peers.peers[shard].answered(ticket, outcome));
@@ -122,8 +128,8 @@ impl Peers {
     }
 
     /// Has another shard do something that needs no answer.
-    pub fn tell(&self, shard: usize, letter: impl FnOnce(&Rc<Node>) + Send + 'static) {
-        self.post.send(shard, Box::new(letter));
+    pub fn tell(&self, shard: usize, message: impl FnOnce(&Rc<Node>) + Send + 'static) {
+        self.channel.send(shard, Box::new(message));
     }
 
     /// Whether a shard has been silent for too long.
@@ -157,7 +163,7 @@ impl Drop for Recall<'_> {
 impl Peer {
     /// One look is not enough: after a pause of the whole process everybody seems silent.
     fn is_away(&self) -> bool {
-        2 <= self.silent_looks.get() && SILENCE_MAX < self.pulse.silence()
+        2 <= self.silent_looks.get() && SILENCE_MAX < self.watchdog.silence()
     }
 
     fn answered<T: 'static>(&self, ticket: u64, outcome: T) {
@@ -184,16 +190,16 @@ impl<T> Future for Asked<T> {
 /// yet would be taken for a deleted one, and a transaction for finished whose marker is missing.
 pub async fn obey(node: Rc<Node>) {
     node.served().await;
-    node.peers.post.deliver(|letter| letter(&node)).await;
+    node.peers.channel.receive(|message| message(&node)).await;
 }
 
 /// Gives signs of life, and ends the wait for shards that give none.
 pub async fn watch(node: Rc<Node>) {
     let Peers { shard: own, peers, .. } = &node.peers;
     loop {
-        peers[*own].pulse.beat();
+        peers[*own].watchdog.beat();
         for (shard, peer) in peers.iter().enumerate() {
-            let is_silent = node.is_serving() && SILENCE_MAX < peer.pulse.silence();
+            let is_silent = node.is_serving() && SILENCE_MAX < peer.watchdog.silence();
             let looks = if is_silent { peer.silent_looks.get().saturating_add(1) } else { 0 };
             match (peer.silent_looks.replace(looks), looks) {
                 (1, 2) => tracing::error!(
@@ -207,6 +213,6 @@ pub async fn watch(node: Rc<Node>) {
                 peer.waiting.take();
             }
         }
-        tokio::time::sleep(Pulse::EVERY).await;
+        tokio::time::sleep(Watchdog::EVERY).await;
     }
 }

@@ -375,7 +375,7 @@ impl Disk for PlainDisk {
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         loop {
             self.resume_held();
-            while self.finished.is_empty() && self.take_back(wait) {}
+            while self.finished.is_empty() && self.reap_background(wait) {}
             let finished = self.finished.pop_front();
             if finished.is_some() || !wait || self.held.is_empty() {
                 return finished;

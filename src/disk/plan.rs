@@ -191,7 +191,7 @@ pub enum Lane {
     Append,
     /// Everything that no append touches: unlink, checkpoints, flush of sealed segments.
     Housekeeping,
-    /// Reads on behalf of fetches; any number may be under way.
+    /// Reads on behalf of fetches; any number may be in flight.
     Read,
 }
 
@@ -202,7 +202,7 @@ pub struct PlanTag {
     pub owner: u32,
     /// Which lane it runs in.
     pub lane: Lane,
-    /// Free for the planner: tells apart reads that are under way together.
+    /// Free for the planner: tells apart reads that are in flight together.
     pub number: u64,
 }
 
@@ -270,7 +270,7 @@ pub trait Disk {
     /// Hands everything submitted since the last call to the kernel, in one call.
     fn enter(&mut self);
 
-    /// Returns a plan that is over, in any order. With `wait`, blocks until one of those under way
+    /// Returns a plan that is over, in any order. With `wait`, blocks until one of those in flight
     /// is over; `None` then means that none is.
     fn reap(&mut self, wait: bool) -> Option<Finished>;
 
@@ -307,7 +307,7 @@ pub trait Disk {
         vec![None; places.len()]
     }
 
-    /// Runs one plan to its end while nothing else is under way. For start-up, tools and tests.
+    /// Runs one plan to its end while nothing else is in flight. For start-up, tools and tests.
     fn run(&mut self, plan: Plan) -> Finished {
         self.submit(plan);
         self.enter();

@@ -20,15 +20,15 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Workers {
     name: &'static str,
     threads_max: usize,
-    manner: Manner,
+    scheduling: Scheduling,
     pool: Arc<Pool>,
 }
 
 /// Where and how eagerly a thread runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Manner {
+enum Scheduling {
     Free,
-    Modest,
+    LowPriority,
     Near,
 }
 
@@ -49,18 +49,18 @@ struct State {
 impl Workers {
     /// No thread yet.
     pub fn new(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, manner: Manner::Free, pool: Arc::default() }
+        Workers { name, threads_max, scheduling: Scheduling::Free, pool: Arc::default() }
     }
 
     /// The same for work that must not keep a shard from its core. The process has to be allowed
     /// to lower a priority: a seccomp filter may kill it for that.
-    pub fn modest(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, manner: Manner::Modest, pool: Arc::default() }
+    pub fn low_priority(name: &'static str, threads_max: usize) -> Workers {
+        Workers { name, threads_max, scheduling: Scheduling::LowPriority, pool: Arc::default() }
     }
 
     /// The same for threads that stay on the cores of whoever hands them their jobs.
     pub fn near(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, manner: Manner::Near, pool: Arc::default() }
+        Workers { name, threads_max, scheduling: Scheduling::Near, pool: Arc::default() }
     }
 
     /// Has a job done; on this thread if the process may have no other.
@@ -68,11 +68,11 @@ impl Workers {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
             let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
-            let manner = match self.manner {
-                Manner::Modest if state.threads < EQUALS_MAX => Manner::Free,
-                manner => manner,
+            let scheduling = match self.scheduling {
+                Scheduling::LowPriority if state.threads < EQUALS_MAX => Scheduling::Free,
+                scheduling => scheduling,
             };
-            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(manner));
+            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(scheduling));
             state.threads += usize::from(spawned.is_ok());
         }
         if state.threads == 0 {
@@ -99,11 +99,11 @@ impl std::fmt::Debug for Workers {
 }
 
 impl Pool {
-    fn work(&self, manner: Manner) {
-        if manner != Manner::Near {
+    fn work(&self, scheduling: Scheduling) {
+        if scheduling != Scheduling::Near {
             unpin();
         }
-        if manner == Manner::Modest {
+        if scheduling == Scheduling::LowPriority {
             // On Linux it concerns this thread alone.
             let _ = rustix::process::nice(NICE);
         }
@@ -186,7 +186,7 @@ mod tests {
     fn only_a_modest_crowd_of_workers_gives_way_to_the_shards() {
         let (own, lower) = (priority(), (priority() + 10).min(19));
         assert_eq!(priorities_of_six(&Workers::new("test", 6)), [own; 6]);
-        let modest = priorities_of_six(&Workers::modest("test", 6));
-        assert_eq!((modest, priority()), (vec![own, own, own, own, lower, lower], own));
+        let low_priority = priorities_of_six(&Workers::low_priority("test", 6));
+        assert_eq!((low_priority, priority()), (vec![own, own, own, own, lower, lower], own));
     }
 }

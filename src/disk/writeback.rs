@@ -3,7 +3,7 @@
 //! A whole sync puts megabytes into the device's queue. The file system's own small requests wait
 //! behind them, some with a lock that the next append needs. It also computes for milliseconds
 //! without a pause, and whoever wants that core waits. Pieces do neither, but they leave the device
-//! idle in between, so the logs say how much [`Haste`] there is.
+//! idle in between, so the logs say how much [`WritebackPriority`] there is.
 
 use std::mem::replace;
 use std::ops::Range;
@@ -31,7 +31,7 @@ const BRIEF: Duration = Duration::from_millis(50);
 
 /// How soon a shard needs its background syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Haste {
+pub enum WritebackPriority {
     /// Nobody waits for them: one piece of one file at a time.
     None,
     /// Producers are about to be slowed: two large pieces of one file at a time.
@@ -51,7 +51,7 @@ pub type SyncRange = fn(&OwnedFd, Range<u64>, bool) -> Result<()>;
 #[derive(Debug)]
 pub struct Writeback {
     sync_range: SyncRange,
-    haste: Mutex<Haste>,
+    priority: Mutex<WritebackPriority>,
     appended: AtomicU64,
     /// Held by the file whose turn it is.
     turn: Mutex<()>,
@@ -60,13 +60,13 @@ pub struct Writeback {
 impl Writeback {
     /// Its syncs count as awaited until it is told otherwise.
     pub fn new(sync_range: SyncRange) -> Writeback {
-        let (haste, appended, turn) = Default::default();
-        Writeback { sync_range, haste, appended, turn }
+        let (priority, appended, turn) = Default::default();
+        Writeback { sync_range, priority, appended, turn }
     }
 
-    /// Holds from the next piece on, also for syncs that are under way.
-    pub fn note_haste(&self, haste: Haste) {
-        *lock(&self.haste) = haste;
+    /// Holds from the next piece on, also for syncs that are in flight.
+    pub fn set_writeback_priority(&self, priority: WritebackPriority) {
+        *lock(&self.priority) = priority;
     }
 
     /// The shard has written so many bytes, to any file.
@@ -88,17 +88,19 @@ impl Writeback {
 
     fn write_back(&self, file: &OwnedFd, tail: Range<u64>) -> Result<()> {
         let (before, began) = (self.appended.load(Ordering::Relaxed), Instant::now());
-        let takes_turns = matches!(*lock(&self.haste), Haste::None | Haste::Behind);
+        let takes_turns =
+            matches!(*lock(&self.priority), WritebackPriority::None | WritebackPriority::Behind);
         let _turn = takes_turns.then(|| lock(&self.turn));
-        let (mut pieces, mut under_way) = (Pieces::of(tail), None);
+        let (mut pieces, mut in_flight) = (Pieces::of(tail), None);
         loop {
-            let haste = *lock(&self.haste);
+            let priority = *lock(&self.priority);
             let appended = self.appended.load(Ordering::Relaxed) - before;
-            let look = Look { haste, length: length_of(file), appended, passed: began.elapsed() };
+            let look =
+                Look { priority, length: length_of(file), appended, passed: began.elapsed() };
             let Some(piece) = pieces.next(look) else { return Ok(()) };
-            let overlaps = haste == Haste::Behind;
+            let overlaps = priority == WritebackPriority::Behind;
             (self.sync_range)(file, piece.clone(), !overlaps)?;
-            if let Some(former) = replace(&mut under_way, overlaps.then_some(piece)) {
+            if let Some(former) = replace(&mut in_flight, overlaps.then_some(piece)) {
                 (self.sync_range)(file, former, true)?;
             }
         }
@@ -117,7 +119,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// How things stand before a piece; `appended` and `passed` count from the sync's beginning.
 #[derive(Clone, Copy)]
 struct Look {
-    haste: Haste,
+    priority: WritebackPriority,
     /// Of the file by now: `fdatasync` would write whole what has come meanwhile.
     length: u64,
     appended: u64,
@@ -150,12 +152,12 @@ impl Pieces {
         let lead = look.appended.saturating_sub(LEAD_BYTES_MAX);
         let is_slow = u128::from(lead) <= APPENDED_BYTES_PER_US_MAX * look.passed.as_micros();
         let keeps_up = is_slow && lead <= self.done.end - self.done.start;
-        let bytes = match look.haste {
-            Haste::None if is_slow => SMALL_BYTES,
-            Haste::None => MEDIUM_BYTES,
-            Haste::Behind => LARGE_BYTES,
-            Haste::Awaited if keeps_up && look.passed < BRIEF => SMALL_BYTES,
-            Haste::Awaited | Haste::Full => return None,
+        let bytes = match look.priority {
+            WritebackPriority::None if is_slow => SMALL_BYTES,
+            WritebackPriority::None => MEDIUM_BYTES,
+            WritebackPriority::Behind => LARGE_BYTES,
+            WritebackPriority::Awaited if keeps_up && look.passed < BRIEF => SMALL_BYTES,
+            WritebackPriority::Awaited | WritebackPriority::Full => return None,
         };
         // A rest is left to `fdatasync`: no piece reaches into the page that is being appended to.
         let piece = self.done.end..self.done.end + bytes;
@@ -175,10 +177,10 @@ mod tests {
 
     /// Where the pieces begin, in KiB, when the shard appends so many KiB to other files during
     /// each, and so many milliseconds pass.
-    fn begins(haste: Haste, tail: Range<u64>, (kib, ms): (u64, u64)) -> Vec<u64> {
+    fn begins(priority: WritebackPriority, tail: Range<u64>, (kib, ms): (u64, u64)) -> Vec<u64> {
         let mut pieces = Pieces::of(tail.start * KIB..tail.end * KIB);
         let looks = (0..).map(|count| Look {
-            haste,
+            priority,
             length: tail.end * KIB,
             appended: count * kib * KIB,
             passed: Duration::from_millis(count * ms),
@@ -188,30 +190,48 @@ mod tests {
 
     #[test]
     fn pieces_cover_a_tail_but_for_its_end() {
-        assert_eq!(begins(Haste::Awaited, 300..1600, (0, 0)), [256, 512, 768, 1024, 1280]);
-        assert_eq!(begins(Haste::Awaited, 0..1024, (0, 0)), [0, 256, 512, 768]);
-        assert_eq!(begins(Haste::Full, LONG, (0, 0)).len(), 0);
+        assert_eq!(
+            begins(WritebackPriority::Awaited, 300..1600, (0, 0)),
+            [256, 512, 768, 1024, 1280]
+        );
+        assert_eq!(begins(WritebackPriority::Awaited, 0..1024, (0, 0)), [0, 256, 512, 768]);
+        assert_eq!(begins(WritebackPriority::Full, LONG, (0, 0)).len(), 0);
     }
 
     #[test]
     fn awaited_pieces_end_when_appends_outrun_them_or_are_fast_or_time_is_up() {
         let loads = [(0, 0), (128, 0), (256, 1), (512, 4), (2048, 0), (0, 10)];
-        assert_eq!(loads.map(|it| begins(Haste::Awaited, LONG, it).len()), [256, 9, 50, 5, 1, 5]);
+        assert_eq!(
+            loads.map(|it| begins(WritebackPriority::Awaited, LONG, it).len()),
+            [256, 9, 50, 5, 1, 5]
+        );
     }
 
     #[test]
     fn other_pieces_grow_with_the_load_and_end_only_beside_a_silent_shard() {
-        assert_eq!(begins(Haste::None, LONG, (2048, 10)).len(), 256);
-        assert_eq!(begins(Haste::None, 0..4096, (2048, 1)), [0, 256, 1280, 2304]);
-        assert_eq!(begins(Haste::Behind, LONG, (2048, 10)).len(), 32);
-        assert_eq!([Haste::None, Haste::Behind].map(|it| begins(it, LONG, (0, 10)).len()), [5, 5]);
+        assert_eq!(begins(WritebackPriority::None, LONG, (2048, 10)).len(), 256);
+        assert_eq!(begins(WritebackPriority::None, 0..4096, (2048, 1)), [0, 256, 1280, 2304]);
+        assert_eq!(begins(WritebackPriority::Behind, LONG, (2048, 10)).len(), 32);
+        assert_eq!(
+            [WritebackPriority::None, WritebackPriority::Behind].map(|it| begins(
+                it,
+                LONG,
+                (0, 10)
+            )
+            .len()),
+            [5, 5]
+        );
     }
 
     #[test]
     fn pieces_follow_a_growing_file_for_the_length_of_its_tail() {
         let mut pieces = Pieces::of(4 << 20..6 << 20);
-        let look =
-            Look { haste: Haste::Behind, length: 1 << 30, appended: 0, passed: Duration::ZERO };
+        let look = Look {
+            priority: WritebackPriority::Behind,
+            length: 1 << 30,
+            appended: 0,
+            passed: Duration::ZERO,
+        };
         let all = Vec::from_iter(std::iter::from_fn(|| pieces.next(look)));
         assert_eq!(all, [4 << 20..6 << 20, 6 << 20..8 << 20]);
     }

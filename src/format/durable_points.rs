@@ -39,7 +39,7 @@ const POINT_BYTES: usize = 3 * 8 + (8 + 4 + 4) + 3 * 8 + 3 * (8 + 4) + 4;
 
 /// A place between two batches before which all records of a log are on the device.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Point {
+pub struct RecoveryCheckpoint {
     /// Base of the segment that it lies in.
     pub segment: Offset,
     /// First offset behind it.
@@ -83,7 +83,7 @@ pub struct Prefix {
 }
 
 /// A partition's newest point; `None` voids those that it had.
-pub type Frame = (PartitionName, Option<Arc<Point>>);
+pub type Frame = (PartitionName, Option<Arc<RecoveryCheckpoint>>);
 
 impl Prefix {
     /// With these bytes behind it.
@@ -95,7 +95,7 @@ impl Prefix {
 }
 
 /// Appends a frame.
-pub fn put(out: &mut Vec<u8>, name: PartitionName, point: Option<&Point>) {
+pub fn put(out: &mut Vec<u8>, name: PartitionName, point: Option<&RecoveryCheckpoint>) {
     let start = out.len();
     out.put_bytes(0, FRAME_HEAD_BYTES);
     out.put_u8(point.map_or(VOID, |it| if it.is_indexed { INDEXED } else { POINT }));
@@ -115,7 +115,7 @@ pub fn frames(file: &[u8]) -> Option<impl Iterator<Item = Frame>> {
     Some(std::iter::from_fn(move || take_frame(&mut rest)).fuse())
 }
 
-fn put_point(out: &mut Vec<u8>, point: &Point) {
+fn put_point(out: &mut Vec<u8>, point: &RecoveryCheckpoint) {
     for number in [point.segment.0, point.next.0, point.at.0, point.last_batch.at.0] {
         out.put_u64(number);
     }
@@ -147,9 +147,9 @@ fn take_frame(rest: &mut &[u8]) -> Option<Frame> {
     }
 }
 
-fn take_point(body: &[u8], is_indexed: bool) -> Option<Point> {
+fn take_point(body: &[u8], is_indexed: bool) -> Option<RecoveryCheckpoint> {
     let (mut it, producers) = body.split_at_checked(POINT_BYTES)?;
-    let point = Point {
+    let point = RecoveryCheckpoint {
         segment: Offset(it.get_u64()),
         next: Offset(it.get_u64()),
         at: Position(it.get_u64()),
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_cut_or_flipped_file_gives_its_first_frames_and_nothing_else() {
         let name = PartitionName { topic: TopicId([3; 16]), partition: PartitionId(4) };
-        let point = Point {
+        let point = RecoveryCheckpoint {
             segment: Offset(5),
             next: Offset(9),
             at: Position(300),
@@ -188,7 +188,8 @@ mod tests {
             sealed: 13,
             producers: vec![1, 2, 3],
         };
-        let other = Point { is_indexed: false, producers: Vec::new(), ..point.clone() };
+        let other =
+            RecoveryCheckpoint { is_indexed: false, producers: Vec::new(), ..point.clone() };
         let all = [Some(point), None, Some(other)].map(|it| (name, it.map(Arc::new)));
         let mut file = HEAD.to_vec();
         all.iter().for_each(|(name, point)| put(&mut file, *name, point.as_deref()));

@@ -56,7 +56,7 @@ const SUPERBLOCK_CHECKED_FROM: usize = 16;
 const RECORD_MAGIC: u32 = 0x754a_524e;
 const RECORD_CHECKED_FROM: usize = 8;
 const KIND_DATA: u8 = 1;
-const KIND_VOID: u8 = 2;
+const KIND_ABORT: u8 = 2;
 
 /// Name of a shard's journal in the data directory. A plain file: Kafka takes every directory there
 /// for a partition.
@@ -217,7 +217,7 @@ pub enum Entry<'a> {
     /// Batches, and where they stand.
     Data(Data<'a>),
     /// Earlier entries of the partition count no more.
-    Void(Void),
+    Abort(AbortEntry),
 }
 
 /// Batches as they stand in one segment's `.log`.
@@ -239,7 +239,7 @@ pub struct Data<'a> {
 
 /// Takes back what earlier records have of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Void {
+pub struct AbortEntry {
     /// Which partition.
     pub name: PartitionName,
     /// Entries that begin at this offset or beyond.
@@ -310,10 +310,10 @@ impl RecordBuilder {
     ///
     /// # Panics
     /// When the memory is too short.
-    pub fn void(&mut self, memory: &mut [u8], void: Void) {
-        let Void { name, from } = void;
+    pub fn abort(&mut self, memory: &mut [u8], abort: AbortEntry) {
+        let AbortEntry { name, from } = abort;
         let head = EntryHead {
-            kind: KIND_VOID,
+            kind: KIND_ABORT,
             name,
             epoch: LeaderEpoch::NONE,
             first: from,
@@ -432,7 +432,7 @@ fn decode_entry<'a>(head: &[u8], bytes: &'a [u8]) -> Option<Entry<'a>> {
             at: Position(u64_at(head, 48)),
             bytes,
         })),
-        KIND_VOID => Some(Entry::Void(Void { name, from: first })),
+        KIND_ABORT => Some(Entry::Abort(AbortEntry { name, from: first })),
         _ => None,
     }
 }
@@ -485,7 +485,7 @@ mod tests {
         let mut memory = vec![0xff; 3 * BLOCK_BYTES];
         let mut builder = RecordBuilder::default();
         builder.data(&mut memory, data(&[]), [&b"abc"[..], b"defg"].into_iter());
-        builder.void(&mut memory, void());
+        builder.abort(&mut memory, abort());
         let header = RecordHeader { generation: GENERATION, sequence: 12, tail: 7 };
         let padded = builder.finish(&mut memory, header);
         assert_eq!(padded, BLOCK_BYTES);
@@ -493,8 +493,8 @@ mod tests {
         memory
     }
 
-    fn void() -> Void {
-        Void { name: NAME, from: Offset(100) }
+    fn abort() -> AbortEntry {
+        AbortEntry { name: NAME, from: Offset(100) }
     }
 
     #[test]
@@ -527,7 +527,7 @@ mod tests {
         assert_eq!((record.header.sequence, record.header.tail), (12, 7));
         assert_eq!(record.padded_length(), u64_of(BLOCK_BYTES));
         let entries: Vec<_> = record.entries().collect();
-        assert_eq!(entries, [Entry::Data(data(b"abcdefg")), Entry::Void(void())]);
+        assert_eq!(entries, [Entry::Data(data(b"abcdefg")), Entry::Abort(abort())]);
     }
 
     #[test]

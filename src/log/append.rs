@@ -2,7 +2,7 @@
 
 use super::error::AppendError;
 use super::partition::{LogState, PartitionLog};
-use super::producers::{Guard, Marker, Verdict};
+use super::producers::{AppendOrigin, Marker, Verdict};
 use super::roll;
 use super::validate::{Validated, validate};
 use crate::format::batch::{Codec, RecordBatch};
@@ -28,7 +28,7 @@ pub struct Appended {
 }
 
 impl PartitionLog {
-    /// Assigns offsets to one batch of a client and stages it for the next plan. `guard` says who
+    /// Assigns offsets to one batch of a client and stages it for the next plan. `origin` says who
     /// vouches for it, should it belong to a transaction.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl PartitionLog {
     pub fn append(
         &mut self,
         batch: RecordBatch,
-        guard: Guard,
+        origin: AppendOrigin,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
         self.check_serving()?;
@@ -52,7 +52,7 @@ impl PartitionLog {
             return Err(AppendError::RecordListTooLarge { size, limit });
         }
         self.make_room(&batch, now);
-        match self.producers.check(batch.header(), guard)? {
+        match self.producers.check(batch.header(), origin)? {
             Verdict::New => Ok(self.stage(batch, (log_append_time, None), now)),
             Verdict::Duplicate { base_offset, last_offset, timestamp } => Ok(Appended {
                 base_offset,

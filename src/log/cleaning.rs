@@ -57,7 +57,7 @@ pub(super) struct Cleaning {
 }
 
 impl Cleaning {
-    pub fn is_under_way(&self) -> bool {
+    pub fn is_in_flight(&self) -> bool {
         self.round.is_some()
     }
 
@@ -88,10 +88,10 @@ impl Cleaning {
 
 impl PartitionLog {
     /// What of the log may be cleaned; `None` when it isn't compacted or doesn't serve, and while a
-    /// round is under way.
+    /// round is in flight.
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
         let is_wanted = self.state == LogState::Serving && self.config.cleanup_policy.compact;
-        if !is_wanted || self.cleaning.is_under_way() || self.has_flaws() {
+        if !is_wanted || self.cleaning.is_in_flight() || self.has_corrupt_ranges() {
             return None;
         }
         let segments: Vec<_> = self.segments().collect();
@@ -118,9 +118,9 @@ impl PartitionLog {
     /// Begins a round; its plans are the housekeeping lane's last ones.
     ///
     /// # Panics
-    /// While one is under way.
+    /// While one is in flight.
     pub fn begin_cleaning(&mut self, cleanable: &Cleanable, options: RoundOptions, now: Timestamp) {
-        assert!(!self.cleaning.is_under_way(), "one round at a time");
+        assert!(!self.cleaning.is_in_flight(), "one round at a time");
         let Cleanable { first_dirty, first_uncleanable, .. } = *cleanable;
         let is_dirty =
             |it: &&SealedSegment| first_dirty < it.next_base && it.base < first_uncleanable;
@@ -132,9 +132,9 @@ impl PartitionLog {
         self.cleaning.round = Some(Box::new(round));
     }
 
-    /// Whether a round is under way.
+    /// Whether a round is in flight.
     pub fn is_cleaning(&self) -> bool {
-        self.cleaning.is_under_way()
+        self.cleaning.is_in_flight()
     }
 
     /// What the round that is over has done; once.
@@ -147,7 +147,7 @@ impl PartitionLog {
         let round = self.cleaning.round.as_ref()?;
         let is_waiting = round.phase == Phase::Swap && !round.is_swapping;
         let records = self.of_group(round).filter_map(|segment| segment.last_record);
-        records.filter(|record| is_waiting && self.recorded.is_needed(*record)).max()
+        records.filter(|record| is_waiting && self.journaled.is_needed(*record)).max()
     }
 
     /// Whether a plan is giving this segment another's place.
@@ -342,7 +342,7 @@ impl PartitionLog {
     fn swap_steps(&self, round: &mut Round) -> Option<Steps> {
         let must_wait = |segment: &SealedSegment| {
             let record = segment.last_record;
-            segment.is_loading || record.is_some_and(|record| self.recorded.is_needed(record))
+            segment.is_loading || record.is_some_and(|record| self.journaled.is_needed(record))
         };
         if self.of_group(round).any(must_wait) {
             return None;
@@ -470,7 +470,7 @@ impl PartitionLog {
         self.aborted.splice(at..at, output.aborted.iter().copied());
         let segment = SealedSegment::cleaned(output, (end, modified_ms, kept));
         self.sealed.insert(from, segment);
-        for target in [&mut self.end, &mut self.readable, &mut self.synced, &mut self.recorded.end]
+        for target in [&mut self.end, &mut self.readable, &mut self.synced, &mut self.journaled.end]
         {
             // An end that stands behind the last batch of an old file.
             if base <= target.segment && target.segment < end {
@@ -494,7 +494,7 @@ impl PartitionLog {
         self.unlink_later(SealedSegment { extras, ..segment }, now);
     }
 
-    /// Takes other settings; a round under way began with others and is given up.
+    /// Takes other settings; a round in flight began with others and is given up.
     pub(super) fn abort_if_changed(&mut self, config: &LogConfig) {
         if self.config != *config {
             self.cleaning.abort();
@@ -506,7 +506,7 @@ impl PartitionLog {
     pub(super) fn unknown_first(&self) -> Option<&SealedSegment> {
         let is_wanted = self.config.cleanup_policy.compact
             && self.config.compaction_lag_max_ms != u64::MAX
-            && !self.cleaning.is_under_way();
+            && !self.cleaning.is_in_flight();
         if !is_wanted {
             return None;
         }
@@ -554,7 +554,7 @@ impl SealedSegment {
             extras: Extras { snapshot, txn_index: !output.aborted.is_empty() },
             log: None,
             unflushed: None,
-            is_settled: true,
+            is_seal_complete: true,
             is_log_durable: true,
             last_record: None,
             is_loading: false,

@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
+use super::journaled::InRecord;
 use super::partition::{Cause, LogState, PartitionLog, Target};
-use super::recorded::InRecord;
 use super::segment::SealedSegment;
 use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Finished, Lane, Plan, Step, StepFailure};
@@ -32,7 +32,7 @@ impl PartitionLog {
     /// Takes the outcome of one of this log's plans.
     ///
     /// # Panics
-    /// When the plan isn't one that this log gave and that is still under way.
+    /// When the plan isn't one that this log gave and that is still in flight.
     pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Completed {
         assert_eq!(finished.plan.tag.owner, self.number, "a plan of another log");
         let before = self.cursors.high_watermark;
@@ -58,10 +58,10 @@ impl PartitionLog {
             return Completed::default();
         }
         let is_given_up = in_flight.is_given_up;
-        let was_recorded = in_flight.record.is_some();
+        let was_journaled = in_flight.record.is_some();
         self.in_flight = None;
-        if was_recorded {
-            self.take_back();
+        if was_journaled {
+            self.roll_back();
         }
         let state = self.state_after(&plan.steps[failure.step], failure);
         self.not_open.extend(plan.steps.drain(failure.step..).filter_map(|step| match step {
@@ -78,7 +78,7 @@ impl PartitionLog {
         self.recycle(plan);
         let in_flight = self.in_flight.as_mut().expect("one append plan is under way");
         match &mut in_flight.record {
-            Some(record @ InRecord::UnderWay) => {
+            Some(record @ InRecord::InFlight) => {
                 *record = InRecord::Awaited;
                 return Completed::default();
             }
@@ -98,10 +98,10 @@ impl PartitionLog {
         self.cursors.set_log_end(target.next);
         // A retention pass may have deleted the segment while it was being sealed.
         let deleted = self.housekeeping.deleted.iter_mut().rev();
-        let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_settled);
-        for segment in sealed.chain(deleted.take_while(|segment| !segment.is_settled)) {
+        let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
+        for segment in sealed.chain(deleted.take_while(|segment| !segment.is_seal_complete)) {
             if segment.next_base <= target.segment {
-                segment.is_settled = true;
+                segment.is_seal_complete = true;
                 segment.is_log_durable = in_flight.is_synced;
             }
         }
@@ -110,12 +110,12 @@ impl PartitionLog {
             self.has_unsynced_name = false;
         }
         if in_flight.record == Some(InRecord::Written) {
-            self.recorded.end = target;
+            self.journaled.end = target;
         }
         if self.state == LogState::Offline(Cause::Closed) && in_flight.is_synced {
             for segment in &mut self.sealed {
                 segment.unflushed = None;
-                (segment.is_settled, segment.is_log_durable) = (true, true);
+                (segment.is_seal_complete, segment.is_log_durable) = (true, true);
             }
         }
         self.advance_ends();
@@ -125,8 +125,8 @@ impl PartitionLog {
     /// promises, and the recovery point what was flushed with its indexes.
     pub(super) fn advance_ends(&mut self) {
         let on_file = self.file_target();
-        let is_ahead = self.recorded.end.next > on_file.next;
-        let durable = if is_ahead { self.recorded.end } else { on_file };
+        let is_ahead = self.journaled.end.next > on_file.next;
+        let durable = if is_ahead { self.journaled.end } else { on_file };
         if durable.next > self.cursors.durable_end {
             self.cursors.set_durable_end(durable.next);
         }
@@ -158,7 +158,7 @@ impl PartitionLog {
         let is_behind =
             |segment: &&SealedSegment| !segment.is_log_durable && segment.base <= self.end.next;
         let Some(first) = self.unflushed().find(is_behind) else {
-            let last = self.sealed.iter().rev().find(|segment| segment.is_settled);
+            let last = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
             let base = last.map(|segment| Target::base_of(segment.next_base));
             return base.filter(|base| base.next > self.synced.next).unwrap_or(self.synced);
         };
@@ -211,13 +211,13 @@ impl PartitionLog {
         if self.retry.take().is_some() {
             let in_flight = self.in_flight.take();
             if in_flight.is_some_and(|it| it.record.is_some()) {
-                self.take_back();
+                self.roll_back();
             }
         }
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.is_given_up = true;
             if in_flight.record.is_some() {
-                self.take_back();
+                self.roll_back();
             }
         }
         self.state

@@ -55,19 +55,19 @@ pub enum AdvanceError {
     },
 }
 
-/// What the housekeeping plan under way does.
+/// What the housekeeping plan in flight does.
 #[derive(Debug)]
 enum Job {
     /// Syncs the sealed segment with this base, its indexes and the directory.
     Flush(Offset),
     /// Syncs `.log` up to this end, for the commit journal or a durable point.
-    Settle(Target),
+    SyncSegments(Target),
     /// Syncs the indexes of the active segment, for the durable point at this offset.
     Indexes(Offset),
     /// Writes `leader-epoch-checkpoint`.
     Epochs,
     /// Renames the files of a deleted segment.
-    Rename(Doomed),
+    Rename(PendingDelete),
     /// Unlinks them.
     Unlink,
     /// Closes files that nobody needs.
@@ -80,7 +80,7 @@ enum Job {
 
 /// A deleted segment whose files still exist.
 #[derive(Debug)]
-struct Doomed {
+struct PendingDelete {
     base: Offset,
     extras: Extras,
     open: Vec<FileId>,
@@ -96,11 +96,11 @@ pub(super) struct Housekeeping {
     epochs_lack_room: bool,
     /// Off the log, their files not yet renamed. Oldest first.
     pub deleted: VecDeque<SealedSegment>,
-    renamed: VecDeque<Doomed>,
+    renamed: VecDeque<PendingDelete>,
     to_close: Vec<FileId>,
     not_before: Option<Timestamp>,
     /// Whether the journal wants its space back.
-    pub wants_settle: bool,
+    pub wants_segment_sync: bool,
 }
 
 impl Housekeeping {
@@ -108,12 +108,12 @@ impl Housekeeping {
         self.job.is_some()
     }
 
-    pub fn is_settling(&self) -> bool {
-        self.wants_settle || self.is_settle_under_way()
+    pub fn is_syncing_segments(&self) -> bool {
+        self.wants_segment_sync || self.is_segment_sync_in_flight()
     }
 
-    pub fn is_settle_under_way(&self) -> bool {
-        matches!(self.job, Some(Job::Settle(_)))
+    pub fn is_segment_sync_in_flight(&self) -> bool {
+        matches!(self.job, Some(Job::SyncSegments(_)))
     }
 
     /// Whether a start would still find segments that are off the log.
@@ -128,7 +128,8 @@ impl Housekeeping {
             let unflushed = segment.unflushed.map(indexes).into_iter().flatten();
             unflushed.chain(segment.log.filter(|_| segment.unflushed.is_none()))
         });
-        let renamed = self.renamed.iter().flat_map(|doomed| doomed.open.iter().copied());
+        let renamed =
+            self.renamed.iter().flat_map(|pending_delete| pending_delete.open.iter().copied());
         deleted.chain(renamed).chain(self.to_close.iter().copied())
     }
 
@@ -178,8 +179,9 @@ impl PartitionLog {
             self.roll(now);
         }
         // A read-only log keeps what its failed plan may have touched.
-        let settled = self.sealed.iter().take_while(|it| is_serving || it.is_settled).count();
-        let count = expired.count().min(settled);
+        let complete =
+            self.sealed.iter().take_while(|it| is_serving || it.is_seal_complete).count();
+        let count = expired.count().min(complete);
         self.housekeeping.deleted.extend(self.sealed.drain(..count));
         if count > 0 {
             let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
@@ -232,11 +234,11 @@ impl PartitionLog {
         }
     }
 
-    /// The next plan of the lane; `None` while one is under way and while nothing is due.
+    /// The next plan of the lane; `None` while one is in flight and while nothing is due.
     pub fn housekeeping(&mut self, now: Timestamp) -> Option<Plan> {
         let is_offline = matches!(self.state, LogState::Offline(_));
-        if is_offline && self.can_settle() && !self.housekeeping.is_in_flight() {
-            return self.settle_plan();
+        if is_offline && self.can_sync_segments() && !self.housekeeping.is_in_flight() {
+            return self.segment_sync_plan();
         }
         let is_early = self.housekeeping.not_before.is_some_and(|it| now < it);
         if is_offline || is_early || self.housekeeping.is_in_flight() {
@@ -252,15 +254,16 @@ impl PartitionLog {
     pub fn next_due(&self) -> Option<Timestamp> {
         let housekeeping = &self.housekeeping;
         if matches!(self.state, LogState::Offline(_)) {
-            return (housekeeping.wants_settle && self.can_settle()).then_some(Timestamp(0));
+            return (housekeeping.wants_segment_sync && self.can_sync_segments())
+                .then_some(Timestamp(0));
         }
         let has_work = housekeeping.has_new_epochs
-            || housekeeping.wants_settle
+            || housekeeping.wants_segment_sync
             || !housekeeping.to_close.is_empty()
             || self.unflushed().any(SealedSegment::wants_flush)
-            || housekeeping.deleted.front().is_some_and(|segment| segment.is_settled);
+            || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
         let at_once = has_work.then_some(housekeeping.not_before.unwrap_or(Timestamp(0)));
-        let unlink = housekeeping.renamed.front().map(|doomed| doomed.unlink_at);
+        let unlink = housekeeping.renamed.front().map(|pending_delete| pending_delete.unlink_at);
         let is_unsynced = self.cursors.next > self.secured();
         let flush_ms = i64::try_from(self.config.flush_ms).ok().filter(|_| is_unsynced);
         let sync = flush_ms.and_then(|ms| self.last_sync.0.checked_add(ms)).map(Timestamp);
@@ -276,8 +279,8 @@ impl PartitionLog {
         }) {
             return Some((Job::Flush(bases.0), self.flush_steps(bases, files, has_txn_index)));
         }
-        if let Some(settle) = self.settle_job() {
-            return Some(settle);
+        if let Some(sync) = self.segment_sync_job() {
+            return Some(sync);
         }
         if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());
@@ -285,15 +288,20 @@ impl PartitionLog {
         if let Some((next, steps)) = self.index_sync() {
             return Some((Job::Indexes(next), steps));
         }
-        if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_settled) {
+        if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete) {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
-            let doomed = Doomed::new(segment, self.unlink_at(now));
-            let steps = self.rename_steps(&doomed);
-            return Some((Job::Rename(doomed), steps));
+            let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
+            let steps = self.rename_steps(&pending_delete);
+            return Some((Job::Rename(pending_delete), steps));
         }
-        if self.housekeeping.renamed.front().is_some_and(|doomed| doomed.unlink_at <= now) {
-            let doomed = self.housekeeping.renamed.pop_front().expect("it was just seen");
-            return Some((Job::Unlink, self.unlink_steps(&doomed)));
+        if self
+            .housekeeping
+            .renamed
+            .front()
+            .is_some_and(|pending_delete| pending_delete.unlink_at <= now)
+        {
+            let pending_delete = self.housekeeping.renamed.pop_front().expect("it was just seen");
+            return Some((Job::Unlink, self.unlink_steps(&pending_delete)));
         }
         if !self.housekeeping.to_close.is_empty() {
             let files = std::mem::take(&mut self.housekeeping.to_close);
@@ -341,8 +349,8 @@ impl PartitionLog {
 
     /// Has the files of a segment, renamed already, unlinked after the delay.
     pub(super) fn unlink_later(&mut self, segment: SealedSegment, now: Timestamp) {
-        let doomed = Doomed::new(segment, self.unlink_at(now));
-        self.housekeeping.renamed.push_back(doomed);
+        let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
+        self.housekeeping.renamed.push_back(pending_delete);
     }
 
     /// Renames what a deleted segment has.
@@ -405,8 +413,8 @@ impl PartitionLog {
         replace_steps(file, &self.directory, name, text)
     }
 
-    fn rename_steps(&self, doomed: &Doomed) -> Steps {
-        let renames = self.deleted_steps(doomed.base, doomed.extras);
+    fn rename_steps(&self, pending_delete: &PendingDelete) -> Steps {
+        let renames = self.deleted_steps(pending_delete.base, pending_delete.extras);
         // The name of the segment that stays comes before those that go: a power cut between them
         // would otherwise leave no segment, and nothing that says where the log goes on.
         let directory = self.directory.clone();
@@ -414,9 +422,9 @@ impl PartitionLog {
         first.into_iter().chain(renames).collect()
     }
 
-    fn unlink_steps(&self, doomed: &Doomed) -> Steps {
-        let close = doomed.open.iter().map(|file| Step::Close { file: *file });
-        let remove = doomed
+    fn unlink_steps(&self, pending_delete: &PendingDelete) -> Steps {
+        let close = pending_delete.open.iter().map(|file| Step::Close { file: *file });
+        let remove = pending_delete
             .files()
             .map(|file| Step::Remove { place: self.place_of(file.with(Suffix::Deleted)) });
         close.chain(remove).collect()
@@ -461,7 +469,7 @@ impl PartitionLog {
                 completed.stopped = Some(self.stop(state));
             }
             // A sync of the other lane has failed: what one behind it says means nothing.
-            (Job::Flush(_) | Job::Settle(_), Ok(())) if !self.can_settle() => {
+            (Job::Flush(_) | Job::SyncSegments(_), Ok(())) if !self.can_sync_segments() => {
                 self.not_open.extend(plan.steps.iter().filter_map(|step| match step {
                     Step::Close { file } => Some(*file),
                     _ => None,
@@ -471,33 +479,35 @@ impl PartitionLog {
                 self.flushed(base);
                 completed.sealed.push(base);
             }
-            (Job::Settle(target), Ok(())) => self.settled(target),
+            (Job::SyncSegments(target), Ok(())) => self.segments_synced(target),
             (Job::Indexes(next), Ok(())) => self.indexes_synced(next),
-            (Job::Rename(doomed), Ok(())) => self.housekeeping.renamed.push_back(doomed),
+            (Job::Rename(pending_delete), Ok(())) => {
+                self.housekeeping.renamed.push_back(pending_delete)
+            }
             (Job::Epochs | Job::Unlink | Job::Close, Ok(())) => {}
         }
         completed
     }
 
-    fn settle_plan(&mut self) -> Option<Plan> {
-        let (job, steps) = self.settle_job()?;
+    fn segment_sync_plan(&mut self) -> Option<Plan> {
+        let (job, steps) = self.segment_sync_job()?;
         self.housekeeping.job = Some(job);
         Some(Plan { tag: self.tag(Lane::Housekeeping, 0), steps })
     }
 
-    fn settle_job(&mut self) -> Option<(Job, Steps)> {
+    fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
         // A plan that syncs by itself settles more, and of two syncs of one file only one hears of
         // an error.
         let is_syncing = self.in_flight.is_some_and(|it| it.is_synced);
-        if !self.housekeeping.wants_settle || is_syncing {
+        if !self.housekeeping.wants_segment_sync || is_syncing {
             return None;
         }
-        self.housekeeping.wants_settle = false;
+        self.housekeeping.wants_segment_sync = false;
         if self.end.next <= self.on_file_end() {
             return None;
         }
-        let (target, steps) = self.settle_steps();
-        (!steps.is_empty()).then_some((Job::Settle(target), steps))
+        let (target, steps) = self.segment_sync_steps();
+        (!steps.is_empty()).then_some((Job::SyncSegments(target), steps))
     }
 
     fn flushed(&mut self, base: Offset) {
@@ -521,7 +531,7 @@ impl Housekeeping {
         match job {
             Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
             Job::Flush(_) | Job::Indexes(_) => {}
-            Job::Settle(_) => self.wants_settle = true,
+            Job::SyncSegments(_) => self.wants_segment_sync = true,
             Job::Rename(_) | Job::Unlink | Job::Close | Job::Peek(_) | Job::Clean(_) => {
                 return false;
             }
@@ -532,15 +542,20 @@ impl Housekeeping {
 
 impl SealedSegment {
     fn wants_flush(&self) -> bool {
-        self.is_settled && self.unflushed.is_some()
+        self.is_seal_complete && self.unflushed.is_some()
     }
 }
 
-impl Doomed {
-    fn new(segment: SealedSegment, unlink_at: Timestamp) -> Doomed {
+impl PendingDelete {
+    fn new(segment: SealedSegment, unlink_at: Timestamp) -> PendingDelete {
         let unflushed = segment.unflushed.map(|files| [files.index, files.time_index]);
         let open = segment.log.into_iter().chain(unflushed.into_iter().flatten());
-        Doomed { base: segment.base, extras: segment.extras, open: open.collect(), unlink_at }
+        PendingDelete {
+            base: segment.base,
+            extras: segment.extras,
+            open: open.collect(),
+            unlink_at,
+        }
     }
 
     fn files(&self) -> impl Iterator<Item = SegmentFile> + use<> {

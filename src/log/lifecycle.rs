@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::{Housekeeping, place_of_directory};
+use super::journaled::{self, Journaled};
 use super::locate::Notes;
 use super::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target};
-use super::points::Pointing;
 use super::producers::{Ended, Producers};
-use super::recorded::{self, Recorded};
 use super::roll;
 use super::segment::{
     ActiveSegment, Beginning, EndSnapshot, Planner, SealedSegment, SegmentFiles, snapshot_steps,
@@ -120,7 +120,7 @@ impl PartitionLog {
     /// its recovery point is the log end.
     ///
     /// # Panics
-    /// While another plan of the log is under way.
+    /// While another plan of the log is in flight.
     pub fn close(&mut self, now: Timestamp) -> Plan {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let is_serving = self.state == LogState::Serving;
@@ -214,7 +214,7 @@ impl PartitionLog {
     /// renamed to `renamed` (in the same parent). Afterwards the log is offline.
     ///
     /// # Panics
-    /// While another plan of the log is under way.
+    /// While another plan of the log is in flight.
     pub fn retire(&mut self, renamed: Place) -> Plan {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let from = place_of_directory(&self.directory);
@@ -232,7 +232,7 @@ impl PartitionLog {
     /// Puts a log together from what was created or recovered.
     pub(super) fn assemble(spec: LogSpec, parts: LogParts) -> PartitionLog {
         let end = parts.end;
-        let name = recorded::name_of(spec.topic_id, &spec.directory);
+        let name = journaled::name_of(spec.topic_id, &spec.directory);
         PartitionLog {
             number: spec.number,
             directory: spec.directory,
@@ -262,9 +262,9 @@ impl PartitionLog {
             housekeeping: Housekeeping::default(),
             cleaning: Cleaning::default(),
             notes: Notes::default(),
-            flaws: Vec::new(),
-            recorded: Recorded::new(end, name),
-            pointing: Pointing::default(),
+            corrupt_ranges: Vec::new(),
+            journaled: Journaled::new(end, name),
+            checkpoints: CheckpointState::default(),
             scratch: BytesMut::new(),
             spare: Parts::new(),
         }

@@ -119,7 +119,7 @@ impl PartitionLog {
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
-        let offset = self.offset_past_flaws(offset);
+        let offset = self.offset_past_corruption(offset);
         if offset >= self.cursors.high_watermark {
             return Ok(Located::Empty);
         }
@@ -169,7 +169,7 @@ impl PartitionLog {
         let next_segment = Some(segment.next_base);
         let segment = segment.base;
         let slice = Slice { segment, file, at, end, exact, next_segment };
-        Located::Slice(self.between_flaws(slice, offset))
+        Located::Slice(self.between_corrupt_ranges(slice, offset))
     }
 
     /// The start of the batch with the offset, if it is known, or of one before it.

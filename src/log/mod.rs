@@ -23,7 +23,7 @@ mod segment;
 
 mod roll;
 
-mod recorded;
+mod journaled;
 
 pub mod journal;
 
@@ -37,7 +37,7 @@ pub mod complete;
 
 pub mod locate;
 
-pub mod flaws;
+pub mod corrupt_ranges;
 
 pub mod search;
 
@@ -45,7 +45,7 @@ pub mod housekeeping;
 
 pub mod cleaning;
 
-pub mod points;
+pub mod checkpoints;
 
 mod lifecycle;
 
@@ -53,7 +53,7 @@ mod room;
 
 pub mod recovery;
 
-pub mod turn;
+pub mod log_manager;
 
 pub use append::Appended;
 pub use complete::Completed;
@@ -63,9 +63,9 @@ pub use error::AppendError;
 pub use housekeeping::{AdvanceError, Retained};
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, Slice};
+pub use log_manager::{Logs, SyncPolicy};
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
-pub use producers::Guard;
+pub use producers::AppendOrigin;
 pub use recovery::{OpenError, Opening, RecoveryReport};
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
-pub use turn::{Logs, SyncPolicy};

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
 use super::config::{Durability, LogConfig};
+use super::corrupt_ranges::CorruptRange;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::error::AppendError;
-use super::flaws::Flaw;
 use super::housekeeping::Housekeeping;
+use super::journaled::{InRecord, Journaled};
 use super::locate::Notes;
-use super::points::Pointing;
 use super::producers::{Ended, Producers};
-use super::recorded::{InRecord, Recorded};
 use super::retention::SegmentInfo;
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
@@ -122,7 +122,7 @@ pub(super) struct Target {
     pub largest: Largest,
 }
 
-/// What the append plan under way will have done.
+/// What the append plan in flight will have done.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
     pub target: Target,
@@ -178,9 +178,9 @@ pub struct PartitionLog {
     pub(super) cleaning: Cleaning,
     pub(super) notes: Notes,
     /// By segment and position.
-    pub(super) flaws: Vec<Flaw>,
-    pub(super) recorded: Recorded,
-    pub(super) pointing: Pointing,
+    pub(super) corrupt_ranges: Vec<CorruptRange>,
+    pub(super) journaled: Journaled,
+    pub(super) checkpoints: CheckpointState,
     pub(super) scratch: BytesMut,
     pub(super) spare: Parts,
 }
@@ -317,7 +317,7 @@ impl PartitionLog {
         }
     }
 
-    /// Whether an append plan is under way. While one is, the log may not be closed, retired or
+    /// Whether an append plan is in flight. While one is, the log may not be closed, retired or
     /// resumed.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight.is_some() || self.housekeeping.is_in_flight()
@@ -383,7 +383,7 @@ impl PartitionLog {
         let mut active = std::mem::replace(&mut self.active, next);
         active.end_snapshot = end_snapshot;
         let mut sealed = active.seal(base);
-        sealed.last_record = self.recorded.last();
+        sealed.last_record = self.journaled.last();
         self.sealed.push_back(sealed);
         self.sealing.push_back(active);
     }

@@ -1,4 +1,4 @@
-//! Plans of the append lane: everything staged becomes one plan, and one is under way at a time.
+//! Plans of the append lane: everything staged becomes one plan, and one is in flight at a time.
 
 use super::partition::{InFlight, LogState, PartitionLog, Target};
 use super::segment::{Largest, Planner};
@@ -12,7 +12,7 @@ const SEALS_PER_PLAN_MAX: usize = 4;
 
 impl PartitionLog {
     /// The next plan for the active segment: what was staged since the last one, and a sync when
-    /// one is due. `None` while one is under way, while there is nothing to do, and while the log
+    /// one is due. `None` while one is in flight, while there is nothing to do, and while the log
     /// doesn't serve.
     pub fn plan(&mut self, now: Timestamp) -> Option<Plan> {
         if self.state != LogState::Serving {
@@ -25,7 +25,7 @@ impl PartitionLog {
             return None;
         }
         // Of two syncs of one file only one hears of an error: this one waits for the other.
-        if self.housekeeping.is_settle_under_way() && self.wants_sync(now) {
+        if self.housekeeping.is_segment_sync_in_flight() && self.wants_sync(now) {
             return None;
         }
         Some(self.plan_staged(now))

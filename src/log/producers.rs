@@ -236,7 +236,11 @@ impl Producers {
     ///
     /// # Panics
     /// On a control batch, which no client may send and validation refuses.
-    pub fn check(&self, header: &BatchHeader, guard: Guard) -> Result<Verdict, AppendError> {
+    pub fn check(
+        &self,
+        header: &BatchHeader,
+        origin: AppendOrigin,
+    ) -> Result<Verdict, AppendError> {
         assert!(!header.is_control(), "validation lets no control batch of a client pass");
         if header.producer_id <= ProducerId::NONE && !header.is_transactional() {
             return Ok(Verdict::New);
@@ -244,7 +248,7 @@ impl Producers {
         let known = self.producers.get(&header.producer_id);
         // Kafka has forgotten the unlisted: they may begin anywhere.
         let producer = known.filter(|it| !it.is_unlisted).unwrap_or(&Producer::UNKNOWN);
-        if guard == Guard::Coordinator {
+        if origin == AppendOrigin::Coordinator {
             producer.check_epoch(header)?;
             return self.with_room(known);
         }
@@ -257,7 +261,7 @@ impl Producers {
         }
         producer.check_epoch(header)?;
         let is_open = producer.transaction.is_some();
-        if header.is_transactional() && !is_open && guard == Guard::Unverified {
+        if header.is_transactional() && !is_open && origin == AppendOrigin::Unverified {
             return Err(invalid_transaction(header, NO_TRANSACTION));
         }
         producer.check_sequence(header)?;
@@ -275,9 +279,9 @@ impl Producers {
     }
 
     /// Where a producer stands; `None` when it isn't known.
-    pub fn standing(&self, producer_id: ProducerId) -> Option<Standing> {
+    pub fn producer_state(&self, producer_id: ProducerId) -> Option<ProducerState> {
         let producer = self.producers.get(&producer_id)?;
-        Some(Standing {
+        Some(ProducerState {
             epoch: producer.epoch,
             is_open: producer.transaction.is_some(),
             last_offset: producer.last_offset,
@@ -485,7 +489,7 @@ impl Producers {
 
 /// Whether a transaction coordinator has vouched for a client's transactional batch (KIP-890).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Guard {
+pub enum AppendOrigin {
     /// Nobody has: such a batch may go on with a transaction, but not begin one.
     Unverified,
     /// The coordinator has the partition in the transaction.
@@ -497,7 +501,7 @@ pub enum Guard {
 
 /// Where a producer stands on a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct ProducerState {
     /// Its epoch.
     pub epoch: ProducerEpoch,
     /// Whether it has a transaction open.
@@ -654,7 +658,7 @@ mod tests {
 
     impl Partition {
         fn append(&mut self, header: BatchHeader) -> Result<Verdict, AppendError> {
-            let verdict = self.producers.check(&header, Guard::Unverified)?;
+            let verdict = self.producers.check(&header, AppendOrigin::Unverified)?;
             if verdict == Verdict::New {
                 self.replay(header);
             }

@@ -17,7 +17,7 @@ impl PartitionLog {
     /// What the disk says.
     ///
     /// # Panics
-    /// While a plan of the log is under way.
+    /// While a plan of the log is in flight.
     pub fn check_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let (file, directory) = (self.new_file(), self.directory.clone());

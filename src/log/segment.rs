@@ -325,8 +325,8 @@ impl ActiveSegment {
     }
 
     /// Whether entries that were released have yet to reach their files.
-    pub fn awaits_entries(&self, is_plan_under_way: bool) -> bool {
-        self.are_entries_due() || (self.entries == Entries::Planned && is_plan_under_way)
+    pub fn awaits_entries(&self, is_plan_in_flight: bool) -> bool {
+        self.are_entries_due() || (self.entries == Entries::Planned && is_plan_in_flight)
     }
 
     /// What no plan has taken yet: segment, position of the first batch, batches.
@@ -465,7 +465,7 @@ impl ActiveSegment {
             extras: self.extras,
             log: Some(self.files.log),
             unflushed: Some(self.files),
-            is_settled: false,
+            is_seal_complete: false,
             is_log_durable: false,
             last_record: None,
             is_loading: false,
@@ -544,12 +544,12 @@ pub(super) struct SealedSegment {
     /// Files that the flush after the roll has still to sync and close.
     pub unflushed: Option<SegmentFiles>,
     /// Whether the plan that seals it is over.
-    pub is_settled: bool,
+    pub is_seal_complete: bool,
     pub is_log_durable: bool,
     /// Newest record of the commit journal that may have data of it: a replay before that record
     /// is passed would write into the segment again.
     pub last_record: Option<u64>,
-    /// Whether a plan that loads it is under way.
+    /// Whether a plan that loads it is in flight.
     pub is_loading: bool,
     pub loaded: Option<Box<Loaded>>,
 }

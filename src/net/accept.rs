@@ -20,7 +20,7 @@ use crate::net::entrance::{Entrance, Guest};
 use crate::net::handshake::{self, Handshakes};
 use crate::net::limits::{ConnectionLimits, Excess, Permit};
 use crate::net::transport::TlsSession;
-use crate::shard::Pulse;
+use crate::shard::Watchdog;
 
 /// A shard that is silent for longer gets no connection while another one can take it.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ struct Seat {
     /// Bounded by `max.connections`.
     arrivals: mpsc::UnboundedSender<Arrival>,
     connections: AtomicUsize,
-    pulse: Pulse,
+    watchdog: Watchdog,
 }
 
 /// Where one shard's connections come from.
@@ -91,12 +91,12 @@ pub struct Arrivals {
 
 impl Dealer {
     /// For the shards with these pulses.
-    pub fn new(pulses: &[Pulse]) -> (Dealer, Vec<Arrivals>) {
-        let seat = |pulse: &Pulse| {
+    pub fn new(watchdogs: &[Watchdog]) -> (Dealer, Vec<Arrivals>) {
+        let seat = |watchdog: &Watchdog| {
             let (arrivals, receiver) = mpsc::unbounded_channel();
-            (Seat { arrivals, connections: 0.into(), pulse: pulse.clone() }, receiver)
+            (Seat { arrivals, connections: 0.into(), watchdog: watchdog.clone() }, receiver)
         };
-        let (seats, receivers): (Vec<_>, Vec<_>) = pulses.iter().map(seat).unzip();
+        let (seats, receivers): (Vec<_>, Vec<_>) = watchdogs.iter().map(seat).unzip();
         let warned = Arc::new(Mutex::new((Instant::now(), 0)));
         let dealer = Dealer { seats: seats.into(), refused: Arc::default(), warned };
         let end = |(shard, receiver)| Arrivals { shard, dealer: dealer.clone(), receiver };
@@ -106,7 +106,7 @@ impl Dealer {
 
     pub(super) fn is_alive(&self, shard: usize) -> bool {
         let seat = &self.seats[shard];
-        !seat.arrivals.is_closed() && seat.pulse.silence() < SILENCE_MAX
+        !seat.arrivals.is_closed() && seat.watchdog.silence() < SILENCE_MAX
     }
 
     /// The connection counts for this shard until [`Dealer::left`].

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use crate::net::sendfile;
 use crate::net::transport::Transport;
 use crate::ring::SendError;
-use crate::shard::edge::{self, Socket};
+use crate::shard::runtime::{self, Socket};
 use crate::shard::{ReadError, ReadSlice};
 use crate::units::{byte_count, usize_of};
 
@@ -190,7 +190,7 @@ async fn splice(
 ) -> Result<bool, AnswerError> {
     // Not afterwards: the client would wake once more for the answer's last bytes.
     if !slice.is_small() {
-        edge::give_way().await;
+        runtime::yield_to_reactor().await;
     }
     let sent = slice.send_cached(socket.descriptor().as_fd());
     if sent < slice.length {

@@ -25,7 +25,7 @@ use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
 use crate::net::server::{Server, Service};
 use crate::net::transport::Transport;
-use crate::shard::edge;
+use crate::shard::runtime;
 use crate::units::byte_count;
 
 /// Logins with frames up to this size never wait for strangers who send larger ones.
@@ -185,7 +185,7 @@ impl Connection {
     fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
         self.early.set(self.early.get() + 1);
         let connection = self.clone();
-        edge::spawn(async move {
+        runtime::spawn(async move {
             rest.await;
             connection.early.set(connection.early.get() - 1);
             connection.release(held);
@@ -195,8 +195,8 @@ impl Connection {
 
 /// Serves one connection to its end.
 pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
-    edge::spawn(answers(server.clone(), connection.clone()));
-    edge::spawn(requests(server, connection, head));
+    runtime::spawn(answers(server.clone(), connection.clone()));
+    runtime::spawn(requests(server, connection, head));
 }
 
 async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::shard::edge::Socket;
+use crate::shard::runtime::Socket;
 
 /// More than the five that an idempotent producer may have under way.
 const UNANSWERED_MIN: usize = 8;
@@ -69,7 +69,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::shard::edge::{self, EdgeKind};
+    use crate::shard::runtime::{self, RuntimeKind};
 
     fn after(requests: &[usize]) -> Nap {
         let nap = Nap::default();
@@ -113,7 +113,7 @@ mod tests {
             let received = tokio::time::timeout(Duration::from_secs(60), receive).await;
             assert_eq!(received.expect("one byte wakes it again").1, b"x");
         };
-        edge::run(EdgeKind::Tokio, work).expect("a runtime");
+        runtime::run(RuntimeKind::Tokio, work).expect("a runtime");
     }
 
     #[test]

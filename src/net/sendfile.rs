@@ -6,7 +6,7 @@ use rustix::io::Errno;
 
 use crate::net::answer::AnswerError;
 use crate::shard::ReadSlice;
-use crate::shard::edge::{self, Socket};
+use crate::shard::runtime::{self, Socket};
 use crate::units::usize_of;
 
 /// Other connections get their turn between calls: a cold file holds the shard while it is read.
@@ -22,7 +22,7 @@ pub(super) async fn send(
     let (mut at, end) = (slice.at.0, (slice.at + slice.length).0);
     while at < end {
         if slice.at.0 < at {
-            edge::give_way().await;
+            runtime::yield_to_reactor().await;
         }
         let count = usize_of((end - at).min(CALL_BYTES_MAX));
         match rustix::fs::sendfile(socket, &file.descriptor, Some(&mut at), count) {

@@ -21,7 +21,7 @@ use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
-use crate::shard::edge::{self, Socket};
+use crate::shard::runtime::{self, Socket};
 use crate::units::ByteCount;
 
 /// What answers requests. The broker is one; tests have smaller ones.
@@ -112,12 +112,12 @@ pub async fn serve<S: Service>(
 ) {
     let server = Server::new(engine.clone(), (shard, dealer), service, options);
     let admitting = server.clone();
-    edge::spawn(async move {
+    runtime::spawn(async move {
         while let Some(arrival) = receiver.recv().await.filter(|_| !admitting.stopping.get()) {
             admitting.admit(arrival);
         }
     });
-    edge::spawn(sweep(server.clone()));
+    runtime::spawn(sweep(server.clone()));
     stop.notified().await;
     server.stopping.set(true);
     let deadline = Instant::now() + STOP_GRACE;
@@ -230,8 +230,8 @@ mod tests {
     use crate::net::answer::{Answer, AnswerPart, AnswerParts};
     use crate::shard::EngineKind;
     use crate::shard::EngineOptions;
-    use crate::shard::Pulse;
-    use crate::shard::edge::EdgeKind;
+    use crate::shard::Watchdog;
+    use crate::shard::runtime::RuntimeKind;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::sync::oneshot;
 
@@ -254,7 +254,7 @@ mod tests {
     fn server(directory: &std::path::Path, over: oneshot::Receiver<()>) -> Rc<Server<Hasty>> {
         let options = EngineOptions::new(directory, EngineKind::PlainFile);
         let engine = Engine::start(options).expect("plain files need nothing");
-        let (dealer, _) = Dealer::new(&[Pulse::default()]);
+        let (dealer, _) = Dealer::new(&[Watchdog::default()]);
         let service = Rc::new(Hasty(RefCell::new(Some(over))));
         Server::new(engine, (0, dealer), service, NetworkOptions::default())
     }
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn what_is_answered_early_stays_charged_until_it_is_over() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let (tell, over) = oneshot::channel();
             let server = server(directory.path(), over);
             let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -8,7 +8,7 @@ use rustix::net::SendFlags;
 use rustls::ServerConnection;
 
 use crate::net::nap::Nap;
-use crate::shard::edge::Socket;
+use crate::shard::runtime::Socket;
 
 /// What is received at a time: little for a connection that may be idle, more for one that streams.
 const RECEIVE_BYTES_MIN: usize = 1 << 10;

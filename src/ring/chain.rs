@@ -16,7 +16,7 @@ use crate::ring::durable::{Buffers, push_durable};
 use crate::ring::files::{FileSlot, FileTable};
 use crate::ring::links::Links;
 use crate::ring::setup::FileMode;
-use crate::ring::slots::{Detour, Member, Slot, Ticket};
+use crate::ring::slots::{Member, OffChain, Slot, Ticket};
 use crate::units::{ByteCount, u64_of, usize_of};
 
 /// Bytes that one entry moves at most; the kernel cuts at 2 GiB less a page.
@@ -34,9 +34,9 @@ pub(crate) struct Means<'a> {
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
     /// Whether the plan's syncs may go to another thread.
-    pub(crate) may_sync_beside: bool,
+    pub(crate) may_offload_sync: bool,
     /// The same for its durable writes.
-    pub(crate) may_write_beside: bool,
+    pub(crate) may_offload_write: bool,
     /// The buffers that durable writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -59,7 +59,7 @@ pub(crate) fn build(
     (index, slot): (usize, &mut Slot),
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<(), Detour> {
+) -> Result<(), OffChain> {
     assert!(entries.is_empty());
     assert_eq!(slot.pending, 0, "one chain of a plan at a time");
     slot.members.clear();
@@ -70,18 +70,18 @@ pub(crate) fn build(
         if means.entries_max < entries.len() + STEP_ENTRIES_MAX {
             break;
         }
-        if let Some(detour) = detour_at(slot, step, means) {
+        if let Some(off_chain) = off_chain_at(slot, step, means) {
             if entries.is_empty() {
-                return Err(detour);
+                return Err(off_chain);
             }
-            slot.detour = Some((step, detour));
+            slot.off_chain = Some((step, off_chain));
             break;
         }
         let ends_chain = means.links.ends_chain(&slot.plan.steps[step]);
         match push(slot, step, means, entries) {
             Ok(is_cut) if is_cut || ends_chain => break,
             Ok(_) => {}
-            Err(detour) if entries.is_empty() => return Err(detour),
+            Err(off_chain) if entries.is_empty() => return Err(off_chain),
             Err(_) => break,
         }
     }
@@ -104,32 +104,32 @@ fn link(index: usize, slot: &mut Slot, entries: &mut [Entry]) {
 }
 
 /// What takes the place of a step's entry, if anything.
-fn detour_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<Detour> {
-    if let Some((_, detour)) = slot.detour.take_if(|(at, _)| *at == step) {
-        return Some(detour);
+fn off_chain_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<OffChain> {
+    if let Some((_, off_chain)) = slot.off_chain.take_if(|(at, _)| *at == step) {
+        return Some(off_chain);
     }
     if let Some(faults) = means.faults.filter(|_| slot.asked <= step) {
         slot.asked = step + 1;
-        let detour = ask(slot, step, faults);
-        if detour.is_some() {
-            return detour;
+        let off_chain = ask(slot, step, faults);
+        if off_chain.is_some() {
+            return off_chain;
         }
     }
     let is_sync = matches!(slot.plan.steps[step], Step::Sync { .. });
-    if is_sync && means.may_sync_beside && slot.offered.replace(step) != Some(step) {
-        return Some(Detour::Beside);
+    if is_sync && means.may_offload_sync && slot.offered.replace(step) != Some(step) {
+        return Some(OffChain::Offload);
     }
     let step = &slot.plan.steps[step];
     let by_syscall = matches!(step, Step::SetModified { .. })
         || (means.mode == FileMode::Registered && sets_table_or_length(step));
-    by_syscall.then_some(Detour::Syscall)
+    by_syscall.then_some(OffChain::Syscall)
 }
 
-fn ask(slot: &mut Slot, step: usize, faults: &FaultHook) -> Option<Detour> {
+fn ask(slot: &mut Slot, step: usize, faults: &FaultHook) -> Option<OffChain> {
     match &slot.plan.steps[step] {
         Step::Write { .. } => match faults.before_write() {
             WriteFault::None => None,
-            WriteFault::Short { bytes: 0, errno } => Some(Detour::Fail(errors::classify(errno))),
+            WriteFault::Short { bytes: 0, errno } => Some(OffChain::Fail(errors::classify(errno))),
             WriteFault::Short { bytes, errno } => {
                 slot.cut = Some((step, bytes, errno));
                 None
@@ -138,9 +138,9 @@ fn ask(slot: &mut Slot, step: usize, faults: &FaultHook) -> Option<Detour> {
         // A durable write is a sync first: its bytes are asked about when it is let go.
         Step::Sync { .. } | Step::WriteDurable { .. } => match faults.before_sync() {
             SyncFault::None => None,
-            SyncFault::Hold => Some(Detour::Hold),
-            SyncFault::Delay(by) => Some(Detour::Delay(by)),
-            SyncFault::Fail(errno) => Some(Detour::Fail(errors::classify(errno))),
+            SyncFault::Hold => Some(OffChain::Hold),
+            SyncFault::Delay(by) => Some(OffChain::Delay(by)),
+            SyncFault::Fail(errno) => Some(OffChain::Fail(errors::classify(errno))),
         },
         _ => None,
     }
@@ -164,7 +164,7 @@ fn push(
     step: usize,
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<bool, Detour> {
+) -> Result<bool, OffChain> {
     match &slot.plan.steps[step] {
         Step::Write { .. } => return push_write(slot, step, means, entries),
         Step::WriteDurable { .. } => return push_durable(slot, step, means, entries),
@@ -187,7 +187,7 @@ fn whole_entry(
     slot: &mut Slot,
     step: usize,
     means: &mut Means<'_>,
-) -> Result<(Entry, Option<FileSlot>), Detour> {
+) -> Result<(Entry, Option<FileSlot>), OffChain> {
     let paths = &mut slot.paths;
     Ok(match &slot.plan.steps[step] {
         Step::Create { file, place } => {
@@ -250,8 +250,8 @@ fn open_entry(
     flags: i32,
     paths: &mut Vec<CString>,
     means: &mut Means<'_>,
-) -> Result<(Entry, Option<FileSlot>), Detour> {
-    let fixed = means.files.reserve(file).ok_or(Detour::Fail(errors::table_full()))?;
+) -> Result<(Entry, Option<FileSlot>), OffChain> {
+    let fixed = means.files.reserve(file).ok_or(OffChain::Fail(errors::table_full()))?;
     let path = keep(paths, &path_of(place));
     // No O_CLOEXEC: a file of the table has no descriptor that could be inherited.
     let entry = opcode::OpenAt::new(CWD, path)
@@ -267,7 +267,7 @@ fn push_write(
     step: usize,
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<bool, Detour> {
+) -> Result<bool, OffChain> {
     let done = done_of(slot, step);
     let Step::Write { file, at, parts } = &slot.plan.steps[step] else { unreachable!("a write") };
     let fixed = fixed(*file, means)?;
@@ -303,7 +303,7 @@ fn push_read(
     step: usize,
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<bool, Detour> {
+) -> Result<bool, OffChain> {
     let done = done_of(slot, step);
     let Step::Read { file, at, bytes } = &mut slot.plan.steps[step] else { unreachable!("a read") };
     let fixed = fixed(*file, means)?;
@@ -339,8 +339,8 @@ fn push_sync_directory(slot: &mut Slot, step: usize, fixed: FileSlot, entries: &
     }
 }
 
-pub(super) fn fixed(file: FileId, means: &Means<'_>) -> Result<FileSlot, Detour> {
-    means.files.slot_of(file).ok_or(Detour::Fail(errors::not_open()))
+pub(super) fn fixed(file: FileId, means: &Means<'_>) -> Result<FileSlot, OffChain> {
+    means.files.slot_of(file).ok_or(OffChain::Fail(errors::not_open()))
 }
 
 pub(super) fn pin(files: &mut FileTable, slot: Option<FileSlot>) {
@@ -450,8 +450,8 @@ mod tests {
             links: all,
             scratch: 4,
             faults: None,
-            may_sync_beside: false,
-            may_write_beside: false,
+            may_offload_sync: false,
+            may_offload_write: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

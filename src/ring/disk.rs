@@ -45,13 +45,13 @@ pub struct RingCounters {
     /// Syncs of files and of directories.
     pub syncs: u64,
     /// Those of them that a thread on any core carried out.
-    pub syncs_beside: u64,
+    pub offloaded_syncs: u64,
     /// Durable writes: each carries its own sync. One that came out short in the ring counts again.
     pub durable_writes: u64,
     /// Those of them whose buffer is registered.
     pub fixed_writes: u64,
     /// Those of them that another thread carried out.
-    pub writes_beside: u64,
+    pub offloaded_writes: u64,
     /// Writes and reads that moved less than wanted.
     pub short_writes: u64,
     /// Entries that were not complete when their `io_uring_enter` returned: handed to a kernel
@@ -210,7 +210,7 @@ impl RingDisk {
     }
 
     /// Plans that are not over.
-    pub fn under_way(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.slots.in_use() + self.waiting.len() + self.inline.plans.len()
     }
 
@@ -223,7 +223,7 @@ impl RingDisk {
     pub(super) fn push(&mut self, entries: &[Entry]) {
         assert!(entries.len() <= self.sq_entries);
         if self.sq_entries - self.pushed < entries.len() {
-            self.hand_over(0);
+            self.submit_and_wait(0);
         }
         // SAFETY: the entries point into memory that a slot or transfer owns and neither moves nor
         // frees before the last completion of these entries; see `Slot`. The fault clock's time
@@ -234,7 +234,7 @@ impl RingDisk {
     }
 
     /// Hands all pushed entries over, and waits for `want` completions.
-    pub(super) fn hand_over(&mut self, want: usize) {
+    pub(super) fn submit_and_wait(&mut self, want: usize) {
         let ready_before = self.ring.completion().len();
         loop {
             self.counters.enters += 1;
@@ -277,7 +277,7 @@ impl RingDisk {
             // Sends aren't bounded by the queue. What found no room waits in the kernel, wakes
             // nobody, and comes only with an enter (`IORING_FEAT_NODROP`).
             if self.ring.submission().cq_overflow() {
-                self.hand_over(0);
+                self.submit_and_wait(0);
             } else if self.ring.completion().is_empty() {
                 return;
             }
@@ -287,12 +287,12 @@ impl RingDisk {
     fn dispatch(&mut self, ticket: Ticket, result: i32) {
         match ticket {
             Ticket::Chain { slot, member } => self.complete(slot, member, result),
-            Ticket::Clock => self.clock_rang(),
+            Ticket::Clock => self.timer_expired(),
             Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
                 self.complete_send(ticket, result);
             }
             Ticket::Lend => self.lent = Some(result),
-            Ticket::Bell => self.bell_rang(),
+            Ticket::Eventfd => self.reap_offloaded(),
             Ticket::Cancel | Ticket::Wake => {}
         }
     }
@@ -309,7 +309,7 @@ impl RingDisk {
     }
 
     fn chain_is_over(&mut self, index: usize) {
-        self.settle_files(index);
+        self.update_file_table(index);
         let slot = self.slots.get(index);
         let short = slot.members.iter().any(|member| match (member.wanted, member.result) {
             (Some(wanted), Some(result)) => u64::try_from(result).is_ok_and(|it| it < wanted),
@@ -323,7 +323,7 @@ impl RingDisk {
     }
 
     /// Brings the file table in line with what a chain did to it.
-    fn settle_files(&mut self, index: usize) {
+    fn update_file_table(&mut self, index: usize) {
         let slot = self.slots.get(index);
         let mut is_scratch_open = false;
         for member in &slot.members {
@@ -381,8 +381,8 @@ impl RingDisk {
         let slot = self.slots.get(index);
         let is_unlinked = slot.plan.tag.lane == Lane::Housekeeping || slot.is_written_inline;
         let mut means = Means {
-            may_sync_beside: is_unlinked && self.inline.beside.is_some(),
-            may_write_beside: self.inline.takes_durable_writes() && self.inline.is_busy(),
+            may_offload_sync: is_unlinked && self.inline.offload.is_some(),
+            may_offload_write: self.inline.takes_durable_writes() && self.inline.is_busy(),
             scratch,
             files: &mut self.files,
             mode: self.mode,
@@ -398,7 +398,7 @@ impl RingDisk {
                 self.in_kernel += entries.len();
                 self.push(&entries);
             }
-            Err(detour) => self.take_detour(index, detour),
+            Err(off_chain) => self.run_off_chain(index, off_chain),
         }
         entries.clear();
         self.entries = entries;
@@ -437,9 +437,9 @@ impl RingDisk {
         self.push_continued();
     }
 
-    pub(super) fn hand_over_pushed(&mut self) {
+    pub(super) fn submit_pushed(&mut self) {
         if self.pushed != 0 {
-            self.hand_over(0);
+            self.submit_and_wait(0);
         }
     }
 }
@@ -470,7 +470,7 @@ impl Disk for RingDisk {
             // Plans that are over without the kernel's help make the descriptor readable too.
             self.push(&[opcode::Nop::new().build().user_data(Ticket::Wake.encode())]);
         }
-        self.hand_over_pushed();
+        self.submit_pushed();
         // Last, so that the device works on the journal's record meanwhile.
         self.run_inline();
     }
@@ -486,11 +486,11 @@ impl Disk for RingDisk {
             }
             self.push_sends();
             let finished = self.finished.pop_front();
-            if finished.is_some() || !wait || self.under_way() == 0 {
-                self.hand_over_pushed();
+            if finished.is_some() || !wait || self.in_flight() == 0 {
+                self.submit_pushed();
                 return finished;
             }
-            self.hand_over(1);
+            self.submit_and_wait(1);
         }
     }
 
@@ -506,7 +506,7 @@ impl Disk for RingDisk {
 impl std::fmt::Debug for RingDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RingDisk")
-            .field("under_way", &self.under_way())
+            .field("in_flight", &self.in_flight())
             .field("counters", &self.counters)
             .finish_non_exhaustive()
     }
@@ -523,7 +523,7 @@ impl Drop for RingDisk {
         self.harvest();
         while self.in_kernel != 0 || self.sends_in_kernel() {
             self.continued.clear();
-            self.hand_over(1);
+            self.submit_and_wait(1);
             self.harvest();
         }
         // At once, not whenever the kernel gets to it: a directory may be unmounted next.

@@ -17,7 +17,7 @@ use crate::disk::{Aligned, Step};
 use crate::ring::chain::{ENTRY_BYTES_MAX, Means, done_of, fixed, pin};
 use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
-use crate::ring::slots::{Detour, Member, Slot};
+use crate::ring::slots::{Member, OffChain, Slot};
 use crate::units::{ByteCount, u64_of, usize_of};
 
 /// Buffers that one ring can register in its life. A place is not used again: nothing tells the
@@ -112,22 +112,22 @@ pub(super) fn push_durable(
     step: usize,
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
-) -> Result<bool, Detour> {
+) -> Result<bool, OffChain> {
     ask_about_bytes(slot, step, means);
     let done = done_of(slot, step);
     let Step::WriteDurable { file, at, buffer } = &slot.plan.steps[step] else {
         unreachable!("a durable write")
     };
     let fixed = fixed(*file, means)?;
-    check_alignment(*at).map_err(Detour::Fail)?;
+    check_alignment(*at).map_err(OffChain::Fail)?;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
     let is_all_of_chain = entries.is_empty() && done == 0 && cut.is_none();
-    if means.may_write_beside && is_all_of_chain && slot.offered.replace(step) != Some(step) {
-        return Err(Detour::Beside);
+    if means.may_offload_write && is_all_of_chain && slot.offered.replace(step) != Some(step) {
+        return Err(OffChain::Offload);
     }
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| whole_blocks(bytes));
     if let Some((_, _, errno)) = cut.filter(|_| bytes_max == 0) {
-        return Err(Detour::Fail(errors::classify(errno)));
+        return Err(OffChain::Fail(errors::classify(errno)));
     }
     let rest = &buffer.bytes()[usize_of(done)..];
     let wanted = u64_of(rest.len()).min(bytes_max);

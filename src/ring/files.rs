@@ -1,7 +1,7 @@
 //! The registered file table: which of the ring's slots holds which file.
 //!
 //! An entry in the kernel names a slot, not a file, and looks it up when its turn comes. So a slot
-//! is given to another file only when no entry under way names it: each such entry is a *pin*.
+//! is given to another file only when no entry in flight names it: each such entry is a *pin*.
 
 use rustc_hash::FxHashMap;
 
@@ -17,14 +17,14 @@ pub(crate) struct FileTable {
     uses: Vec<Use>,
     /// Slots that nobody uses; the last one is given next.
     free: Vec<FileSlot>,
-    /// Behind the files' slots stand the scratch slots, one for each plan under way.
+    /// Behind the files' slots stand the scratch slots, one for each plan in flight.
     scratches_from: FileSlot,
     scratches_max: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Use {
-    /// Entries under way that name the slot.
+    /// Entries in flight that name the slot.
     pins: u32,
     /// Whether a file has the slot.
     taken: bool,

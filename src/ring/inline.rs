@@ -22,8 +22,8 @@ use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
-use crate::ring::beside::{Beside, LONG_BYTES};
 use crate::ring::disk::RingDisk;
+use crate::ring::offload::{LONG_BYTES, Offload};
 use crate::ring::{cached, probe};
 use crate::units::Position;
 
@@ -68,7 +68,7 @@ pub(super) struct Inline {
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
     /// Who syncs much of what was written here.
-    pub(super) beside: Option<Beside>,
+    pub(super) offload: Option<Offload>,
     /// Whether [cached](super::cached) ranges are sent from here.
     pub(super) sends_cached: bool,
     /// Of the ranges of each file; the files of other shards count as one.
@@ -81,18 +81,18 @@ impl Inline {
     }
 
     pub(super) fn takes_durable_writes(&self) -> bool {
-        self.beside.as_ref().is_some_and(|it| it.takes_writes)
+        self.offload.as_ref().is_some_and(|it| it.takes_writes)
     }
 
     /// Whether the durable write at hand is large, or follows something large, and is not alone.
     pub(super) fn is_busy(&self) -> bool {
-        self.beside.as_ref().is_some_and(Beside::is_busy)
+        self.offload.as_ref().is_some_and(Offload::is_busy)
     }
 
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
         self.cached_in_a_row.remove(&Some(file));
-        self.beside.iter_mut().for_each(|it| it.forget(file));
+        self.offload.iter_mut().for_each(|it| it.forget(file));
     }
 }
 
@@ -102,7 +102,7 @@ impl RingDisk {
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
         // Without a descriptor for it, the ring syncs.
-        self.inline.beside = self.inline.beside.take().or_else(|| Beside::new().ok());
+        self.inline.offload = self.inline.offload.take().or_else(|| Offload::new().ok());
         self.inline.sends_cached = cached::can_be_asked();
     }
 
@@ -111,7 +111,7 @@ impl RingDisk {
         if self.inline.descriptors_max == 0 {
             return false;
         }
-        self.inline.beside.iter_mut().for_each(|it| it.note_written(plan));
+        self.inline.offload.iter_mut().for_each(|it| it.note_written(plan));
         if let Some(writes) = self.inline_writes(plan) {
             let most = self.inline.descriptors_max;
             let mut files = writes.iter().filter_map(written).map(|(file, _)| file);
@@ -146,7 +146,7 @@ impl RingDisk {
         let bytes = || writes.iter().filter_map(written).map(|(_, parts)| parts_bytes(parts));
         let is_inline = match rest {
             [] => true,
-            [Step::Sync { .. }] => self.inline.beside.is_some() && LONG_BYTES <= bytes().sum(),
+            [Step::Sync { .. }] => self.inline.offload.is_some() && LONG_BYTES <= bytes().sum(),
             _ => false,
         };
         (is_inline && plan.tag.lane == Lane::Append).then_some(writes)
@@ -196,7 +196,7 @@ impl RingDisk {
         (slot.progress.step, slot.is_written_inline) = (slot.plan.steps.len() - 1, true);
         self.continued.push_back(index);
         self.push_continued();
-        self.hand_over_pushed();
+        self.submit_pushed();
     }
 
     fn write_step(&self, (index, step): (usize, &Step)) -> Result<(), StepFailure> {

@@ -25,7 +25,7 @@ impl RingDisk {
         self.push(&[install.user_data(Ticket::Lend.encode())]);
         // It waits for nothing, so the first round has it.
         let result = loop {
-            self.hand_over(1);
+            self.submit_and_wait(1);
             self.harvest();
             if let Some(result) = self.lent.take() {
                 break result;

@@ -27,43 +27,31 @@
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
-mod disk;
-
-mod detours;
-
-mod beside;
 mod cached;
+mod chain;
+mod descriptor;
 mod device;
+mod disk;
+mod durable;
+mod error;
+mod fault_injection;
+mod files;
 mod inline;
+mod lend;
+mod links;
+mod off_chain;
+mod offload;
+mod pipes;
+mod setup;
+mod slots;
+mod splice;
+mod syscall_fallback;
+mod verdict;
 mod writeback;
 
-mod slots;
-
-mod chain;
-
-mod durable;
-
-mod verdict;
-
-mod files;
-mod lend;
-
-mod pipes;
-mod splice;
-
-mod links;
-
-mod setup;
-
-mod error;
-
 pub mod affinity;
-
 pub mod limits;
-
 pub mod probe;
-
-mod descriptor;
 
 pub(crate) use descriptor::{duplicate, set_receive_low_water};
 pub use device::needs_flush;

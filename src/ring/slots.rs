@@ -1,4 +1,4 @@
-//! What the kernel may still touch: a plan under way, with every buffer its entries point at.
+//! What the kernel may still touch: a plan in flight, with every buffer its entries point at.
 
 use std::ffi::CString;
 
@@ -8,7 +8,7 @@ use crate::disk::{DiskError, Plan, Step};
 use crate::ring::files::FileSlot;
 use crate::units::u64_of;
 
-/// A plan under way. It owns the buffers, paths and vectors that the entries of its present chain
+/// A plan in flight. It owns the buffers, paths and vectors that the entries of its present chain
 /// point at, until the last completion of that chain.
 #[derive(Debug)]
 pub(crate) struct Slot {
@@ -34,7 +34,7 @@ pub(crate) struct Slot {
     /// The step that was offered to a thread last; back here, it is the ring's.
     pub(crate) offered: Option<usize>,
     /// What happens instead of a step, once that step's turn has come.
-    pub(crate) detour: Option<(usize, Detour)>,
+    pub(crate) off_chain: Option<(usize, OffChain)>,
     /// The write that the fault hook cuts short, the bytes that it still writes, and the errno that
     /// it then fails with.
     pub(crate) cut: Option<(usize, u64, i32)>,
@@ -66,7 +66,7 @@ pub(crate) struct Member {
 
 /// What happens instead of a step's entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Detour {
+pub(crate) enum OffChain {
     /// The step fails without being submitted.
     Fail(DiskError),
     /// It waits for the fault hook.
@@ -76,7 +76,7 @@ pub(crate) enum Detour {
     /// It is carried out by a system call.
     Syscall,
     /// It is a sync of what was written inline, or a durable write; a thread takes a long one.
-    Beside,
+    Offload,
 }
 
 impl Slot {
@@ -93,7 +93,7 @@ impl Slot {
             asked_bytes: 0,
             is_written_inline: false,
             offered: None,
-            detour: None,
+            off_chain: None,
             cut: None,
             read_only: None,
         }
@@ -175,7 +175,7 @@ pub(crate) enum Ticket {
     /// A file of the table gets a descriptor.
     Lend,
     /// A step on another thread is over.
-    Bell,
+    Eventfd,
 }
 
 const KIND_SHIFT: u32 = 56;
@@ -194,7 +194,7 @@ impl Ticket {
             Ticket::Cancel => (6, 0, 0),
             Ticket::Wake => (7, 0, 0),
             Ticket::Lend => (8, 0, 0),
-            Ticket::Bell => (9, 0, 0),
+            Ticket::Eventfd => (9, 0, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -217,7 +217,7 @@ impl Ticket {
             6 => Ticket::Cancel,
             7 => Ticket::Wake,
             8 => Ticket::Lend,
-            9 => Ticket::Bell,
+            9 => Ticket::Eventfd,
             kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
@@ -237,7 +237,7 @@ mod tests {
             Ticket::Writable { transfer: 0 },
             Ticket::Cancel,
             Ticket::Wake,
-            Ticket::Bell,
+            Ticket::Eventfd,
         ] {
             assert_eq!(Ticket::decode(ticket.encode()), ticket);
         }

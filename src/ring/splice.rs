@@ -5,7 +5,7 @@
 //! with `POLL_ADD`. The caller keeps the socket open until the transfer is over; a transfer whose
 //! peer stalls for ever ends when the caller shuts the socket down.
 //!
-//! Who has a pipe: a transfer whose hop is under way. After each hop it passes the pipe on when
+//! Who has a pipe: a transfer whose hop is in flight. After each hop it passes the pipe on when
 //! another wants one. A transfer that waits for its socket keeps its pipe only as long as nobody
 //! else wants it; otherwise the pipe is closed, bytes and all. That loses nothing, because the
 //! pipe holds references to the file's pages and published bytes never change: the transfer goes on
@@ -32,7 +32,7 @@ use crate::ring::pipes::{Pipe, Pipes};
 use crate::ring::slots::Ticket;
 use crate::units::{ByteCount, Position};
 
-/// Transfers under way at a time, waiting ones included.
+/// Transfers in flight at a time, waiting ones included.
 pub const TRANSFERS_MAX: usize = 65_536;
 
 /// The file that a transfer reads.
@@ -77,7 +77,7 @@ pub enum SendError {
     /// The socket is in blocking mode.
     #[error("the socket is in blocking mode; set O_NONBLOCK when it is accepted")]
     Blocking,
-    /// [`TRANSFERS_MAX`] are under way.
+    /// [`TRANSFERS_MAX`] are in flight.
     #[error("more than {TRANSFERS_MAX} transfers are under way")]
     TooMany,
     /// The ring was dropped.
@@ -99,7 +99,7 @@ struct Transfer {
     pipe: Option<Pipe>,
     /// Completions to come.
     pending: usize,
-    /// What the two hops returned; `None`: that hop was not under way.
+    /// What the two hops returned; `None`: that hop was not in flight.
     filled: Option<i32>,
     drained: Option<i32>,
     waits_for_socket: bool,
@@ -257,7 +257,7 @@ impl Transfers {
         !self.finished.is_empty()
     }
 
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.all.len() - self.free.len()
     }
 
@@ -368,7 +368,7 @@ impl RingDisk {
     }
 
     fn checked(&self, socket: BorrowedFd<'_>) -> Result<(), SendError> {
-        if TRANSFERS_MAX <= self.transfers.under_way() {
+        if TRANSFERS_MAX <= self.transfers.in_flight() {
             return Err(SendError::TooMany);
         }
         let flags = rustix::fs::fcntl_getfl(socket);
@@ -386,13 +386,13 @@ impl RingDisk {
         self.harvest();
         self.push_continued();
         self.push_sends();
-        self.hand_over_pushed();
+        self.submit_pushed();
         self.transfers.finished.pop_front()
     }
 
     /// Transfers that are not over.
-    pub fn sends_under_way(&self) -> usize {
-        self.transfers.under_way()
+    pub fn sends_in_flight(&self) -> usize {
+        self.transfers.in_flight()
     }
 
     /// Whether a splice pays. Beyond `fs.pipe-user-pages-soft` new pipes have two pages, and a copy

@@ -86,7 +86,7 @@ impl CleanerOptions {
 /// What the cleaner is at.
 #[derive(Default)]
 pub(crate) struct Cleaner {
-    round: RefCell<Option<UnderWay>>,
+    round: RefCell<Option<InFlight>>,
     not_before: Cell<Option<Instant>>,
     /// When old segments of all compacted logs were looked for.
     retained: Cell<Option<Instant>>,
@@ -107,7 +107,7 @@ impl Cleaner {
     }
 }
 
-struct UnderWay {
+struct InFlight {
     cell: Rc<PartitionCell>,
     began: Instant,
 }
@@ -118,7 +118,7 @@ impl Core {
         if !self.options.cleaner.is_enabled || self.is_stopped() || self.is_cleaning() {
             return;
         }
-        if let Some(UnderWay { cell, began }) = self.cleaner.round.take() {
+        if let Some(InFlight { cell, began }) = self.cleaner.round.take() {
             let report = cell.log_mut().take_cleaned();
             self.stats.clean.record(began.elapsed());
             self.cleaned(&cell, report);
@@ -128,7 +128,7 @@ impl Core {
             }
         }
         let is_early = self.cleaner.not_before.get().is_some_and(|it| Instant::now() < it);
-        if is_early || self.house.is_opening.get() {
+        if is_early || self.background.is_opening.get() {
             return;
         }
         match self.filthiest(now) {
@@ -162,11 +162,11 @@ impl Core {
         let _ = self.cleanable(cell, now);
     }
 
-    /// Whether a round is under way. One that waits until the commit journal has passed what it has
+    /// Whether a round is in flight. One that waits until the commit journal has passed what it has
     /// of the log asks for that.
     fn is_cleaning(&self) -> bool {
         let round = self.cleaner.round.borrow();
-        let Some(UnderWay { cell, .. }) = round.as_ref() else { return false };
+        let Some(InFlight { cell, .. }) = round.as_ref() else { return false };
         let awaited = cell.log().awaited_record();
         if let Some(record) = awaited {
             self.in_turn(|logs| logs.journal_mut().map(|journal| journal.pass(record)));
@@ -178,14 +178,14 @@ impl Core {
 
     /// The compacted log with the largest dirty part, if one is dirty enough or late.
     fn filthiest(&self, now: Timestamp) -> Option<(Rc<PartitionCell>, Cleanable)> {
-        if self.house.keeps_all(now) {
+        if self.background.keeps_all(now) {
             return None;
         }
         let (mut best, mut most_dirty) = (None::<(Rc<PartitionCell>, Cleanable)>, 0);
         let mut uncleanable = 0;
         for cell in self.cells() {
-            let is_flawed = cell.log().has_flaws() && self.is_the_cleaners(&cell);
-            uncleanable += u64::from(cell.is_uncleanable.get() || is_flawed);
+            let is_corrupt = cell.log().has_corrupt_ranges() && self.is_the_cleaners(&cell);
+            uncleanable += u64::from(cell.is_uncleanable.get() || is_corrupt);
             if cell.is_uncleanable.get() {
                 continue;
             }
@@ -225,9 +225,9 @@ impl Core {
     fn begin_cleaning(&self, cell: &Rc<PartitionCell>, cleanable: &Cleanable, now: Timestamp) {
         let options = self.options.cleaner.round(cleanable);
         cell.log_mut().begin_cleaning(cleanable, options, now);
-        let under_way = UnderWay { cell: cell.clone(), began: Instant::now() };
-        self.cleaner.round.replace(Some(under_way));
-        self.want_house(cell);
+        let in_flight = InFlight { cell: cell.clone(), began: Instant::now() };
+        self.cleaner.round.replace(Some(in_flight));
+        self.queue_housekeeping(cell);
     }
 
     /// Says and counts what a round has done; without a report, its log was recovered meanwhile.
@@ -284,7 +284,7 @@ impl Core {
     }
 
     /// A round may be over: then the next need not wait for the next look.
-    pub fn go_on_cleaning(&self, now: Timestamp) {
+    pub fn continue_cleaning(&self, now: Timestamp) {
         let round = self.cleaner.round.borrow();
         let is_over = round.as_ref().is_some_and(|it| !it.cell.log().is_cleaning());
         drop(round);

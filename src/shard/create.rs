@@ -10,10 +10,10 @@ use crate::disk::plan::Steps;
 use crate::disk::{DiskError, Plan, Step};
 use crate::log::PartitionLog;
 use crate::log::recovery::has_records;
-use crate::shard::edge;
 use crate::shard::engine::{Core, Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::runtime;
 
 impl Engine {
     /// Makes a new partition: its directory and first files are there when this returns. In a task
@@ -37,7 +37,7 @@ impl Engine {
         let cell = self.core.add(number, log, directory);
         let (core, making) = (self.core.clone(), cell.clone());
         let (outcome, made) = oneshot::channel();
-        edge::spawn(async move {
+        runtime::spawn(async move {
             let made = core.made(&making, plan).await;
             if made.is_err() {
                 core.forget(&making);

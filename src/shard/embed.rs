@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use super::edge::{self, EdgeKind};
+use super::runtime::{self, RuntimeKind};
 use super::{Engine, EngineKind, EngineOptions, Partition, now};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
@@ -44,7 +44,7 @@ impl Engine {
             return Err("an engine has a runtime of its own: run it in std::thread::spawn".into());
         }
         // The edge is for sockets, and there are none; the files have their own ring.
-        edge::run(EdgeKind::Tokio, async {
+        runtime::run(RuntimeKind::Tokio, async {
             let engine = Engine::open_directory(options)?;
             let outcome = main(&engine).await;
             let unclosed = engine.close().await;
@@ -62,13 +62,13 @@ impl Partition {
     /// Appends a batch and waits until it is as safe as the partition's durability promises.
     ///
     /// Calls that follow one another cost a sync each. For throughput make larger batches, or
-    /// [`Partition::append`] many and await [`Partition::reached`] afterwards.
+    /// [`Partition::append`] many and await [`Partition::wait_for_high_watermark`] afterwards.
     ///
     /// # Errors
     /// Those of these two.
     pub async fn append_and_wait(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
         let appended = self.append(batch)?;
-        self.reached(appended.due).await?;
+        self.wait_for_high_watermark(appended.due).await?;
         Ok(appended)
     }
 

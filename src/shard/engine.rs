@@ -17,7 +17,7 @@ use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
 use crate::disk::workers::Workers;
-use crate::disk::writeback::Haste;
+use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
 use crate::format::names::TopicName;
 use crate::format::partition_metadata;
@@ -27,11 +27,11 @@ use crate::log::{
 };
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits, needs_flush};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
-use crate::shard::edge;
 use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::runtime;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
@@ -147,7 +147,7 @@ pub(crate) struct Core {
     stopped: Cell<bool>,
     /// Whether it was said that the journal is out of use.
     pub is_journal_frozen: Cell<bool>,
-    pub house: crate::shard::chores::House,
+    pub background: crate::shard::background_tasks::BackgroundTasks,
     pub cleaner: Cleaner,
     #[cfg(feature = "server")]
     pub workers: Workers,
@@ -157,7 +157,7 @@ pub(crate) struct Core {
     lock: RefCell<Option<DirectoryLock>>,
 }
 
-/// A splice under way: its socket stays open until the ring is done with it.
+/// A splice in flight: its socket stays open until the ring is done with it.
 struct Sending {
     _socket: Rc<OwnedFd>,
     /// The file, if it is this shard's: it is not parked meanwhile.
@@ -166,7 +166,7 @@ struct Sending {
 }
 
 impl Engine {
-    /// Starts the engine on this thread's runtime (see [`edge::run`]).
+    /// Starts the engine on this thread's runtime (see [`runtime::run`]).
     ///
     /// # Errors
     /// [`EngineError::Ring`] and [`EngineError::Runtime`].
@@ -193,7 +193,7 @@ impl Engine {
             spared: RefCell::default(),
             stopped: Cell::new(false),
             is_journal_frozen: Cell::new(false),
-            house: crate::shard::chores::House::default(),
+            background: crate::shard::background_tasks::BackgroundTasks::default(),
             cleaner: Cleaner::default(),
             // Two more for the files of the root.
             #[cfg(feature = "server")]
@@ -204,11 +204,11 @@ impl Engine {
         if let Some(journal) = core.options.journal.clone() {
             core.use_journal(journal)?;
         }
-        edge::spawn(turn::flusher(core.clone()));
-        let watched = edge::watch(completions).map_err(EngineError::Runtime)?;
-        edge::spawn(turn::reaper(core.clone(), watched));
-        edge::spawn(crate::shard::chores::run(core.clone()));
-        edge::spawn(crate::shard::chores::keep_on(core.clone()));
+        runtime::spawn(turn::flusher(core.clone()));
+        let watched = runtime::watch(completions).map_err(EngineError::Runtime)?;
+        runtime::spawn(turn::reaper(core.clone(), watched));
+        runtime::spawn(crate::shard::background_tasks::run(core.clone()));
+        runtime::spawn(crate::shard::background_tasks::run_queued(core.clone()));
         Ok(Engine { core })
     }
 
@@ -319,8 +319,8 @@ impl Engine {
     /// Returns the partitions that could not be closed, with the reason.
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
         self.core.stopped.set(true);
-        self.core.in_turn(Logs::stop_pace);
-        self.core.note_haste(Haste::Full);
+        self.core.in_turn(Logs::stop_scheduling_syncs);
+        self.core.set_writeback_priority(WritebackPriority::Full);
         self.core.sync_in_pool();
         let cells = self.core.all_drained().await;
         let (mut closing, mut failed) = (Vec::new(), Vec::new());
@@ -383,7 +383,7 @@ fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
             if writes == Writes::Inline {
                 ring.write_inline(descriptors);
                 if needs_flush(&options.directory) {
-                    ring.write_durably_beside();
+                    ring.offload_durable_writes();
                 }
             }
             // Before Linux 6.9 each file of the table has a descriptor beside it.
@@ -406,8 +406,8 @@ pub fn now() -> Timestamp {
 
 impl Core {
     /// Tells the disk how soon the background syncs are needed.
-    pub fn note_haste(&self, haste: Haste) {
-        self.storage.borrow_mut().below().note_haste(haste);
+    pub fn set_writeback_priority(&self, priority: WritebackPriority) {
+        self.storage.borrow_mut().below().set_writeback_priority(priority);
     }
 
     /// The next log's number and directory.
@@ -458,7 +458,7 @@ impl Core {
         self.partitions.borrow().get(&number).cloned()
     }
 
-    /// Whether a clean stop is under way.
+    /// Whether a clean stop is in flight.
     pub fn is_stopped(&self) -> bool {
         self.stopped.get()
     }
@@ -614,7 +614,7 @@ impl Core {
         token
     }
 
-    /// Waits until nothing of any partition is staged or under way; returns those that are left:
+    /// Waits until nothing of any partition is staged or in flight; returns those that are left:
     /// while one was waited for, another may have become busy again, or be gone.
     async fn all_drained(&self) -> Vec<Rc<PartitionCell>> {
         loop {
@@ -628,7 +628,7 @@ impl Core {
         }
     }
 
-    /// Waits until nothing of the partition is staged or under way.
+    /// Waits until nothing of the partition is staged or in flight.
     pub async fn drained(&self, cell: &Rc<PartitionCell>) {
         while cell.is_busy() {
             self.change(cell, |_| ());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
-use crate::disk::writeback::Haste;
+use crate::disk::writeback::WritebackPriority;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
 };
@@ -184,7 +184,7 @@ pub fn replay_journals(
     // Without, the files are synced one after the other.
     let _ = disk.below().work_in_background(crate::ring::sync_range);
     if let Some(writeback) = disk.below().writeback() {
-        writeback.note_haste(Haste::Full);
+        writeback.set_writeback_priority(WritebackPriority::Full);
     }
     let replayed =
         with_progress(|| replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce()))?;

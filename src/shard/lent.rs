@@ -42,7 +42,7 @@ mod tests {
     use rustix::fs::{Advice, fadvise};
 
     use super::*;
-    use crate::shard::edge::{self, EdgeKind};
+    use crate::shard::runtime::{self, RuntimeKind};
 
     #[test]
     fn the_bytes_are_the_same_however_many_are_cached() {
@@ -52,7 +52,7 @@ mod tests {
         let file = Arc::new(OwnedFd::from(file));
         let from_5 = |length| {
             let read = read(file.clone(), Position(5), BytesMut::zeroed(length));
-            edge::run(EdgeKind::Tokio, read).expect("a runtime")
+            runtime::run(RuntimeKind::Tokio, read).expect("a runtime")
         };
         for cached in [8 << 20, 4 << 20, 0] {
             fadvise(&file, cached, None, Advice::DontNeed).expect("advised");

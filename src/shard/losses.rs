@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::{Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::flaws::{Boundary, Flaw};
+use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::{Evidence, Scrub};
 use crate::log::{Cause, LogState, PartitionLog, RecoveryReport};
 use crate::shard::engine::{Core, now};
@@ -202,10 +202,14 @@ fn seconds(time: Timestamp) -> u64 {
 }
 
 /// Whether a fresh reading finds nothing but good batches there.
-pub(crate) fn is_whole(directory: &Path, flaw: Flaw, admit: &dyn Fn(ByteCount) -> bool) -> bool {
-    let path = directory.join(SegmentFile::new(flaw.segment, FileKind::Log).to_string());
+pub(crate) fn is_whole(
+    directory: &Path,
+    corrupt_range: CorruptRange,
+    admit: &dyn Fn(ByteCount) -> bool,
+) -> bool {
+    let path = directory.join(SegmentFile::new(corrupt_range.segment, FileKind::Log).to_string());
     Uncached::open(&path, admit).is_ok_and(|(mut file, _)| {
-        Scrub::new(&mut file, flaw.from, flaw.to).pass_good() == Ok(true)
+        Scrub::new(&mut file, corrupt_range.from, corrupt_range.to).pass_good() == Ok(true)
     })
 }
 
@@ -231,10 +235,10 @@ fn hide_again(log: &mut PartitionLog, loss: &Loss) {
     let is_same = (found.base, Some(found.size)) == (segment, loss.segment_bytes);
     let fits = at < end && [segment, from, to, found.next_base].is_sorted();
     let (from, to) = (Boundary { at, offset: from }, Boundary { at: end, offset: to });
-    let flaw = Flaw { segment, from, to };
-    if is_same && fits && !is_whole(log.directory(), flaw, &|_| true) {
+    let corrupt_range = CorruptRange { segment, from, to };
+    if is_same && fits && !is_whole(log.directory(), corrupt_range, &|_| true) {
         tracing::warn!("{}: not served: {loss}", log.directory().display());
-        log.hide(flaw);
+        log.hide(corrupt_range);
     }
 }
 

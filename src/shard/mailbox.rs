@@ -1,5 +1,5 @@
 //! The control plane's messages to a shard: new topics, scrapes, the order to stop. Requests travel
-//! by [`super::post`].
+//! by [`super::channel`].
 
 use tokio::sync::mpsc;
 

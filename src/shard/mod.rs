@@ -2,13 +2,13 @@
 //! The loop that joins logs and disk.
 //!
 //! A shard is one thread, pinned to a core. It owns its partitions outright: no lock, nothing
-//! shared. Its runtime comes from [`edge`]; its storage from a ring of its own or from plain files
-//! (`storage`). [`Engine`] and [`Partition`] are the library's face.
+//! shared. Its runtime comes from [`runtime`]; its storage from a ring of its own or from plain
+//! files (`storage`). [`Engine`] and [`Partition`] are the library's face.
 
-mod chores;
+mod background_tasks;
+mod channel;
 mod cleaner;
 mod create;
-pub mod edge;
 mod embed;
 mod engine;
 mod error;
@@ -21,10 +21,10 @@ mod mailbox;
 #[cfg(feature = "server")]
 mod opening;
 mod partition;
-mod post;
-mod pulse;
 mod reader;
+pub mod runtime;
 mod sealed;
+mod watchdog;
 
 mod slice;
 mod stats;
@@ -33,6 +33,7 @@ mod thread;
 mod turn;
 mod waiting;
 
+pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
 pub use engine::{Engine, EngineOptions, PartitionSpec, now};
 pub use error::EngineError;
@@ -42,9 +43,7 @@ pub use journals::{JournalFile, JournalMode, JournalOptions, NoJournal};
 pub use mailbox::{Inbox, MAILBOX_MESSAGES_MAX, Mailbox, ShardStopped};
 #[cfg(feature = "server")]
 pub(crate) use opening::{Interruptible, OPENINGS_MAX};
-pub use partition::{Partition, Reached};
-pub use post::{LETTERS_MAX, Post};
-pub use pulse::Pulse;
+pub use partition::{HighWatermarkWait, Partition};
 pub use reader::{FoundRecord, ReadError};
 pub(crate) use slice::LentSlice;
 pub use slice::ReadSlice;
@@ -52,3 +51,4 @@ pub(crate) use stats::Traffic;
 pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;
 pub use thread::{ThreadOptions, start_thread};
+pub use watchdog::Watchdog;

@@ -21,7 +21,7 @@ pub const OPENINGS_MAX: usize = 32;
 
 impl Engine {
     /// Does blocking work on another thread.
-    pub(crate) async fn beside<T: Send + 'static>(
+    pub(crate) async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
@@ -60,7 +60,7 @@ impl Partition {
     pub(crate) fn catch_up(&self) {
         if self.core.is_the_cleaners(&self.cell) {
             self.core.cleaner.look_soon();
-        } else if self.core.house.has_retained.get() {
+        } else if self.core.background.has_retained.get() {
             self.core.retain_one(&self.cell, now());
         }
     }

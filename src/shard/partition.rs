@@ -15,15 +15,15 @@ use crate::disk::{DiskError, FileId, Place, Plan, Step};
 use crate::format::batch::RecordBatch;
 use crate::format::control;
 use crate::format::producer_snapshot::ProducerEntry;
-use crate::log::producers::{Marker, Standing};
+use crate::log::producers::{Marker, ProducerState};
 use crate::log::{
-    AdvanceError, AppendError, Appended, Completed, Cursors, Guard, LogConfig, LogState, Logs,
-    PartitionLog,
+    AdvanceError, AppendError, AppendOrigin, Appended, Completed, Cursors, LogConfig, LogState,
+    Logs, PartitionLog,
 };
-use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::error::EngineError;
 use crate::shard::losses::Unsynced;
+use crate::shard::runtime;
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
 use crate::shard::waiting::Waiting;
@@ -49,7 +49,7 @@ pub(crate) struct PartitionCell {
     pub meter: Meter,
     /// When the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
-    /// When the append plan under way was submitted, and whether it ends in a sync.
+    /// When the append plan in flight was submitted, and whether it ends in a sync.
     submitted: Cell<Option<(Instant, bool)>>,
     /// While it is read-only: when it may be tried again whether there is space.
     pub resume_not_before: Cell<Option<Instant>>,
@@ -63,7 +63,7 @@ pub(crate) struct PartitionCell {
     pub loaded: Notify,
     /// The time of serving that is not over yet.
     term: RefCell<Term>,
-    /// Told when no plan of the append lane is under way and nothing is staged.
+    /// Told when no plan of the append lane is in flight and nothing is staged.
     pub idle: Notify,
     /// Files that an answer still needs.
     pub pins: RefCell<std::collections::HashMap<FileId, Pinned>>,
@@ -116,7 +116,7 @@ impl PartitionCell {
         self.removed.get().is_some()
     }
 
-    /// Whether something is staged or under way in the lanes that change files.
+    /// Whether something is staged or in flight in the lanes that change files.
     pub fn is_busy(&self) -> bool {
         let log = self.log();
         log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
@@ -126,7 +126,7 @@ impl PartitionCell {
     pub fn planned(&self, plan: &Plan, stats: &Stats) {
         let started = Instant::now();
         let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-        self.submitted.set(Some((started, syncs || self.log().is_recorded())));
+        self.submitted.set(Some((started, syncs || self.log().is_journaled())));
         if let Some(staged) = self.staged_at.take() {
             stats.wait_for_turn.record(started - staged);
         }
@@ -186,12 +186,12 @@ impl Partition {
     }
 
     /// Appends a batch: offsets are assigned now, the bytes are written at the end of this turn.
-    /// [`Partition::reached`] with the returned `due` is the acknowledgement.
+    /// [`Partition::wait_for_high_watermark`] with the returned `due` is the acknowledgement.
     ///
     /// # Errors
     /// As Kafka's append, see [`AppendError`].
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Unverified)
+        self.append_guarded(batch, AppendOrigin::Unverified)
     }
 
     /// The same for a batch of a transaction, with who vouches for it.
@@ -201,20 +201,20 @@ impl Partition {
     pub fn append_guarded(
         &self,
         batch: RecordBatch,
-        guard: Guard,
+        origin: AppendOrigin,
     ) -> Result<Appended, AppendError> {
-        self.append_with(batch.size(), |logs, number| logs.append(number, batch, guard, now()))
+        self.append_with(batch.size(), |logs, number| logs.append(number, batch, origin, now()))
     }
 
     // These two are names of release 0.1.0.
     #[doc(hidden)]
     pub fn append_verified(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Verified)
+        self.append_guarded(batch, AppendOrigin::Verified)
     }
 
     #[doc(hidden)]
     pub fn append_coordinated(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, Guard::Coordinator)
+        self.append_guarded(batch, AppendOrigin::Coordinator)
     }
 
     /// Appends the marker that ends a producer's transaction here.
@@ -259,9 +259,9 @@ impl Partition {
     ///
     /// # Errors
     /// The future's [`AppendError`] when the partition stopped serving before that.
-    pub fn reached(&self, due: Offset) -> Reached {
+    pub fn wait_for_high_watermark(&self, due: Offset) -> HighWatermarkWait {
         let term = self.cell.term.borrow().clone();
-        Reached { cell: self.cell.clone(), due, term, waker: None }
+        HighWatermarkWait { cell: self.cell.clone(), due, term, waker: None }
     }
 
     /// Waits until the high watermark is beyond `offset`, or the partition stops serving.
@@ -300,9 +300,19 @@ impl Partition {
         .await;
     }
 
+    /// The earlier name of [`Partition::wait_for_high_watermark`].
+    pub fn reached(&self, due: Offset) -> HighWatermarkWait {
+        self.wait_for_high_watermark(due)
+    }
+
+    /// The earlier name of [`Partition::producer_state`].
+    pub fn standing(&self, producer_id: ProducerId) -> Option<ProducerState> {
+        self.producer_state(producer_id)
+    }
+
     /// Where a producer stands; `None` when the partition doesn't know it.
-    pub fn standing(&self, producer_id: ProducerId) -> Option<Standing> {
-        self.cell.log().producers().standing(producer_id)
+    pub fn producer_state(&self, producer_id: ProducerId) -> Option<ProducerState> {
+        self.cell.log().producers().producer_state(producer_id)
     }
 
     /// The producers that the partition knows, as a snapshot would list them.
@@ -325,10 +335,10 @@ impl Partition {
         self.cell.log().state()
     }
 
-    /// Whether a sync that gives the journal its space back is wanted or under way.
+    /// Whether a sync that gives the journal its space back is wanted or in flight.
     #[doc(hidden)]
-    pub fn is_settling(&self) -> bool {
-        self.cell.log().is_settling()
+    pub fn is_syncing_segments(&self) -> bool {
+        self.cell.log().is_syncing_segments()
     }
 
     /// The topic's id.
@@ -413,7 +423,7 @@ impl Partition {
         self.cell.waiting.borrow_mut().release_all();
         let (running, partition) = (self.core.run(plan), self.clone());
         let (outcome, retired) = oneshot::channel();
-        edge::spawn(async move {
+        runtime::spawn(async move {
             let finished = running.await;
             let result = finished.result;
             partition.cell.log_mut().complete(finished, now());
@@ -443,8 +453,8 @@ impl Drop for Waits<'_> {
     }
 }
 
-/// The acknowledgement of an append; see [`Partition::reached`].
-pub struct Reached {
+/// The acknowledgement of an append; see [`Partition::wait_for_high_watermark`].
+pub struct HighWatermarkWait {
     cell: Rc<PartitionCell>,
     due: Offset,
     /// When the batch was appended.
@@ -453,7 +463,7 @@ pub struct Reached {
     waker: Option<Waker>,
 }
 
-impl Reached {
+impl HighWatermarkWait {
     /// The outcome, if it is decided.
     pub fn outcome(&self) -> Option<Result<(), AppendError>> {
         let log = self.cell.log();
@@ -468,7 +478,7 @@ impl Reached {
     }
 }
 
-impl Future for Reached {
+impl Future for HighWatermarkWait {
     type Output = Result<(), AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {

@@ -17,9 +17,9 @@ use crate::format::scan::{self, Scan, Window};
 use crate::format::stored;
 use crate::log::producers::Ended;
 use crate::log::{Located, Slice};
-use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
+use crate::shard::runtime;
 use crate::shard::slice::{FilePin, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of, usize_of};
 
@@ -111,7 +111,7 @@ impl Partition {
         let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
         let end = log.offset_bound((pin.segment, pin.file), slice.at + slice.length);
         // A transaction whose marker is passed over would hide its producer's later ones.
-        log.aborted(log.offset_past_flaws(offset), end).copied().collect()
+        log.aborted(log.offset_past_corruption(offset), end).copied().collect()
     }
 
     /// What of a segment's readable range, from `start` on, is within the limits.
@@ -184,7 +184,7 @@ impl Partition {
     async fn load(&self, plan: Plan) -> Result<(), ReadError> {
         let (running, partition) = (self.core.run(plan), self.clone());
         let (outcome, loaded) = oneshot::channel();
-        edge::spawn(async move {
+        runtime::spawn(async move {
             let finished = running.await;
             let segment = Offset(finished.plan.tag.number);
             // Not every failed plan is a failed load: retention may have taken the segment.
@@ -276,7 +276,7 @@ impl Partition {
                 take(batch);
             }
             // With plain files a read is over at once, as a rule.
-            crate::shard::chores::give_way().await;
+            crate::shard::background_tasks::yield_briefly().await;
         }
     }
 }

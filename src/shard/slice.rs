@@ -54,7 +54,7 @@ pub(crate) struct HeldFile<'a> {
 /// The files that a shard has lent: all who read one share its descriptor.
 pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
 
-/// The pinned files that each plan under way was to close.
+/// The pinned files that each plan in flight was to close.
 pub(crate) type Spared = HashMap<PlanTag, (Rc<PartitionCell>, Vec<FileId>)>;
 
 /// Keeps a segment's file open and its index loaded.

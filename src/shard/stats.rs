@@ -10,8 +10,8 @@ use hdrhistogram::Histogram;
 
 use crate::log::journal::JournalCounters;
 use crate::ring::RingCounters;
+use crate::shard::channel::Channel;
 use crate::shard::journal::JournalStats;
-use crate::shard::post::Post;
 
 /// Latencies are kept from 1 us to this, with two significant digits; longer ones count as this.
 const LATENCY_MAX_US: u64 = 60_000_000;
@@ -271,7 +271,11 @@ impl ShardStats {
             ("ring_inline_sends", "Cached ranges sent by system call.", ring.inline_sends),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
-            ("ring_thread_writes", "Durable writes that a thread carried out.", ring.writes_beside),
+            (
+                "ring_thread_writes",
+                "Durable writes that a thread carried out.",
+                ring.offloaded_writes,
+            ),
         ]);
         counts.extend(journal_counts(self.journal.map(|it| it.counters).unwrap_or_default()));
         counts
@@ -299,11 +303,11 @@ impl ShardStats {
     }
 
     /// With what the shard has sent to the others.
-    pub(crate) fn with_post<L>(mut self, post: &Post<L>) -> ShardStats {
+    pub(crate) fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
         self.counts.extend([
-            ("handovers", "Errands and outcomes sent to other shards.", post.letters.get()),
-            ("handover_messages", "Messages that they left in.", post.bundles.get()),
-            ("handover_wakeups", "Messages that had to wake their shard.", post.bells.get()),
+            ("handovers", "Errands and outcomes sent to other shards.", channel.messages.get()),
+            ("handover_messages", "Messages that they left in.", channel.bundles.get()),
+            ("handover_wakeups", "Messages that had to wake their shard.", channel.wakeups.get()),
         ]);
         self
     }
@@ -322,7 +326,7 @@ fn journal_counts(journal: JournalCounters) -> [(&'static str, &'static str, u64
         ("journal_written_bytes", "Bytes of records, padding included.", journal.written),
         ("journal_full", "Plans that synced their own file: it was full.", journal.full),
         ("journal_large", "Plans that synced their own file: too large.", journal.large),
-        ("journal_settles", "Syncs asked for to have space again.", journal.settles),
+        ("journal_settles", "Syncs asked for to have space again.", journal.segment_syncs),
     ]
 }
 

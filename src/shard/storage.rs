@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use crate::disk::plain::{PlainDisk, read_at};
-use crate::disk::writeback::Haste;
+use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::{RingDisk, sync_range};
 use crate::units::Position;
@@ -61,13 +61,13 @@ impl Storage {
     }
 
     /// Tells the background syncs.
-    pub fn note_haste(&self, haste: Haste) {
+    pub fn set_writeback_priority(&self, priority: WritebackPriority) {
         let writeback = match self {
             Storage::Ring(ring) => ring.writeback(),
             Storage::Plain(plain) => plain.writeback(),
         };
         if let Some(writeback) = writeback {
-            writeback.note_haste(haste);
+            writeback.set_writeback_priority(priority);
         }
     }
 
@@ -118,7 +118,7 @@ impl Disk for Storage {
 }
 
 /// The disk as straight-line code uses it (opening a log, recovering one) while plans of other
-/// logs, and reads of the same one, are under way: those are kept aside when they finish, for the
+/// logs, and reads of the same one, are in flight: those are kept aside when they finish, for the
 /// engine to complete.
 pub struct Aside<'a> {
     storage: &'a mut dyn Disk,

@@ -4,7 +4,7 @@ use std::io;
 use std::thread::JoinHandle;
 
 use crate::ring::affinity::pin_current_thread;
-use crate::shard::edge::{self, EdgeKind};
+use crate::shard::runtime::{self, RuntimeKind};
 
 /// How a shard's thread is set up.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct ThreadOptions {
     /// The core that it is pinned to.
     pub core: Option<usize>,
     /// Its runtime.
-    pub edge: EdgeKind,
+    pub runtime: RuntimeKind,
 }
 
 /// Runs `main` on a thread of its own, pinned, with a runtime for a shard's tasks.
@@ -34,6 +34,6 @@ where
         if let Some(Err(error)) = options.core.map(pin_current_thread) {
             tracing::warn!("{error}; the shard runs unpinned");
         }
-        edge::run(options.edge, async move { main().await })
+        runtime::run(options.runtime, async move { main().await })
     })
 }

@@ -1,5 +1,5 @@
 //! The shard's loop around [`Logs`]: one task ends turns, one takes in completions. What a turn
-//! decides is in [`crate::log::turn`]; here are clock, disk, counters, and who is woken.
+//! decides is in [`crate::log::log_manager`]; here are clock, disk, counters, and who is woken.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -67,7 +67,7 @@ impl Core {
                 self.note_unsynced(&cell);
             }
             if lane == Lane::Housekeeping {
-                self.chore_over(&cell, &completed);
+                self.housekeeping_completed(&cell, &completed);
             }
         }
         self.say_frozen();

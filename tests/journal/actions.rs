@@ -265,7 +265,7 @@ impl World {
             let log = self.log_mut(slot);
             log.complete(finished, now);
             let is_closed = log.state() == LogState::Offline(uringlog::log::Cause::Closed);
-            if let Some(frame) = log.closing_point() {
+            if let Some(frame) = log.closing_checkpoint() {
                 self.reach(frame);
             }
             is_clean &= is_closed;

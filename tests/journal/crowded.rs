@@ -63,7 +63,7 @@ fn a_point_writes_the_entries_although_nothing_is_appended() {
     world.pass_time(100);
     world.pace();
     world.rest();
-    world.take_points();
+    world.take_checkpoints();
     assert_eq!((entries_on_file(&world), world.counts.points), (5, 1));
 }
 
@@ -77,7 +77,7 @@ fn a_point_that_is_noted_before_the_shard_is_crowded_gets_its_entries() {
     world.points.policy.as_mut().expect("it has one").crowded_from = 1;
     world.pace();
     world.rest();
-    world.take_points();
+    world.take_checkpoints();
     assert_eq!((entries_on_file(&world), world.counts.points), (1, 1));
 }
 

@@ -42,7 +42,7 @@ fn sync(world: &mut World) {
     world.pass_time(1);
     world.pace();
     world.rest();
-    world.take_points();
+    world.take_checkpoints();
     world.write_points();
 }
 

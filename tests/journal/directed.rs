@@ -100,21 +100,21 @@ fn a_log_has_one_sync_under_way() {
     world.append(0, large);
     let now = world.now;
     let log = world.log_mut(0);
-    log.settle();
-    let settling = log.housekeeping(now).expect("a record has what no sync has covered");
-    assert!(settling.steps.iter().any(|it| matches!(it, Step::Sync { .. })));
+    log.sync_segments();
+    let segment_sync = log.housekeeping(now).expect("a record has what no sync has covered");
+    assert!(segment_sync.steps.iter().any(|it| matches!(it, Step::Sync { .. })));
     assert!(log.plan(now).is_none(), "a plan that syncs waits for it");
-    let finished = world.disk.run(settling);
+    let finished = world.disk.run(segment_sync);
     let log = world.log_mut(0);
     log.complete(finished, now);
     let plan = log.plan(now).expect("now it may");
-    log.settle();
+    log.sync_segments();
     assert!(log.housekeeping(now).is_none(), "and the other way round");
     let finished = world.disk.run(plan);
     let log = world.log_mut(0);
     log.complete(finished, now);
     assert!(log.housekeeping(now).is_none(), "the plan has synced everything");
-    assert!(!log.is_settling());
+    assert!(!log.is_syncing_segments());
 }
 
 /// A plan of nobody's.
@@ -230,9 +230,9 @@ fn what_failed_is_taken_back_by_the_next_record() {
             assert_eq!(end(&mut world).0, None, "one record is under way at a time");
             run(&mut world, record);
         }
-        let void = end(&mut world).0.expect("the record that takes back");
+        let abort = end(&mut world).0.expect("the record that takes back");
         assert!(!world.shards[0].may_resume(number));
-        run(&mut world, [void]);
+        run(&mut world, [abort]);
         assert!(world.shards[0].may_resume(number));
     }
 }
@@ -257,12 +257,12 @@ fn a_void_behind_damage_still_takes_back() {
     let (second, _) = turn_of(&mut world, 1..2);
     run(&mut world, second);
     fail(&mut world, plans.remove(0));
-    let (void, _) = end(&mut world);
-    run(&mut world, void);
+    let (abort, _) = end(&mut world);
+    run(&mut world, abort);
     world.swap_disk(SimDisk::reopen);
     world.disk.flip_bit(&World::root().join("shard-0.journal"), RECORDS_START + 4096 + 100, 0);
     let report = replayed(&mut world).expect("it is replayed up to the damage");
-    assert!(report.is_lossy() && report.journals[0].voided == 1, "{report}");
+    assert!(report.is_lossy() && report.journals[0].rolled_back == 1, "{report}");
 }
 
 #[test]
@@ -291,8 +291,8 @@ fn voids_leave_room_for_the_record_that_gives_space_back() {
     assert_eq!(world.journal().counters().full, 1);
     for plan in slow {
         fail(&mut world, plan);
-        let (void, _) = end(&mut world);
-        run(&mut world, void);
+        let (abort, _) = end(&mut world);
+        run(&mut world, abort);
     }
     // Now nothing is needed any more.
     for slot in 0..8 {

@@ -268,7 +268,7 @@ impl Counts {
         for journal in &report.journals {
             self.replayed += journal.records;
             self.written += u64::from(0 < journal.written.0);
-            self.voided += journal.voided;
+            self.rolled_back += journal.rolled_back;
             self.deleted += journal.deleted;
         }
     }
@@ -279,10 +279,10 @@ impl World {
         for journal in self.shards.iter().filter_map(|logs| logs.journal()) {
             let counters = journal.counters();
             self.counts.records += counters.records;
-            self.counts.recorded_plans += counters.plans;
+            self.counts.journaled_plans += counters.plans;
             self.counts.large_plans += counters.large;
             self.counts.full += counters.full;
-            self.counts.settles += counters.settles;
+            self.counts.segment_syncs += counters.segment_syncs;
         }
         for slot in &self.slots {
             self.counts.acked += u64::try_from(slot.known.acked().count()).expect("small");
@@ -308,7 +308,9 @@ fn kills_and_stops_cost_nothing() {
 fn full_and_failing_disks_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
     let kind = Kind { name: "failing disks", weights, stops: 2, kills: 3, ..PLAIN };
-    play_all(kind, 25_000, |it| it.resumed > it.histories / 4 && it.voided > 0 && it.restarts > 0);
+    play_all(kind, 25_000, |it| {
+        it.resumed > it.histories / 4 && it.rolled_back > 0 && it.restarts > 0
+    });
 }
 
 #[test]

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
-use uringlog::format::durable_points::{FILE_NAME, Frame, Point, Prefix};
+use uringlog::format::durable_points::{FILE_NAME, Frame, Prefix, RecoveryCheckpoint};
 use uringlog::format::journal::PartitionName;
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::SyncPolicy;
-use uringlog::log::points::{KeptPoints, PointFile};
+use uringlog::log::checkpoints::{CheckpointFile, KeptCheckpoints};
 use uringlog::units::{ByteCount, Offset, PartitionId, Position, usize_of};
 
 use crate::world::{HANDS, MAKER, Phase, ROOT, START, World};
@@ -20,14 +20,14 @@ pub struct Points {
     /// Whether shards hold index entries back, as with many logs.
     pub is_crowded: bool,
     pub reached: Vec<Frame>,
-    file: PointFile,
+    file: CheckpointFile,
     /// The file as it has been.
     backups: Vec<Vec<u8>>,
 }
 
 impl Points {
     pub fn new() -> Points {
-        let file = PointFile::new(MAKER, World::root());
+        let file = CheckpointFile::new(MAKER, World::root());
         Points { policy: None, is_crowded: false, reached: Vec::new(), file, backups: Vec::new() }
     }
 }
@@ -47,16 +47,17 @@ impl World {
     pub fn pace(&mut self) {
         let Some(policy) = self.points.policy else { return };
         let uptime_ms = u64::try_from(self.now.0 - START.0).expect("time passes");
-        self.shards.iter_mut().for_each(|logs| logs.pace(policy, uptime_ms, self.now));
-        self.take_points();
+        self.shards.iter_mut().for_each(|logs| logs.schedule_syncs(policy, uptime_ms, self.now));
+        self.take_checkpoints();
         if !self.points.reached.is_empty() && self.random.one_in(3) {
             self.drain();
             self.write_points();
         }
     }
 
-    pub fn take_points(&mut self) {
-        for frame in Vec::from_iter(self.shards.iter_mut().flat_map(|logs| logs.take_points())) {
+    pub fn take_checkpoints(&mut self) {
+        for frame in Vec::from_iter(self.shards.iter_mut().flat_map(|logs| logs.take_checkpoints()))
+        {
             self.reach(frame);
         }
     }
@@ -93,7 +94,7 @@ impl World {
     }
 
     /// Now and then behind those of all other partitions, deleted ones too.
-    pub fn points_of(&mut self, slot: usize) -> KeptPoints {
+    pub fn points_of(&mut self, slot: usize) -> KeptCheckpoints {
         let (all, it) = (self.points.file.points(), &self.slots[slot]);
         let own = PartitionName { topic: it.topic, partition: PartitionId(it.index) };
         let is_mixed = !all.is_empty() && self.random.one_in(4);
@@ -125,7 +126,7 @@ impl World {
         self.disk.run(Plan { tag, steps: steps.into_iter().collect() });
     }
 
-    fn assert_durable(&self, slot: usize, point: &Point) {
+    fn assert_durable(&self, slot: usize, point: &RecoveryCheckpoint) {
         let directory = &self.slots[slot].directory;
         let cached = self.disk.tree(directory).expect("it is there");
         let check = |base: Offset, kind: FileKind, length: Option<u64>| {

@@ -78,7 +78,7 @@ fn a_point_gets_its_sync_when_none_has_come_within_the_interval() {
         world.pass_time(ms.try_into().expect("small"));
         world.pace();
         world.run_dry();
-        world.take_points();
+        world.take_checkpoints();
         assert_eq!(world.counts.points, points);
     }
     assert_eq!(world.log_mut(0).on_file_end(), Offset(4));

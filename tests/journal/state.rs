@@ -9,7 +9,7 @@ use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::format::{control, index};
 use uringlog::log::producers::{Marker, Producers, Verdict};
-use uringlog::log::{Guard, LogState};
+use uringlog::log::{AppendOrigin, LogState};
 use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of};
 
 use crate::world::World;
@@ -23,7 +23,7 @@ impl World {
     pub fn transact(&mut self, slot: usize) {
         let (id, ends) = (self.random.of(&PRODUCERS), self.random.one_in(2));
         let Some(log) = self.log(slot).filter(|it| it.state() == LogState::Serving) else { return };
-        if ends && log.producers().standing(id).is_some_and(|it| it.is_open) {
+        if ends && log.producers().producer_state(id).is_some_and(|it| it.is_open) {
             return self.end_transaction(slot, id);
         }
         let sequence = log.producers().last_sequence(id).map_or(Sequence(0), |it| it.1.plus(1));
@@ -77,7 +77,7 @@ impl World {
         // A snapshot, of a roll or a clean stop, has one batch of each producer.
         let active = logs.values().next_back().filter(|_| self.counts.clean_stops == 0);
         for (_, header, _) in active.into_iter().flat_map(|it| batches(it)) {
-            let again = |it: &Producers| it.check(&header, Guard::Verified).ok();
+            let again = |it: &Producers| it.check(&header, AppendOrigin::Verified).ok();
             if !header.is_control() && matches!(again(&model), Some(Verdict::Duplicate { .. })) {
                 assert_eq!(again(log.producers()), again(&model), "sent again: {header:?}");
             }

@@ -1,7 +1,7 @@
 //! Producers of the page-cache tier that outrun the background syncs wait for them.
 
 use uringlog::disk::sim::SimDisk;
-use uringlog::disk::writeback::Haste;
+use uringlog::disk::writeback::WritebackPriority;
 use uringlog::log::SyncPolicy;
 use uringlog::units::{ByteCount, Offset};
 
@@ -129,7 +129,7 @@ fn the_age_of_the_oldest_unsynced_record_is_known() {
 #[test]
 fn a_stop_holds_nothing_back() {
     let mut world = held();
-    world.shards[0].stop_pace();
+    world.shards[0].stop_scheduling_syncs();
     world.run_dry();
     assert_eq!(world.high_watermark(0), Offset(10));
 }
@@ -147,12 +147,16 @@ fn syncs_take_their_time_until_they_are_behind_or_late_or_awaited() {
         assert!((0..batches).all(|_| is_taken(&mut world, 0, BATCH_BYTES)));
         let policy = SyncPolicy { interval_ms: 100, ..world.points.policy.expect("it has one") };
         world.shards[0].unsynced_ms(0);
-        world.shards[0].haste(policy, ms)
+        world.shards[0].writeback_priority(policy, ms)
     };
     let (limited, free) = ((Some(1_000_000), u64::MAX), (None, u64::MAX));
-    assert_eq!([haste(limited, 3, 149), haste(free, 9, 0)], [Haste::None; 2]);
-    assert_eq!(haste(limited, 4, 0), Haste::Behind);
-    assert_eq!(haste(limited, 3, 150), Haste::Full);
-    assert_eq!(haste((None, 1000), 3, 0), Haste::Awaited, "the topic's own sync would wait");
-    assert_eq!(haste(limited, 2, 150), Haste::Awaited, "small tails are never late");
+    assert_eq!([haste(limited, 3, 149), haste(free, 9, 0)], [WritebackPriority::None; 2]);
+    assert_eq!(haste(limited, 4, 0), WritebackPriority::Behind);
+    assert_eq!(haste(limited, 3, 150), WritebackPriority::Full);
+    assert_eq!(
+        haste((None, 1000), 3, 0),
+        WritebackPriority::Awaited,
+        "the topic's own sync would wait"
+    );
+    assert_eq!(haste(limited, 2, 150), WritebackPriority::Awaited, "small tails are never late");
 }

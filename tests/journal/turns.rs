@@ -56,7 +56,7 @@ impl World {
             self.counts.offline += u64::from(is_offline);
             self.note(self.slot_of(number).expect("only logs that are there move"));
         }
-        self.take_points();
+        self.take_checkpoints();
         self.counts.frozen += u64::from(!was_frozen && self.is_frozen(shard));
         self.counts.restarts += u64::from(was_frozen && !self.is_frozen(shard));
         if let Some(slot) = slot.filter(|slot| self.slots[*slot].phase == Phase::Retiring) {

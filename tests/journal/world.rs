@@ -9,7 +9,7 @@ use uringlog::disk::{Disk, Place, Plan};
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::properties::DirectoryId;
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::{Durability, Guard, LogConfig, LogSpec, LogState, Logs, PartitionLog};
+use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, LogState, Logs, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use crate::known::Known;
@@ -97,13 +97,13 @@ pub struct Counts {
     pub cut_starts: u64,
     pub acked: u64,
     pub records: u64,
-    pub recorded_plans: u64,
+    pub journaled_plans: u64,
     pub large_plans: u64,
     pub full: u64,
-    pub settles: u64,
+    pub segment_syncs: u64,
     pub replayed: u64,
     pub written: u64,
-    pub voided: u64,
+    pub rolled_back: u64,
     pub deleted: u64,
     pub frozen: u64,
     pub restarts: u64,
@@ -125,13 +125,13 @@ impl Counts {
         self.cut_starts += other.cut_starts;
         self.acked += other.acked;
         self.records += other.records;
-        self.recorded_plans += other.recorded_plans;
+        self.journaled_plans += other.journaled_plans;
         self.large_plans += other.large_plans;
         self.full += other.full;
-        self.settles += other.settles;
+        self.segment_syncs += other.segment_syncs;
         self.replayed += other.replayed;
         self.written += other.written;
-        self.voided += other.voided;
+        self.rolled_back += other.rolled_back;
         self.deleted += other.deleted;
         self.frozen += other.frozen;
         self.restarts += other.restarts;
@@ -328,7 +328,8 @@ impl World {
         };
         let epoch = log.leader_epoch();
         let (logs, number) = self.logs(slot);
-        let appended = logs.append(number, batch, Guard::Verified, now).expect("a valid batch");
+        let appended =
+            logs.append(number, batch, AppendOrigin::Verified, now).expect("a valid batch");
         let slot = &mut self.slots[slot];
         bytes[..8].copy_from_slice(&appended.base_offset.0.to_be_bytes());
         bytes[12..16].copy_from_slice(&epoch.0.to_be_bytes());

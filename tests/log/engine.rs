@@ -12,7 +12,7 @@ use uringlog::format::names::TopicName;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{Durability, LogConfig};
 use uringlog::ring::RingOptions;
-use uringlog::shard::edge::{self, EdgeKind};
+use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineError, EngineKind, EngineOptions, Partition, PartitionSpec};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
@@ -75,14 +75,16 @@ fn every_outcome_arrives() {
     for _ in 0..ROUNDS {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let options = EngineOptions::new(directory.path(), EngineKind::Ring);
-        let run = edge::run(EdgeKind::Uring, async move {
+        let run = runtime::run(RuntimeKind::Uring, async move {
             let engine = Engine::start(options).expect("io_uring");
             let partitions = partitions(&engine).await;
             for partition in &partitions {
                 // Several segments, so that housekeeping is under way when the stop comes.
                 for _ in 0..3 {
                     let appended = partition.append(batch(3_000)).expect("serving");
-                    woken("an append", partition.reached(appended.due)).await.expect("serving");
+                    woken("an append", partition.wait_for_high_watermark(appended.due))
+                        .await
+                        .expect("serving");
                 }
             }
             let failed = within("the stop", engine.close()).await;
@@ -101,12 +103,16 @@ fn whoever_waits_for_a_sync_that_fails_is_refused() {
             faults: Some(faults.clone()),
             ..EngineOptions::new(directory.path(), kind)
         };
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let engine = Engine::start(options).expect("io_uring");
             let partition = partitions(&engine).await.remove(0);
             faults.fail_sync(1, EIO);
             let appended = partition.append(batch(10)).expect("serving");
-            assert!(woken("the refusal", partition.reached(appended.due)).await.is_err());
+            assert!(
+                woken("the refusal", partition.wait_for_high_watermark(appended.due))
+                    .await
+                    .is_err()
+            );
         });
         run.expect("a runtime");
     }
@@ -126,7 +132,7 @@ fn a_failed_creation_keeps_no_file_open() {
             faults: Some(faults.clone()),
             ..EngineOptions::new(directory.path(), kind)
         };
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let engine = Engine::start(options).expect("io_uring");
             let spec = || PartitionSpec::new(TopicName::new("topic").expect("a name"), DEVICE);
             // Each sync of the plan in turn, those of the directories included.
@@ -158,7 +164,7 @@ fn no_partition_is_made_over_records() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::fs::create_dir(directory.path().join("topic-0")).expect("it is ours");
     std::fs::write(directory.path().join(format!("topic-0/{:020}.log", 0)), "x").expect("ours");
-    let run = edge::run(EdgeKind::Tokio, async {
+    let run = runtime::run(RuntimeKind::Tokio, async {
         let engine = Engine::start(EngineOptions::new(directory.path(), EngineKind::PlainFile));
         let spec = PartitionSpec::new(TopicName::new("topic").expect("a name"), DEVICE);
         engine.expect("it starts").create(spec).await.map(drop)
@@ -178,13 +184,15 @@ fn a_read_that_is_given_up_stops_no_other() {
         },
         ..PartitionSpec::new(TopicName::new("topic").expect("a name"), DEVICE)
     };
-    let run = edge::run(EdgeKind::Uring, async {
+    let run = runtime::run(RuntimeKind::Uring, async {
         let options = || EngineOptions::new(directory.path(), EngineKind::Ring);
         let engine = Engine::start(options()).expect("io_uring");
         let partition = engine.open_or_create(spec()).await.expect("created");
         for _ in 0..3 {
             let appended = partition.append(batch(3_000)).expect("serving");
-            within("an append", partition.reached(appended.due)).await.expect("serving");
+            within("an append", partition.wait_for_high_watermark(appended.due))
+                .await
+                .expect("serving");
         }
         assert!(within("the stop", engine.close()).await.is_empty());
         // Opened anew, nothing of the sealed segments is in memory.
@@ -218,7 +226,7 @@ fn give_up(what: &str, begun: impl Future) {
 fn what_is_given_up_is_carried_out_and_the_engine_stops() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let options = EngineOptions::new(directory.path(), EngineKind::Ring);
-    let run = edge::run(EdgeKind::Uring, async {
+    let run = runtime::run(RuntimeKind::Uring, async {
         let engine = Engine::start(options).expect("io_uring");
         let spec = |number| PartitionSpec {
             partition: PartitionId(number),
@@ -246,7 +254,7 @@ fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
     let hook = FaultHook::new();
     let mut options = EngineOptions::new(directory.path(), EngineKind::Ring);
     options.faults = Some(hook.clone());
-    let unclosed = edge::run(EdgeKind::Tokio, async {
+    let unclosed = runtime::run(RuntimeKind::Tokio, async {
         let engine = Engine::start(options).expect("it starts");
         let spec = PartitionSpec::new(TopicName::new("t").expect("legal"), Durability::Device);
         let partition = engine.create(spec).await.expect("it is made");
@@ -272,7 +280,7 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
     const BATCHES: u64 = 1_000;
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let run = edge::run(EdgeKind::Uring, async {
+        let run = runtime::run(RuntimeKind::Uring, async {
             let engine = Engine::start(EngineOptions::new(directory.path(), kind)).expect("one");
             let defaults = LogConfig::defaults(Durability::PageCache);
             let config = LogConfig { index_interval_bytes: ByteCount(1 << 30), ..defaults };
@@ -280,14 +288,16 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
             // Each header takes a read of its own.
             for _ in 0..BATCHES {
                 let appended = partition.append(batch(9_000)).expect("serving");
-                within("an append", partition.reached(appended.due)).await.expect("serving");
+                within("an append", partition.wait_for_high_watermark(appended.due))
+                    .await
+                    .expect("serving");
             }
             let turns = Rc::new(Cell::new(0));
             let counted = turns.clone();
             let other = tokio::task::spawn_local(async move {
                 loop {
                     counted.update(|it| it + 1);
-                    edge::give_way().await;
+                    runtime::yield_to_reactor().await;
                 }
             });
             let found = partition.locate(Offset(BATCHES / 2), ByteCount(1), true).await;

@@ -10,18 +10,18 @@ mod batches;
 mod checklist;
 mod compaction;
 mod disks;
-mod edge;
 mod engine;
 mod format_golden;
 #[cfg(feature = "server")]
 mod golden;
 mod histories;
-mod journal_settles;
+mod journal_segment_syncs;
 mod partition_log;
 mod programs;
 mod recovery;
 mod reopening;
 mod ring;
+mod runtime;
 mod simulation;
 mod support;
 #[cfg(feature = "server")]

@@ -6,7 +6,8 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::{Disk, DiskError, Finished, Place, Step, StepFailure};
 use uringlog::log::{
-    AppendError, Cause, Durability, Guard, Located, LogConfig, LogState, ReadError, TimestampSearch,
+    AppendError, AppendOrigin, Cause, Durability, Located, LogConfig, LogState, ReadError,
+    TimestampSearch,
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
 
@@ -351,7 +352,7 @@ fn the_duplicate_of_a_batch_in_flight_waits_for_the_original() {
     let finished = Disk::run(&mut store.disk, plan);
     store.log.complete(finished, START);
     assert_eq!(store.log.cursors().high_watermark, again.due);
-    let error = store.log.append(idempotent(5, 9, 1), Guard::Unverified, START);
+    let error = store.log.append(idempotent(5, 9, 1), AppendOrigin::Unverified, START);
     assert!(matches!(error, Err(AppendError::OutOfOrderSequence { .. })));
 }
 
@@ -361,10 +362,13 @@ fn the_duplicate_of_a_batch_in_flight_waits_for_the_original() {
 fn refusals_leave_the_log_end_alone() {
     let mut fixture = page_cache();
     let store = &mut fixture.store;
-    let error = store.log.append(batch(1, 4_000, START), Guard::Unverified, START);
+    let error = store.log.append(batch(1, 4_000, START), AppendOrigin::Unverified, START);
     assert!(matches!(error, Err(AppendError::RecordListTooLarge { .. })), "{error:?}");
-    let late =
-        store.log.append(batch(1, 10, Timestamp(START.0 + 3_600_001)), Guard::Unverified, START);
+    let late = store.log.append(
+        batch(1, 10, Timestamp(START.0 + 3_600_001)),
+        AppendOrigin::Unverified,
+        START,
+    );
     assert!(matches!(late, Err(AppendError::InvalidTimestamp(_))), "{late:?}");
     assert_eq!(store.log.cursors().next, Offset(0));
 }
@@ -388,7 +392,7 @@ fn a_failed_sync_takes_the_log_offline() {
     assert_eq!((cursors.high_watermark, cursors.next), (Offset(1), Offset(1)));
     assert!(store.log.plan(START).is_none());
     assert!(matches!(store.log.locate(Offset(0)), Err(ReadError::Offline(_))));
-    let error = store.log.append(batch(1, 10, START), Guard::Unverified, START);
+    let error = store.log.append(batch(1, 10, START), AppendOrigin::Unverified, START);
     assert!(matches!(error, Err(AppendError::Offline { .. })));
     let plan = store.log.close(START);
     assert!(plan.steps.iter().all(|step| matches!(step, Step::Close { .. })));
@@ -477,7 +481,7 @@ fn a_full_disk_makes_the_log_read_only_until_it_is_resumed() {
         let finished = store.step().expect("staged");
         let completed = store.log.complete(finished, START);
         assert!(matches!(completed.stopped, Some(LogState::ReadOnly(_))), "{completed:?}");
-        let error = store.log.append(idempotent(5, 3, 2), Guard::Unverified, START);
+        let error = store.log.append(idempotent(5, 3, 2), AppendOrigin::Unverified, START);
         assert!(matches!(error, Err(AppendError::NoSpace { .. })));
         assert_eq!(store.read_from(Offset(0)), [(0, 2)]);
         store.log.resume(&mut store.disk, START).expect("there is room again");

@@ -129,7 +129,7 @@ fn ranges_at_odd_positions_arrive_whole() {
     }
     drop(ours);
     assert!(reader.join().expect("the reader ends") == expected);
-    assert_eq!((disk.sends_under_way(), disk.pipes_open()), (0, 1));
+    assert_eq!((disk.sends_in_flight(), disk.pipes_open()), (0, 1));
     assert!(20 < disk.counters().splices);
 }
 
@@ -154,7 +154,7 @@ fn stalled_readers_keep_no_pipe_from_a_live_one() {
         assert!(reader.join().expect("the reader ends") == bytes[13..]);
         assert!(disk.pipes_open() <= PIPES_MAX);
     }
-    assert_eq!(disk.sends_under_way(), 12, "the others still wait");
+    assert_eq!(disk.sends_in_flight(), 12, "the others still wait");
     let (ours, clients): (Vec<_>, Vec<_>) = stalled.into_iter().unzip();
     let readers: Vec<_> = clients.into_iter().map(reader).collect();
     let mut tokens: Vec<u64> = Vec::new();
@@ -191,9 +191,9 @@ fn completions_beyond_the_queue_are_fetched() {
     client.read_exact(&mut [0; 1]).expect("it is full");
     drop(client);
     let began = std::time::Instant::now();
-    while disk.sends_under_way() != 0 {
+    while disk.sends_in_flight() != 0 {
         disk.reap_send();
-        assert!(began.elapsed().as_secs() < 20, "{} hang", disk.sends_under_way());
+        assert!(began.elapsed().as_secs() < 20, "{} hang", disk.sends_in_flight());
     }
 }
 
@@ -218,7 +218,7 @@ fn a_client_that_vanishes_ends_its_transfer_only() {
     assert_eq!(results[1].result, Ok(()));
     drop(ours);
     assert!(reader.join().expect("the reader ends") == bytes[1..]);
-    assert_eq!(disk.sends_under_way(), 0);
+    assert_eq!(disk.sends_in_flight(), 0);
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn a_plan_longer_than_the_queue_runs_as_several_chains() {
     steps.push(Step::Close { file: FILE });
     assert_eq!(disk.run(plan(steps)).result, Ok(()));
     assert!(10 < disk.counters().chains);
-    assert_eq!((disk.files_open(), disk.under_way()), (0, 0));
+    assert_eq!((disk.files_open(), disk.in_flight()), (0, 0));
     let written = std::fs::read(directory.path().join("f")).expect("it was written");
     assert_eq!(written.len(), 102);
 }
@@ -327,7 +327,7 @@ fn more_plans_than_slots_wait_their_turn() {
         assert_eq!(finished.result, Ok(()));
         count += 1;
     }
-    assert_eq!((count, disk.counters().waited, disk.under_way()), (50, 42, 0));
+    assert_eq!((count, disk.counters().waited, disk.in_flight()), (50, 42, 0));
 }
 
 #[test]
@@ -517,13 +517,15 @@ fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
         let stored = std::fs::read(directory.path().join("f")).expect("it is there");
         let written = stored[4096..].iter().take_while(|it| **it == byte).count();
         let after = disk.counters();
-        let counts =
-            [after.fixed_writes - before.fixed_writes, after.writes_beside - before.writes_beside];
+        let counts = [
+            after.fixed_writes - before.fixed_writes,
+            after.offloaded_writes - before.offloaded_writes,
+        ];
         assert_eq!(after.durable_writes - before.durable_writes, counts[0] + counts[1]);
         (finished.result.is_ok(), written, counts)
     };
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [1, 0]));
-    disk.write_durably_beside();
+    disk.offload_durable_writes();
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
     // Small ones follow a large one for a while.
     for by in [[0, 1]; 8].into_iter().chain([[1, 0]; 2]) {
@@ -633,7 +635,7 @@ fn a_large_append_is_written_inline_and_synced_beside() {
         let failed = outcomes.into_iter().find_map(|it| it.result.err().map(|it| it.step));
         let after = disk.counters();
         let inline = after.inline_plans - before.inline_plans;
-        (failed, inline, after.syncs_beside - before.syncs_beside, after.syncs - before.syncs)
+        (failed, inline, after.offloaded_syncs - before.offloaded_syncs, after.syncs - before.syncs)
     };
     assert_eq!(append(1, LARGE), (None, 1, 1, 1));
     assert_eq!(append(1, LARGE - 1), (None, 0, 0, 1));
@@ -669,7 +671,7 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
     let mut disk = ring(directory.path(), b"");
     disk.write_inline(4);
     let mut at = 0;
-    let mut syncs_beside = |disk: &mut RingDisk, length: u64, lane| {
+    let mut offloaded_syncs = |disk: &mut RingDisk, length: u64, lane| {
         let parts =
             [contents(usize::try_from(length).expect("small")).into()].into_iter().collect();
         let written = disk.run(plan(vec![Step::Write { file: FILE, at: Position(at), parts }]));
@@ -694,11 +696,11 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
             Err((1, DiskError::NotFound))
         );
         assert_eq!(disk.counters().syncs - before.syncs, 1);
-        disk.counters().syncs_beside - before.syncs_beside
+        disk.counters().offloaded_syncs - before.offloaded_syncs
     };
-    assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Housekeeping), 1);
-    assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 0);
-    assert_eq!(syncs_beside(&mut disk, 31 << 10, Lane::Housekeeping), 1, "32 KiB by now");
-    assert_eq!(syncs_beside(&mut disk, 1 << 20, Lane::Append), 0);
-    assert_eq!(syncs_beside(&mut disk, 1 << 10, Lane::Housekeeping), 1);
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::Housekeeping), 1);
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 0);
+    assert_eq!(offloaded_syncs(&mut disk, 31 << 10, Lane::Housekeeping), 1, "32 KiB by now");
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::Append), 0);
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 1);
 }

@@ -9,8 +9,8 @@ use uringlog::disk::{Disk, FileId, Finished, Lane, Plan, PlanTag, Step};
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{
-    Appended, Durability, Guard, Located, LogConfig, LogSpec, OpenError, Opening, PartitionLog,
-    RecoveryReport, Slice,
+    AppendOrigin, Appended, Durability, Located, LogConfig, LogSpec, OpenError, Opening,
+    PartitionLog, RecoveryReport, Slice,
 };
 use uringlog::units::{
     ByteCount, LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, Sequence, Timestamp,
@@ -113,7 +113,7 @@ impl<D: Disk> Store<D> {
 
     /// Stages a batch.
     pub fn append(&mut self, batch: RecordBatch) -> Appended {
-        self.log.append(batch, Guard::Unverified, self.now).expect("a valid batch")
+        self.log.append(batch, AppendOrigin::Unverified, self.now).expect("a valid batch")
     }
 
     /// Runs every plan that is due.

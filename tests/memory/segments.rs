@@ -7,8 +7,8 @@ use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::log::{LogSpec, PartitionLog};
 use uringlog::units::{ProducerEpoch, ProducerId, Sequence};
 use uringlog::{
-    BatchBuilder, ByteCount, Codec, Durability, Guard, LeaderEpoch, LogConfig, NewRecord, Offset,
-    Timestamp, TopicId,
+    AppendOrigin, BatchBuilder, ByteCount, Codec, Durability, LeaderEpoch, LogConfig, NewRecord,
+    Offset, Timestamp, TopicId,
 };
 
 use crate::counting;
@@ -44,7 +44,7 @@ fn after_many_rolls(retention_ms: Option<u64>) -> (u64, u64) {
             Sequence(0),
         );
         builder.push(&NewRecord::value(now, b"value"));
-        log.append(builder.build(), Guard::Unverified, now).expect("valid");
+        log.append(builder.build(), AppendOrigin::Unverified, now).expect("valid");
         log.retain(now);
         let cold = Offset(number.saturating_sub(3));
         while let Some(plan) =

@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::{Disk, Step};
 use uringlog::format::batch::RecordBatch;
-use uringlog::log::{Durability, Guard, LogConfig, LogSpec, PartitionLog};
+use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, PartitionLog};
 use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::wire::frame;
 use uringlog::wire::produce::ProduceFrame;
@@ -58,7 +58,7 @@ fn the_bytes_of_the_write_lie_in_the_receive_buffers() {
         let bytes = produce.partitions.remove(0).batch;
         sizes.push(bytes.len());
         let batch = RecordBatch::decode(bytes).expect("a batch");
-        log.append(batch, Guard::Unverified, batch::now()).expect("it is accepted");
+        log.append(batch, AppendOrigin::Unverified, batch::now()).expect("it is accepted");
     }
     let plan = log.plan(batch::now()).expect("three batches are staged");
     let parts = plan.steps.iter().find_map(|step| match step {

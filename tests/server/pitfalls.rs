@@ -8,8 +8,8 @@ use std::process::Command;
 use uringlog::broker::config::{ServerConfig, Sources, TopicConfigs};
 use uringlog::disk::faults::FaultHook;
 use uringlog::{
-    Durability, EdgeKind, Engine, EngineKind, EngineOptions, PartitionSpec, Timestamp, TopicName,
-    edge,
+    Durability, Engine, EngineKind, EngineOptions, PartitionSpec, RuntimeKind, Timestamp,
+    TopicName, runtime,
 };
 
 use crate::places::public_binary;
@@ -275,7 +275,7 @@ fn all_who_wait_for_a_failed_sync_get_its_error() {
             faults: Some(faults.clone()),
             ..EngineOptions::new(directory.path(), kind)
         };
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let engine = Engine::start(options).expect("it starts");
             let spec = PartitionSpec::new(TopicName::new("t").expect("valid"), Durability::Device);
             let partition = engine.open_or_create(spec).await.expect("it is made");

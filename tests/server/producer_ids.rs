@@ -6,7 +6,7 @@ use kafka_protocol::messages::InitProducerIdRequest;
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::shard::edge::{self, EdgeKind};
+use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::units::{BrokerId, ProducerId};
 
 use crate::starts::append;
@@ -80,7 +80,7 @@ fn when_all_producer_ids_are_given_out_clients_are_told_and_the_others_go_on() {
     let (stopped, launch) = launch.start().stop();
     assert!(stopped.status.success(), "{}", stopped.output);
     let appending = append(launch.place(), ("__cluster_metadata", 0), blocks_are_given_up_to(NEXT));
-    edge::run(EdgeKind::Tokio, appending).expect("the runtime starts");
+    runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
     let broker = launch.start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);

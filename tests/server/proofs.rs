@@ -13,7 +13,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::format::batch::RecordBatch;
 use uringlog::format::names::TopicName;
 use uringlog::log::{Durability, LogConfig};
-use uringlog::shard::edge::{self, EdgeKind};
+use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, JournalStats, Partition, PartitionSpec};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
@@ -214,7 +214,8 @@ async fn prove_embedded(kind: EngineKind) {
 
     faults.hold_syncs();
     let due = append(&partition, "held");
-    let acknowledged = tokio::time::timeout(LONG_ENOUGH, partition.reached(due)).await;
+    let acknowledged =
+        tokio::time::timeout(LONG_ENOUGH, partition.wait_for_high_watermark(due)).await;
     assert!(acknowledged.is_err(), "{kind:?}: acknowledged before the sync");
     assert_eq!(faults.syncs_waiting(), 1);
     let cursors = partition.cursors();
@@ -252,13 +253,14 @@ fn append(partition: &Partition, value: &str) -> Offset {
 }
 
 async fn reached(partition: &Partition, due: Offset) {
-    let reached = tokio::time::timeout(wait::PATIENCE, partition.reached(due)).await;
+    let reached =
+        tokio::time::timeout(wait::PATIENCE, partition.wait_for_high_watermark(due)).await;
     reached.expect("in time").expect("it is durable");
 }
 
 #[test]
 fn while_a_sync_is_held_the_library_acknowledges_and_shows_nothing() {
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
-        edge::run(EdgeKind::Uring, prove_embedded(kind)).expect("the runtime starts");
+        runtime::run(RuntimeKind::Uring, prove_embedded(kind)).expect("the runtime starts");
     }
 }

@@ -15,7 +15,7 @@ use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::names::TopicName;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{Durability, LogConfig};
-use uringlog::shard::edge::{self, EdgeKind};
+use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, PartitionSpec};
 use uringlog::units::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, TopicId};
 
@@ -98,7 +98,7 @@ pub async fn append(directory: &Path, (topic, number): (&str, u32), batch: Recor
     };
     let partition = engine.open_or_create(spec).await.expect("it is there");
     let due = partition.append(batch).expect("it is accepted").due;
-    partition.reached(due).await.expect("it is durable");
+    partition.wait_for_high_watermark(due).await.expect("it is durable");
     assert!(engine.close().await.is_empty(), "everything is closed");
 }
 
@@ -135,7 +135,7 @@ fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
         assert!(stopped.status.success(), "{}", stopped.output);
         let place = ("__transaction_state", open.coordinator);
         let appending = append(launch.place(), place, prepared(&open));
-        edge::run(EdgeKind::Tokio, appending).expect("the runtime starts");
+        runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
         let missing = launch.place().join(format!("other-{}", open.other));
         std::fs::remove_dir_all(missing).expect("it is there");
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use uringlog::{Engine, EngineOptions, LogConfig, PartitionId, PartitionSpec, TopicName, edge};
+use uringlog::{Engine, EngineOptions, LogConfig, PartitionId, PartitionSpec, TopicName, runtime};
 
 use crate::experiments::{DoingTo, Failure};
 use crate::run::Context;
@@ -21,7 +21,7 @@ pub fn directory(context: &Context) -> PathBuf {
     context.folder.join("data")
 }
 
-fn of_library(context: &Context) -> Result<(uringlog::EngineKind, uringlog::EdgeKind), Failure> {
+fn of_library(context: &Context) -> Result<(uringlog::EngineKind, uringlog::RuntimeKind), Failure> {
     let engine = context.engine().expect("an experiment on the library has cells for its engines");
     let skipped = || Failure::Skipped(format!("{engine} is no library"));
     engine.of_library().ok_or_else(skipped)
@@ -37,9 +37,9 @@ pub fn with_engine<T>(
     options: EngineOptions,
     work: impl AsyncFnOnce(&Engine) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (_, edge) = of_library(context)?;
+    let (_, runtime) = of_library(context)?;
     let folder = context.folder.clone();
-    let done = edge::run(edge, async {
+    let done = runtime::run(runtime, async {
         let engine = Engine::open_directory(options)?;
         let done = work(&engine).await;
         let failed = engine.close().await;

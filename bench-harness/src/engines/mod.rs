@@ -13,7 +13,7 @@ pub mod usage;
 use std::fmt;
 use std::str::FromStr;
 
-use uringlog::{Durability, EdgeKind, EngineKind};
+use uringlog::{Durability, EngineKind, RuntimeKind};
 
 /// What keeps the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -49,10 +49,10 @@ impl EngineName {
     }
 
     /// The library's engine, and the runtime that its thread needs, if it is one.
-    pub fn of_library(self) -> Option<(EngineKind, EdgeKind)> {
+    pub fn of_library(self) -> Option<(EngineKind, RuntimeKind)> {
         match self {
-            EngineName::Uring => Some((EngineKind::Ring, EdgeKind::Uring)),
-            EngineName::PlainFile => Some((EngineKind::PlainFile, EdgeKind::Tokio)),
+            EngineName::Uring => Some((EngineKind::Ring, RuntimeKind::Uring)),
+            EngineName::PlainFile => Some((EngineKind::PlainFile, RuntimeKind::Tokio)),
             EngineName::PlainPool | EngineName::Kafka => None,
         }
     }

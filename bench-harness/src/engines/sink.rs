@@ -110,7 +110,7 @@ impl Sink {
             Sink::Library(partitions) => {
                 let partition = &partitions[index(partition)];
                 let appended = partition.append(batch)?;
-                partition.reached(appended.due).await?;
+                partition.wait_for_high_watermark(appended.due).await?;
             }
             Sink::Wire(Remote { client, topic, .. }) => {
                 let partition = i32::try_from(partition).expect("partitions are few");

@@ -136,7 +136,7 @@ async fn single_appends(
         let batch = batches::uniform(&[&value], now());
         let started = Instant::now();
         let appended = partition.append(batch)?;
-        partition.reached(appended.due).await?;
+        partition.wait_for_high_watermark(appended.due).await?;
         latency.record(started.elapsed());
         progress.advance(1);
     }

@@ -142,7 +142,7 @@ impl Request {
         }
         connection.wants(shards.iter().copied());
         let reply = Reply::Later(Box::pin(self.answer(frame.topics, pendings)));
-        shards.retain(|shard| *shard != node.shard && node.peers.post.is_full(*shard));
+        shards.retain(|shard| *shard != node.shard && node.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
         }

@@ -9,7 +9,7 @@ use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
 use crate::format::names::TopicName;
-use crate::log::producers::Standing;
+use crate::log::producers::ProducerState;
 use crate::units::{PartitionId, ProducerEpoch, ProducerId};
 use crate::wire::error::ErrorCode;
 
@@ -62,17 +62,17 @@ pub enum Word {
     /// A marker that comes meanwhile with the batch's own epoch ends the transaction before it.
     ForTheEpoch,
     /// While the producer stands where it did when the coordinator was asked.
-    WhileAt(Option<Standing>),
+    WhileAt(Option<ProducerState>),
 }
 
 impl Word {
     /// Of a question that was put when the producer stood there.
-    pub fn of(joining: Joining, stood: Option<Standing>) -> Word {
+    pub fn of(joining: Joining, stood: Option<ProducerState>) -> Word {
         if joining == Joining::Writing { Word::ForTheEpoch } else { Word::WhileAt(stood) }
     }
 
     /// Whether it counts for a producer that stands there.
-    pub fn holds(self, standing: Option<Standing>) -> bool {
+    pub fn holds(self, standing: Option<ProducerState>) -> bool {
         self == Word::ForTheEpoch || self == Word::WhileAt(standing)
     }
 }
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn the_marker_of_the_transaction_before_voids_no_word_that_added_the_partition() {
         let at = |epoch, is_open, last| {
-            Some(Standing { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
+            Some(ProducerState { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
         };
         for stood in [None, at(4, true, 10)] {
             assert!(Word::of(Joining::Writing, stood).holds(at(5, false, 11)));

@@ -165,7 +165,7 @@ async fn join(
     let topic = internal_topic::get(node, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
     let number = find::partition_of(&topic, group);
     let open = node.open_partition(topic.id, number).ok_or(ErrorCode::NotCoordinator)?;
-    let before = open.standing(producer.id);
+    let before = open.producer_state(producer.id);
     if before.is_some_and(|it| it.is_open && it.epoch == producer.epoch) {
         return Ok(());
     }
@@ -180,7 +180,7 @@ async fn join(
         return Err(ErrorCode::TransactionAbortable);
     }
     // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    match Word::of(joining, before).holds(open.standing(producer.id)) {
+    match Word::of(joining, before).holds(open.producer_state(producer.id)) {
         true => Ok(()),
         false => Err(ErrorCode::InvalidTxnState),
     }

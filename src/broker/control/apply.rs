@@ -17,7 +17,7 @@ use crate::broker::metadata::placement::shard_of;
 use crate::broker::node::Node;
 use crate::disk::Place;
 use crate::log::LogConfig;
-use crate::shard::{Inbox, Partition, edge};
+use crate::shard::{Inbox, Partition, runtime};
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// New partitions of one change that its answer waits for. Each takes five syncs; the others are
@@ -37,7 +37,7 @@ pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>
         };
         match order {
             ShardOrder::Publish { image, phase, answer } => {
-                node.engine.core.house.keep_all_until.set(image.keep_all_until);
+                node.engine.core.background.keep_all_until.set(image.keep_all_until);
                 let applied =
                     apply_and_tell(&node, (image, phase), (&mut inbox, &mut deferred)).await;
                 // Whoever asked may have given up waiting; what was done stays done.
@@ -93,7 +93,7 @@ impl Node {
             ShardOrder::Report { answer } => drop(answer.send(self.reports())),
             ShardOrder::Look(look) => look(self),
             ShardOrder::Stats { answer } => {
-                drop(answer.send(self.engine.stats().with_post(&self.peers.post)))
+                drop(answer.send(self.engine.stats().with_channel(&self.peers.channel)))
             }
             ShardOrder::Journal { .. }
             | ShardOrder::Publish { .. }
@@ -236,7 +236,7 @@ impl Node {
             if let Err(error) = open.retire(place).await {
                 applied.failed.push((topic.id, partition, error.to_string()));
             }
-            edge::give_way().await;
+            runtime::yield_to_reactor().await;
         }
     }
 
@@ -283,7 +283,7 @@ impl Node {
         let pending = self.openings.drain().await;
         let open = self.engine.partitions();
         let failed = self.engine.close().await;
-        let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_point());
+        let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
         points::write(self, closing.collect()).await;
         let unrecovered = if 0 < pending && self.shared.past().was_clean { 0 } else { pending };
         let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));

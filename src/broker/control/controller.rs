@@ -26,7 +26,7 @@ use crate::broker::node::{Node, Shared};
 use crate::broker::start::chores;
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
 use crate::shard::journals::nonce;
-use crate::shard::{Inbox, Mailbox, edge};
+use crate::shard::{Inbox, Mailbox, runtime};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use crate::wire::error::ErrorCode;
 
@@ -122,7 +122,7 @@ impl Controller {
             controller.skip_producer_ids().await?;
         }
         controller
-            .beside(|shared, image| {
+            .spawn_blocking(|shared, image| {
                 stale::doubt_namesakes(shared);
                 leftovers::settle(shared, image);
                 shared.past().points.follow(image);
@@ -231,7 +231,7 @@ impl Controller {
             }
             outcomes.push(outcome);
             if outcomes.len().is_multiple_of(TOPICS_PER_TURN) {
-                edge::give_way().await;
+                runtime::yield_to_reactor().await;
             }
         }
         // Before the topic exists: a crash may keep its logs from forgetting their producers.
@@ -329,7 +329,7 @@ impl Controller {
                 }
             }
         }
-        self.beside(|shared, image| shared.past().points.follow(image)).await;
+        self.spawn_blocking(|shared, image| shared.past().points.follow(image)).await;
         wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
     }
 
@@ -453,12 +453,12 @@ impl Controller {
     }
 
     /// Work on files, which shard 0 must not wait for.
-    async fn beside<T: Send + 'static>(
+    async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared, &Image) -> T + Send + 'static,
     ) -> T {
         let (shared, image) = (self.node.shared.clone(), self.log.image().clone());
-        self.node.engine.beside(move || work(&shared, &image)).await
+        self.node.engine.spawn_blocking(move || work(&shared, &image)).await
     }
 
     /// Checkpoints go by name: after a crash a new topic would begin where its namesake did.
@@ -482,7 +482,7 @@ impl Controller {
     async fn checkpoint(&mut self) -> Result<(), Refusal> {
         let (node, shards) = (self.node.clone(), self.shards.clone());
         let shared = node.shared.clone();
-        let writing = node.engine.beside(move || chores::checkpoint(&shared, &shards));
+        let writing = node.engine.spawn_blocking(move || chores::checkpoint(&shared, &shards));
         let written = self.await_shards(writing).await;
         written
             .ok_or_else(stopping)?

@@ -129,7 +129,7 @@ impl MetadataLog {
         };
         let begin = || {
             let root = shared.root.clone();
-            engine.beside(move || root.begin())
+            engine.spawn_blocking(move || root.begin())
         };
         let (clean, pause_ms) = (shared.past().was_clean, shared.config.loss_pause_ms);
         let point = shared.past().points.found(NAME).iter().map(|it| it.next).max();
@@ -150,7 +150,7 @@ impl MetadataLog {
         };
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
-        let reported = engine.beside(move || {
+        let reported = engine.spawn_blocking(move || {
             let mut losses = LossReport::load(&directory);
             let evidence = Evidence { tears_unacknowledged: !clean, point, checkpoint: None };
             losses.add_recovered(&found, evidence, None);
@@ -197,7 +197,7 @@ impl MetadataLog {
             due = Some(self.partition.append(batch)?.due);
         }
         if let Some(due) = due {
-            self.partition.reached(due).await?;
+            self.partition.wait_for_high_watermark(due).await?;
         }
         self.image = image;
         Ok(())

@@ -23,7 +23,7 @@ use crate::broker::node::Node;
 use crate::disk::workers::Workers;
 use crate::log::RecoveryReport;
 use crate::ring::affinity;
-use crate::shard::{OPENINGS_MAX, Partition, PartitionSpec, edge};
+use crate::shard::{OPENINGS_MAX, Partition, PartitionSpec, runtime};
 use crate::units::{LeaderEpoch, PartitionId, TopicId, u64_of};
 
 /// So long after a partition was first asked for, readers are told to try again.
@@ -90,23 +90,23 @@ pub async fn run(node: Rc<Node>) {
     if node.shard == 0 {
         node.shared.past().doubt.tally.count(&node.engine.core.stats);
     }
-    edge::spawn(raise_epochs(node.clone()));
-    edge::spawn(wake_dormant(node.clone()));
+    runtime::spawn(raise_epochs(node.clone()));
+    runtime::spawn(wake_dormant(node.clone()));
     let most = capacity::openings_max(node.shared.shards);
     loop {
         while let Some(id) = node.openings.next(most) {
-            edge::spawn(open(node.clone(), id));
+            runtime::spawn(open(node.clone(), id));
         }
-        node.engine.core.house.is_opening.set(node.openings.running.get() != 0);
+        node.engine.core.background.is_opening.set(node.openings.running.get() != 0);
         node.openings.changed.notified().await;
-        edge::give_way().await;
+        runtime::yield_to_reactor().await;
     }
 }
 
 impl Openings {
     /// None is pending yet.
     pub fn new() -> Openings {
-        let makers = affinity::may_nice().then(|| Workers::modest("making", OPENINGS_MAX));
+        let makers = affinity::may_nice().then(|| Workers::low_priority("making", OPENINGS_MAX));
         Openings { makers, ..Openings::default() }
     }
 
@@ -377,7 +377,7 @@ async fn wake_dormant(node: Rc<Node>) {
             if pending.peek().is_some() && (is_all || node.config_of(topic).cleanup_policy.compact)
             {
                 pending.for_each(|number| node.openings.enqueue(Urge::Upkeep, (topic.id, number)));
-                edge::give_way().await;
+                runtime::yield_to_reactor().await;
             }
         }
     }

@@ -13,9 +13,9 @@ use crate::broker::coordinators::load;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, Record, Ticket, Write};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
-use crate::log::Guard;
+use crate::log::AppendOrigin;
 use crate::log::{AppendError, Appended, LogState};
-use crate::shard::{Partition, Reached, edge, now};
+use crate::shard::{HighWatermarkWait, Partition, now, runtime};
 use crate::units::{
     ByteCount, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
 };
@@ -296,14 +296,14 @@ impl<C: Coordinator> Driver<C> {
         }
         let held = Held { answers, effects };
         let Some(due) = self.due.get() else { return self.release(held) };
-        let reached = self.partition.reached(due);
+        let reached = self.partition.wait_for_high_watermark(due);
         match reached.outcome() {
             Some(outcome) => self.over(outcome, held),
-            None => edge::spawn(self.clone().hold(reached, held)),
+            None => runtime::spawn(self.clone().hold(reached, held)),
         }
     }
 
-    async fn hold(self: Rc<Self>, reached: Reached, held: Held<C>) {
+    async fn hold(self: Rc<Self>, reached: HighWatermarkWait, held: Held<C>) {
         let outcome = reached.await;
         self.over(outcome, held);
     }
@@ -343,8 +343,9 @@ impl<C: Coordinator> Driver<C> {
             Write::Transactional { producer_id, producer_epoch, records } => {
                 let producer = (producer_id, producer_epoch);
                 let builder = builder(producer, C::SEQUENCE).transactional();
-                let appended =
-                    self.partition.append_guarded(batch(builder, &records), Guard::Coordinator)?;
+                let appended = self
+                    .partition
+                    .append_guarded(batch(builder, &records), AppendOrigin::Coordinator)?;
                 self.replay(&records, (Origin::Transaction(producer_id), appended));
                 appended
             }

@@ -38,7 +38,7 @@ pub async fn load<C: Coordinator>(
 ) -> Result<C, LoadError> {
     // What was appended before is over first, however it ends: nothing may become visible behind
     // the reading.
-    let _ = partition.reached(partition.cursors().next).await;
+    let _ = partition.wait_for_high_watermark(partition.cursors().next).await;
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }

@@ -134,7 +134,7 @@ fn append(
 ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
     let appended = node.partition(home).and_then(|partition| {
         let appended = partition.append_marker(marker).map_err(|error| errors::of_append(&error));
-        Ok(partition.reached(appended?.due))
+        Ok(partition.wait_for_high_watermark(appended?.due))
     });
     async move { appended?.await.map_err(|error| errors::of_append(&error)) }
 }

@@ -9,7 +9,7 @@ use crate::broker::coordinators::find;
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::node::Node;
 use crate::coordinator::Coordinator;
-use crate::shard::edge;
+use crate::shard::runtime;
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
@@ -66,7 +66,7 @@ impl<C: Coordinator> Store<C> {
                 let settings = self.settings.borrow().clone();
                 let driver =
                     Rc::new(Driver::new((name, id), partition, settings, self.act.clone()));
-                edge::spawn(driver.clone().run());
+                runtime::spawn(driver.clone().run());
                 driver
             });
         }

@@ -13,7 +13,7 @@ use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Effect, Request, Settings, TransactionVersion, TransactionalId, Transactions,
 };
-use crate::shard::edge;
+use crate::shard::runtime;
 use crate::units::{PartitionId, ProducerId};
 use crate::wire::error::ErrorCode;
 
@@ -133,10 +133,10 @@ fn act(node: &Rc<Node>, partition: PartitionId, effect: Effect) {
     match effect {
         Effect::Markers(due) => {
             let round = node.coordinators.transactions.round(node, due.id.clone());
-            edge::spawn(markers::finish(round, partition, due));
+            runtime::spawn(markers::finish(round, partition, due));
         }
         Effect::NeedsProducerId(id) => {
-            edge::spawn(time_out(node.clone(), partition, id));
+            runtime::spawn(time_out(node.clone(), partition, id));
         }
     }
 }

@@ -14,24 +14,24 @@ use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
-use crate::log::points::{KeptPoints, PointFile};
+use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
 use crate::log::{Logs, OpenError};
-use crate::shard::{edge, now};
+use crate::shard::{now, runtime};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The file. Writing blocks, so no shard's own thread does it.
 pub struct Points {
-    file: Mutex<PointFile>,
+    file: Mutex<CheckpointFile>,
     /// What it said at the start, of partitions that have not been opened.
-    found: Mutex<BTreeMap<PartitionName, KeptPoints>>,
+    found: Mutex<BTreeMap<PartitionName, KeptCheckpoints>>,
     is_failing: AtomicBool,
 }
 
 impl Points {
     /// Reads it. One that can't be read counts as empty.
     pub fn load(root: &Path) -> Points {
-        let mut file = PointFile::new(0, root.into());
+        let mut file = CheckpointFile::new(0, root.into());
         match file.load(&mut disk()) {
             Ok(None) => {}
             Ok(Some(kept)) => tracing::warn!(
@@ -45,7 +45,7 @@ impl Points {
     }
 
     /// The points of a partition that has not been opened.
-    pub fn found(&self, name: PartitionName) -> KeptPoints {
+    pub fn found(&self, name: PartitionName) -> KeptCheckpoints {
         lock(&self.found).get(&name).cloned().unwrap_or_default()
     }
 
@@ -81,7 +81,7 @@ impl Points {
 pub async fn keep(node: Rc<Node>) {
     let (Some(policy), core) = (node.shared.config.sync, &node.engine.core) else { return };
     node.served().await;
-    edge::spawn(record(node.clone()));
+    runtime::spawn(record(node.clone()));
     let mut counted = 0;
     while !core.is_stopped() {
         let uptime_ms =
@@ -89,12 +89,14 @@ pub async fn keep(node: Rc<Node>) {
         // A short recovery has the cores and the device to itself.
         let (opened, all) = node.shared.progress.counts();
         if opened == all || policy.interval_ms <= uptime_ms {
-            core.in_turn(|logs| logs.pace(policy, uptime_ms, now()));
+            core.in_turn(|logs| logs.schedule_syncs(policy, uptime_ms, now()));
         }
         let (tail, held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
         core.stats.recovery_tail_bytes.set(tail.0);
         let unsynced_ms = core.in_turn(|logs| logs.unsynced_ms(uptime_ms));
-        core.note_haste(core.in_turn(|logs| logs.haste(policy, uptime_ms)));
+        core.set_writeback_priority(
+            core.in_turn(|logs| logs.writeback_priority(policy, uptime_ms)),
+        );
         core.stats.unsynced_age_seconds.set(Duration::from_millis(unsynced_ms).as_secs());
         core.stats.plans_held.add(held - std::mem::replace(&mut counted, held));
         tokio::time::sleep(LOOK_EVERY).await;
@@ -105,7 +107,7 @@ pub async fn keep(node: Rc<Node>) {
 async fn record(node: Rc<Node>) {
     let core = &node.engine.core;
     while !core.is_stopped() {
-        write(&node, core.in_turn(Logs::take_points)).await;
+        write(&node, core.in_turn(Logs::take_checkpoints)).await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -116,7 +118,7 @@ pub async fn write(node: &Node, mut frames: Vec<Frame>) {
     let (shared, image) = (node.shared.clone(), node.image());
     frames.retain(|(name, _)| is_kept(&image, *name));
     if !frames.is_empty() {
-        node.engine.beside(move || shared.past().points.add(frames)).await;
+        node.engine.spawn_blocking(move || shared.past().points.add(frames)).await;
     }
 }
 

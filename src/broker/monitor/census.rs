@@ -9,7 +9,7 @@ use crate::broker::node::Node;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;
-use crate::shard::{Partition, ShardStats, Traffic, edge, now};
+use crate::shard::{Partition, ShardStats, Traffic, now, runtime};
 use crate::units::{Offset, PartitionId, Timestamp, TopicId};
 
 /// A census lets clients have their turn after so long.
@@ -85,7 +85,7 @@ impl Figures {
 /// Runs on the shard.
 pub async fn take(node: &Node) -> Census {
     let (image, now, mut pace) = (node.image(), now(), Pace(Instant::now() + SLICE));
-    let stats = node.engine.stats().with_post(&node.peers.post);
+    let stats = node.engine.stats().with_channel(&node.peers.channel);
     let (groups, coordinators_loading) = groups(node, &mut pace).await;
     let mut partitions = Vec::new();
     for topic in image.topics() {
@@ -168,7 +168,7 @@ impl Pace {
     async fn keep(&mut self) {
         let paused = Instant::now();
         if self.0 <= paused {
-            edge::give_way().await;
+            runtime::yield_to_reactor().await;
             // Slices grow with the turns between them: a busy shard must not pass for a hung one.
             self.0 = Instant::now() + SLICE.max(paused.elapsed() / 4);
         }

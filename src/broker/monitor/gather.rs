@@ -14,7 +14,7 @@ use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::survey::{Shard, Survey};
 use crate::broker::node::{Node, Shared};
-use crate::shard::{Mailbox, ShardStats, edge, now};
+use crate::shard::{Mailbox, ShardStats, now, runtime};
 use crate::units::Timestamp;
 
 /// Well within the 10 s that Prometheus waits.
@@ -90,7 +90,7 @@ impl Monitor {
 fn order(answer: oneshot::Sender<Arc<Census>>) -> ShardOrder {
     ShardOrder::Look(Box::new(|node: &Rc<Node>| {
         let node = node.clone();
-        edge::spawn(async move { drop(answer.send(Arc::new(census::take(&node).await))) });
+        runtime::spawn(async move { drop(answer.send(Arc::new(census::take(&node).await))) });
     }))
 }
 

@@ -162,8 +162,8 @@ async fn report(
 
 /// By the pulses: probes that sent messages would fill the mailbox of a shard that hangs.
 async fn alive(State(sources): State<Sources>) -> Response {
-    let mut pulses = sources.monitor.get().into_iter().flat_map(|it| &it.shared.pulses);
-    match pulses.all(|pulse| pulse.silence() <= SILENCE_MAX) {
+    let mut watchdogs = sources.monitor.get().into_iter().flat_map(|it| &it.shared.watchdogs);
+    match watchdogs.all(|watchdog| watchdog.silence() <= SILENCE_MAX) {
         true => "alive\n".into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, "a shard does not answer\n").into_response(),
     }

@@ -23,7 +23,7 @@ use crate::broker::node::{Node, Shared};
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::SegmentInfo;
 use crate::shard::losses::LossReport;
-use crate::shard::{Mailbox, edge};
+use crate::shard::{Mailbox, runtime};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 use bookmark::Bookmark;
 use segment::Finding;
@@ -123,7 +123,12 @@ impl Scrubber {
     }
 
     /// Hides and reports a finding, unless retention or the cleaner has been at the segment.
-    fn tell(&self, id: Id, target: &Target, Finding { flaw, loss }: Finding) -> Option<()> {
+    fn tell(
+        &self,
+        id: Id,
+        target: &Target,
+        Finding { corrupt_range, loss }: Finding,
+    ) -> Option<()> {
         // A read that the stop has cancelled shows nothing.
         self.pause(Duration::ZERO)?;
         let (shard, segment, kind) = (self.shard_of(id), target.segment, loss.kind);
@@ -133,7 +138,7 @@ impl Scrubber {
             log.resting_segment(segment.base).filter(|it| *it == segment)?;
             // A read error may pass. Consumers wait at it, and skip nothing that may come back.
             if kind == LossKind::Damaged {
-                log.hide(flaw);
+                log.hide(corrupt_range);
             }
             Some(log.leader_epoch())
         })??;
@@ -147,7 +152,7 @@ impl Scrubber {
             tally.count(&node.engine.core.stats);
             let changes = Vec::from_iter(raised.map(|it| epoch_change(&node.shared, id, it)));
             let node = node.clone();
-            edge::spawn(async move {
+            runtime::spawn(async move {
                 if let Some(Err(refusal)) = node.change(changes, false).await.pop() {
                     tracing::warn!("a leader epoch is raised by the next pass only: {refusal}");
                 }

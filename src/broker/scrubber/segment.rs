@@ -5,20 +5,20 @@ use crate::disk::DiskError;
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::{Extent, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::flaws::{Boundary, Flaw};
+use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::Scrub;
 use crate::log::{OpenError, SegmentInfo};
 use crate::shard::losses::is_whole;
 use crate::units::{ByteCount, Position};
 
 /// The last finding of so many covers the rest of its segment.
-const FLAWS_MAX: usize = 256;
+const CORRUPT_RANGES_MAX: usize = 256;
 
 /// How far it skips after a read error; twice as far after each further one.
 const SKIP_BYTES: u64 = 256 << 10;
 
 pub struct Finding {
-    pub flaw: Flaw,
+    pub corrupt_range: CorruptRange,
     pub loss: Loss,
 }
 
@@ -31,13 +31,13 @@ pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn 
     let opened = Uncached::open(&path, admit);
     let segment_bytes = opened.as_ref().ok().map(|(_, length)| *length);
     let mut found = |kind, from: Boundary, to: Boundary| {
-        let flaw = Flaw { segment, from, to };
+        let corrupt_range = CorruptRange { segment, from, to };
         // One bad reading may be the fault of a cable or of memory.
-        if kind == LossKind::Missing || !is_whole(&target.directory, flaw, admit) {
+        if kind == LossKind::Missing || !is_whole(&target.directory, corrupt_range, admit) {
             let extent = Some(Extent { segment, at: from.at, bytes: to.at - from.at });
             let (from, to) = (Some(from.offset), Some(to.offset));
             tell(Finding {
-                flaw,
+                corrupt_range,
                 loss: Loss { kind, from, to, extent, segment_bytes, kept_in: None },
             });
         }
@@ -49,7 +49,7 @@ pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn 
     };
     let file_end = Position(length.min(size).0);
     let mut scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
-    for count in 1..=FLAWS_MAX {
+    for count in 1..=CORRUPT_RANGES_MAX {
         let passed = scrub.pass_good();
         let from = scrub.reached;
         if passed == Ok(true) && file_end == end.at {
@@ -57,7 +57,7 @@ pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn 
         }
         let outcome = passed.and_then(|_| scrub.pass_bad());
         let Some(kind) = pass_errors(outcome, &mut scrub) else { return };
-        if count == FLAWS_MAX || scrub.reached.at == file_end {
+        if count == CORRUPT_RANGES_MAX || scrub.reached.at == file_end {
             return found(kind, from, end);
         }
         found(kind, from, scrub.reached);
@@ -119,8 +119,8 @@ mod tests {
         };
         let target = Target { directory: directory.path().into(), segment, is_compacted: false };
         let mut found = Vec::new();
-        check(&target, &|_| true, &mut |Finding { flaw, loss }| {
-            found.push((loss.kind, flaw.from.offset.0, flaw.to.offset.0));
+        check(&target, &|_| true, &mut |Finding { corrupt_range, loss }| {
+            found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));
         });
         found
     }

@@ -34,9 +34,9 @@ use crate::log::{Durability, JournalError};
 use crate::net::{Acceptor, Dealer};
 use crate::ring::SetupFlags;
 use crate::ring::probe::probe;
-use crate::shard::edge::EdgeKind;
 use crate::shard::journals::{self, Journals, retire_journals};
-use crate::shard::{EngineKind, Pulse, now};
+use crate::shard::runtime::RuntimeKind;
+use crate::shard::{EngineKind, Watchdog, now};
 
 /// While a start is waited for: how often it may be given up, and how often it says where it is.
 const ASK_EVERY: Duration = Duration::from_millis(20);
@@ -238,7 +238,7 @@ impl Server {
             endpoints,
             listeners,
             node: options.config.node_id,
-            pulses: (0..options.shards).map(|_| Pulse::default()).collect(),
+            watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
             copies: Copies::default(),
             lent_files_max: capacity::lent_files_max(options.shards),
             started: Instant::now(),
@@ -256,7 +256,7 @@ impl Server {
             log_levels: options.log_levels,
             config: options.config,
         });
-        let (dealer, arrivals) = Dealer::new(&shared.pulses);
+        let (dealer, arrivals) = Dealer::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
         // in before it is read would stay in.
@@ -344,7 +344,7 @@ impl Server {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chosen {
     pub kind: EngineKind,
-    pub edge: EdgeKind,
+    pub runtime: RuntimeKind,
 }
 
 pub(super) fn check(options: &ServerOptions) -> Result<(), StartError> {
@@ -357,22 +357,22 @@ pub(super) fn check(options: &ServerOptions) -> Result<(), StartError> {
 
 pub(super) fn choose(choice: EngineChoice) -> Result<Chosen, StartError> {
     let found = probe().ring;
-    let edge = match &found {
+    let runtime = match &found {
         // The edge's ring asks for all flags, and has no way back on Linux 5.19.
         Ok(features) if features.socket_reads_wait && features.flags == SetupFlags::All => {
-            EdgeKind::Uring
+            RuntimeKind::Uring
         }
-        Ok(_) | Err(_) => EdgeKind::Tokio,
+        Ok(_) | Err(_) => RuntimeKind::Tokio,
     };
     match (choice, found) {
         (EngineChoice::Auto | EngineChoice::Uring, Ok(_)) => {
-            Ok(Chosen { kind: EngineKind::Ring, edge })
+            Ok(Chosen { kind: EngineKind::Ring, runtime })
         }
-        (EngineChoice::PlainFile, _) => Ok(Chosen { kind: EngineKind::PlainFile, edge }),
+        (EngineChoice::PlainFile, _) => Ok(Chosen { kind: EngineKind::PlainFile, runtime }),
         (EngineChoice::Uring, Err(error)) => Err(StartError::Refused { reason: error.to_string() }),
         (EngineChoice::Auto, Err(error)) => {
             tracing::warn!("{error}. Serving with plain files instead");
-            Ok(Chosen { kind: EngineKind::PlainFile, edge })
+            Ok(Chosen { kind: EngineKind::PlainFile, runtime })
         }
     }
 }

@@ -13,15 +13,15 @@ use crate::broker::control::{apply, openings};
 use crate::broker::files::{capacity, points};
 use crate::broker::mail::{Closed, ControllerOrder, ShardOrder};
 use crate::broker::node::{Node, Shared};
-use crate::broker::peers::{self, Letter};
+use crate::broker::peers::{self, Message};
 use crate::broker::start::cores::{self, Claim};
 use crate::broker::start::server::{Chosen, StartError};
 use crate::disk::faults::FaultHook;
 use crate::net::{self, Arrivals, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::shard::{
-    Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, Post, ThreadOptions, edge,
-    start_thread,
+    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
+    runtime, start_thread,
 };
 use crate::units::usize_of;
 
@@ -84,8 +84,8 @@ impl Shards {
         let Starting { chosen, arrivals, faults } = starting;
         let engine = engine_options(shared, chosen, faults);
         let deserted = Arc::new(Barrier::new(shared.shards));
-        let ends = inboxes.into_iter().zip(arrivals).zip(Post::between(shared.shards));
-        let spawned = ends.enumerate().try_for_each(|(shard, ((inbox, arrivals), post))| {
+        let ends = inboxes.into_iter().zip(arrivals).zip(Channel::between(shared.shards));
+        let spawned = ends.enumerate().try_for_each(|(shard, ((inbox, arrivals), channel))| {
             let start = ShardStart {
                 shard,
                 shared: shared.clone(),
@@ -97,10 +97,11 @@ impl Shards {
                 deserted: deserted.clone(),
             };
             let core = shards.claims.get(shard).map(|claim| claim.core);
-            let options = ThreadOptions { name: format!("shard-{shard}"), core, edge: chosen.edge };
+            let options =
+                ThreadOptions { name: format!("shard-{shard}"), core, runtime: chosen.runtime };
             let thread = start_thread(options, move || {
-                let post = Rc::new(post);
-                post.clone().attend(run(start, post))
+                let channel = Rc::new(channel);
+                channel.clone().drive(run(start, channel))
             });
             shards
                 .threads
@@ -152,21 +153,21 @@ impl Shards {
 }
 
 /// A shard from its start to its end, on its thread.
-async fn run(start: ShardStart, post: Rc<Post<Letter>>) -> Result<Closed, EngineError> {
+async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }
     let options = network_options(&start.shared.config);
-    let node = Node::new(start.shard, start.shared, engine.clone(), (start.controller, post));
+    let node = Node::new(start.shard, start.shared, engine.clone(), (start.controller, channel));
     let stop = Rc::new(Notify::new());
-    edge::spawn(apply::obey(node.clone(), start.inbox, stop.clone()));
-    edge::spawn(openings::run(node.clone()));
-    edge::spawn(points::keep(node.clone()));
-    edge::spawn(peers::obey(node.clone()));
-    edge::spawn(peers::watch(node.clone()));
+    runtime::spawn(apply::obey(node.clone(), start.inbox, stop.clone()));
+    runtime::spawn(openings::run(node.clone()));
+    runtime::spawn(points::keep(node.clone()));
+    runtime::spawn(peers::obey(node.clone()));
+    runtime::spawn(peers::watch(node.clone()));
     if let Some(control) = start.control {
-        edge::spawn(control.run(node.clone()));
+        runtime::spawn(control.run(node.clone()));
     }
     net::serve(&engine, start.arrivals, node.clone(), (options, stop)).await;
     if node.is_serving() {

@@ -34,8 +34,8 @@ pub(super) struct Background {
     /// Appends and reads wait for these, so they don't queue behind housekeeping.
     parkers: Workers,
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
-    bell: Arc<OwnedFd>,
-    under_way: usize,
+    wakeup: Arc<OwnedFd>,
+    in_flight: usize,
     has_appends: bool,
     writeback: Arc<Writeback>,
     /// The length that a file had at its last housekeeping sync.
@@ -65,7 +65,7 @@ impl PlainDisk {
     /// # Errors
     /// When no descriptor is left.
     pub fn work_in_background(&mut self, sync_range: SyncRange) -> io::Result<OwnedFd> {
-        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let wakeup = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         self.background = Some(Background {
             workers: Workers::new(
                 "sync",
@@ -73,13 +73,13 @@ impl PlainDisk {
             ),
             parkers: Workers::new("park", PARKERS_MAX),
             done: mpsc::channel(),
-            bell: Arc::new(bell.try_clone()?),
-            under_way: 0,
+            wakeup: Arc::new(wakeup.try_clone()?),
+            in_flight: 0,
             has_appends: false,
             writeback: Arc::new(Writeback::new(sync_range)),
             lengths: FxHashMap::default(),
         });
-        Ok(bell)
+        Ok(wakeup)
     }
 
     /// After [`PlainDisk::work_in_background`]: append plans that sync are over later, too.
@@ -113,29 +113,29 @@ impl PlainDisk {
             _ => None,
         };
         let background = self.background.as_mut().expect("it was asked before");
-        let (done, bell) = (background.done.0.clone(), background.bell.clone());
+        let (done, wakeup) = (background.done.0.clone(), background.wakeup.clone());
         let tail = background.tail(plan.tag.lane, &plan.steps[index], file.as_deref());
         let (workers, tail) = match is_parking(&plan) {
             true => (&background.parkers, 0..0),
             false => (&background.workers, tail),
         };
         let writeback = background.writeback.clone();
-        background.under_way += 1;
+        background.in_flight += 1;
         workers.run(move || {
             std::thread::sleep(delay);
             let result = carry_out(&plan.steps[index], file, (&writeback, tail));
             // The disk may be gone; a count of 64 bits never fills.
             let _ = done.send((plan, index, result));
-            let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
+            let _ = rustix::io::write(&wakeup, &1_u64.to_ne_bytes());
         });
     }
 
     /// Lets one plan go on whose step is over; `false` when there is none.
-    pub(super) fn take_back(&mut self, wait: bool) -> bool {
-        let Some(it) = self.background.as_mut().filter(|it| 0 < it.under_way) else { return false };
+    pub(super) fn reap_background(&mut self, wait: bool) -> bool {
+        let Some(it) = self.background.as_mut().filter(|it| 0 < it.in_flight) else { return false };
         let done = if wait { it.done.1.recv().ok() } else { it.done.1.try_recv().ok() };
         let Some((plan, index, result)) = done else { return false };
-        it.under_way -= 1;
+        it.in_flight -= 1;
         let step = &plan.steps[index];
         match result.map_err(|(done, error)| errors::failure(index, step, done, error)) {
             Ok(()) => self.run_from(plan, index + 1, false),

@@ -304,7 +304,7 @@ fn opens(step: &Step) -> bool {
 mod tests {
     use super::*;
 
-    /// At a stop every log has a plan under way, and thousands more ask for room.
+    /// At a stop every log has a plan in flight, and thousands more ask for room.
     #[test]
     fn files_in_use_are_not_looked_at_again_until_they_are_free() {
         let id = |number| FileId { owner: 0, number };

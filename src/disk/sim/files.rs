@@ -127,8 +127,8 @@ impl SimFiles {
     }
 
     pub(crate) fn create_directory(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, standing) = self.look_up(place)?;
-        match standing {
+        let (parent, existing) = self.look_up(place)?;
+        match existing {
             // As the other disks: EEXIST is fine, whatever stands there.
             Some(_) => Ok(()),
             None => {
@@ -142,8 +142,8 @@ impl SimFiles {
 
     /// Opens a file; makes it when `create` says so and it is absent.
     pub(crate) fn open(&mut self, place: &Place, create: bool) -> Result<Node, DiskError> {
-        let (parent, standing) = self.look_up(place)?;
-        match standing {
+        let (parent, existing) = self.look_up(place)?;
+        match existing {
             Some(node) if self.directories.contains_key(&node) => Err(is_a_directory()),
             Some(node) => Ok(node),
             None if create => {
@@ -183,11 +183,11 @@ impl SimFiles {
     }
 
     pub(crate) fn remove(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, standing) = match self.look_up(place) {
+        let (parent, existing) = match self.look_up(place) {
             Err(DiskError::NotFound) => return Ok(()),
             other => other?,
         };
-        let Some(node) = standing else { return Ok(()) };
+        let Some(node) = existing else { return Ok(()) };
         if self.directories.contains_key(&node) {
             return Err(is_a_directory());
         }
@@ -201,19 +201,19 @@ impl SimFiles {
         place: &Place,
         modified_ms: i64,
     ) -> Result<(), DiskError> {
-        let (_, standing) = self.look_up(place)?;
-        let node = standing.ok_or(DiskError::NotFound)?;
+        let (_, existing) = self.look_up(place)?;
+        let node = existing.ok_or(DiskError::NotFound)?;
         let file = self.files.get_mut(&node).ok_or_else(is_a_directory)?;
         file.modified_ms = modified_ms;
         Ok(())
     }
 
     pub(crate) fn remove_directory(&mut self, place: &Place) -> Result<(), DiskError> {
-        let (parent, standing) = match self.look_up(place) {
+        let (parent, existing) = match self.look_up(place) {
             Err(DiskError::NotFound) => return Ok(()),
             other => other?,
         };
-        let Some(node) = standing else { return Ok(()) };
+        let Some(node) = existing else { return Ok(()) };
         match self.directories.get(&node) {
             None => Err(not_a_directory()),
             Some(directory) if !directory.cached.is_empty() => Err(not_empty()),

@@ -134,7 +134,7 @@ impl SimDisk {
     }
 
     /// Cuts the power now and starts again with what is left: all that was synced, and of the rest
-    /// what the seed says. Plans under way are gone, faults of the options stay.
+    /// what the seed says. Plans in flight are gone, faults of the options stay.
     pub fn crash(mut self) -> SimDisk {
         let files = self.files.after_crash(&mut self.random);
         let seed = self.random.next();
@@ -381,7 +381,7 @@ impl Disk for SimDisk {
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         // Without waiting, some steps happen, by the seed; otherwise as many as needed. A plan
-        // whose sync is held never ends here: `None` then, although it is under way.
+        // whose sync is held never ends here: `None` then, although it is in flight.
         let mut budget =
             if wait || !self.options.reorders { u64::MAX } else { self.random.below(8) };
         while self.finished.is_empty() && 0 < budget && self.advance() {

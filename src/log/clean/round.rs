@@ -142,7 +142,7 @@ pub(in crate::log) enum Phase {
     Swap,
 }
 
-/// A round under way.
+/// A round in flight.
 #[derive(Debug)]
 pub(in crate::log) struct Round {
     pub map: OffsetMap,

@@ -20,10 +20,10 @@ struct Mark {
 
 #[derive(Debug, Default)]
 struct Holder {
-    /// Oldest first: one of what a sync under way covers, if one is, one of what came since, and
+    /// Oldest first: one of what a sync in flight covers, if one is, one of what came since, and
     /// the newest entry on its own, which may not be in the files yet.
     marks: SmallVec<[Mark; 4]>,
-    /// How many of them the sync under way covers.
+    /// How many of them the sync in flight covers.
     covered: usize,
     is_syncing: bool,
     /// Bytes since the last sync was asked for.
@@ -72,7 +72,7 @@ impl Holders {
     }
 
     /// Everything below `end` is durable in the files of `owner`.
-    pub fn settled(&mut self, owner: u32, end: Offset) {
+    pub fn segments_synced(&mut self, owner: u32, end: Offset) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
         let before = holder.marks.first().expect("a holder needs something").sequence;
         holder.marks.retain(|mark| end < mark.end);
@@ -112,12 +112,12 @@ impl Holders {
         self.by_owner.contains_key(&owner)
     }
 
-    /// How many syncs are under way.
+    /// How many syncs are in flight.
     pub fn syncing(&self) -> usize {
         self.syncing
     }
 
-    /// The log that needs the oldest record, among those of which no sync is under way.
+    /// The log that needs the oldest record, among those of which no sync is in flight.
     pub fn oldest(&self) -> Option<u32> {
         let idle = |owner: &u32| {
             let holder = &self.by_owner[owner];
@@ -183,19 +183,19 @@ mod tests {
         holders.note(2, 11, (Offset(50), 1));
         holders.note(1, 12, (Offset(9), 1));
         assert_eq!((holders.first(), holders.oldest()), (Some(10), Some(1)));
-        holders.settled(1, Offset(4));
+        holders.segments_synced(1, Offset(4));
         assert_eq!(holders.first(), Some(10));
-        holders.settled(1, Offset(8));
+        holders.segments_synced(1, Offset(8));
         assert_eq!(holders.first(), Some(11), "the newest entry stands alone");
         holders.sync_begins(1);
         assert_eq!((holders.oldest(), holders.syncing()), (Some(2), 1));
         holders.note(1, 13, (Offset(12), 1));
-        holders.settled(1, Offset(9));
+        holders.segments_synced(1, Offset(9));
         assert_eq!(holders.first(), Some(11), "what came later has a mark of its own");
         holders.sync_ended(1, true);
-        holders.settled(2, Offset(50));
+        holders.segments_synced(2, Offset(50));
         assert_eq!((holders.first(), holders.oldest()), (Some(13), Some(1)));
-        holders.settled(1, Offset(12));
+        holders.segments_synced(1, Offset(12));
         assert!(holders.is_empty() && holders.first().is_none());
         assert_eq!(holders.syncing(), 0);
     }
@@ -212,7 +212,7 @@ mod tests {
         }
         assert!(holders.by_owner[&1].marks.len() <= 3);
         assert_eq!(holders.first(), Some(0), "no sync has covered anything");
-        holders.settled(1, Offset(1000));
+        holders.segments_synced(1, Offset(1000));
         assert!(holders.is_empty());
     }
 

@@ -8,7 +8,7 @@
 //! How a turn goes: [`Journal::plan`] for every log with something staged, [`Journal::seal`] once,
 //! then the plans and the record are submitted together. When the record is over,
 //! [`Journal::finish`] says whose plans it covered; they are over when both are. One record is
-//! under way at a time: what is staged meanwhile becomes the next one, group commit without a
+//! in flight at a time: what is staged meanwhile becomes the next one, group commit without a
 //! timer.
 //!
 //! What must hold, so that [`replay`] finds every acknowledged batch:
@@ -46,17 +46,17 @@ const RECORD_BYTES_MAX: usize = 2 << 20;
 /// Kept free for records that carry no data: they are what gets a full journal going again. No more
 /// than an eighth of the journal.
 const RESERVE_BYTES: u64 = 64 << 10;
-/// How many syncs are under way for the journal's sake, by how many eighths of it are in use. Early
+/// How many syncs are in flight for the journal's sake, by how many eighths of it are in use. Early
 /// and few at a time: a sync of much at once is what a record then waits for at the device.
 const SYNCS_MAX: [usize; 8] = [0, 1, 2, 4, 8, 16, 32, 32];
 
 /// What a log is to do at the end of a turn.
 #[expect(clippy::large_enum_variant, reason = "a value that is matched where it is returned")]
 #[derive(Debug)]
-pub enum Turn {
+pub enum PlanDecision {
     /// Submit this.
     Plan(Plan),
-    /// Wait for the record under way, or for the one that this turn fills: the next one takes it.
+    /// Wait for the record in flight, or for the one that this turn fills: the next one takes it.
     Later,
     /// Nothing.
     Nothing,
@@ -89,7 +89,7 @@ pub struct JournalCounters {
     /// Plans that were too large for it.
     pub large: u64,
     /// Syncs that were asked for to get space back.
-    pub settles: u64,
+    pub segment_syncs: u64,
 }
 
 /// What a record that is over covered.
@@ -99,8 +99,8 @@ pub struct Written {
     pub is_durable: bool,
     /// Logs whose plans it covers: [`PartitionLog::record_over`].
     pub members: Vec<u32>,
-    /// Logs whose data it takes back: [`PartitionLog::void_over`].
-    pub voids: Vec<u32>,
+    /// Logs whose data it takes back: [`PartitionLog::abort_completed`].
+    pub aborts: Vec<u32>,
 }
 
 /// A record under construction.
@@ -109,13 +109,13 @@ struct Building {
     builder: RecordBuilder,
     at: Position,
     members: Vec<u32>,
-    voids: Vec<u32>,
+    aborts: Vec<u32>,
 }
 
 /// A record, or a superblock, on its way to the device.
 #[derive(Debug)]
 enum Writing {
-    Record { sequence: u64, tail: u64, members: Vec<u32>, voids: Vec<u32> },
+    Record { sequence: u64, tail: u64, members: Vec<u32>, aborts: Vec<u32> },
     Superblock { next: Superblock, closes: bool },
 }
 
@@ -139,7 +139,7 @@ pub struct Journal {
     passing: Option<u64>,
     building: Building,
     writing: Option<Writing>,
-    /// At home while no write is under way.
+    /// At home while no write is in flight.
     buffer: Option<Box<Aligned>>,
     state: JournalState,
     counters: JournalCounters,
@@ -215,7 +215,7 @@ impl Journal {
         self.state
     }
 
-    /// Whether a write of it is under way.
+    /// Whether a write of it is in flight.
     pub fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
@@ -247,7 +247,7 @@ impl Journal {
     }
 
     /// What a log does at the end of a turn.
-    pub fn plan(&mut self, log: &mut PartitionLog, now: Timestamp) -> Turn {
+    pub fn plan(&mut self, log: &mut PartitionLog, now: Timestamp) -> PlanDecision {
         let bytes = log.recordable_bytes().filter(|_| self.state == JournalState::Serving);
         let Some(bytes) = bytes else { return plan_of(log, now) };
         if bytes > usize_of(self.plan_bytes_max.0) {
@@ -255,20 +255,20 @@ impl Journal {
             return plan_of(log, now);
         }
         if self.writing.is_some() {
-            return Turn::Later;
+            return PlanDecision::Later;
         }
         let padded = self.building.builder.padded_length(bytes);
         if self.record_bytes_max < padded {
             // One that is too long for an empty record would wait for ever.
             let is_first = self.building.builder.entries() == 0;
-            return if is_first { plan_of(log, now) } else { Turn::Later };
+            return if is_first { plan_of(log, now) } else { PlanDecision::Later };
         }
         let Some(at) = self.circle.place(u64_of(padded), self.reserve_bytes) else {
             self.counters.full += 1;
             return plan_of(log, now);
         };
         self.building.at = at;
-        Turn::Plan(self.take(log, bytes))
+        PlanDecision::Plan(self.take(log, bytes))
     }
 
     fn take(&mut self, log: &mut PartitionLog, bytes: usize) -> Plan {
@@ -278,7 +278,7 @@ impl Journal {
             memory: buffer.memory_mut(),
             sequence: self.next,
         };
-        let plan = log.plan_recorded(&mut record);
+        let plan = log.plan_journaled(&mut record);
         self.building.members.push(log.number());
         self.holders.note(log.number(), self.next, (log.cursors().next, u64_of(bytes)));
         self.counters.plans += 1;
@@ -287,10 +287,10 @@ impl Journal {
     }
 
     /// Has the next record take back what the log wants; `false` when it can't now: ask again when
-    /// the record under way is over.
-    pub fn take_back(&mut self, log: &mut PartitionLog) -> bool {
+    /// the record in flight is over.
+    pub fn roll_back(&mut self, log: &mut PartitionLog) -> bool {
         log.note_journal_tail(self.tail);
-        let Some(void) = log.void_wanted() else { return true };
+        let Some(abort) = log.abort_wanted() else { return true };
         let padded = self.building.builder.padded_length(ENTRY_HEADER_BYTES);
         let is_free = self.state == JournalState::Serving && self.writing.is_none();
         if !is_free || self.record_bytes_max < padded {
@@ -302,9 +302,9 @@ impl Journal {
         };
         self.building.at = at;
         let memory = self.buffer.as_mut().expect("no write is under way").memory_mut();
-        self.building.builder.void(memory, void);
-        self.building.voids.push(log.number());
-        log.void_under_way();
+        self.building.builder.abort(memory, abort);
+        self.building.aborts.push(log.number());
+        log.abort_in_flight();
         true
     }
 
@@ -319,7 +319,7 @@ impl Journal {
             }
             self.building.at = self.circle.place(u64_of(BLOCK_BYTES), 0)?;
         }
-        let Building { builder, at, members, voids } = std::mem::take(&mut self.building);
+        let Building { builder, at, members, aborts } = std::mem::take(&mut self.building);
         let sequence = self.next;
         let tail = self.holders.first().unwrap_or(sequence);
         let mut buffer = self.buffer.take().expect("no write is under way");
@@ -330,7 +330,7 @@ impl Journal {
         self.next += 1;
         self.counters.records += 1;
         self.counters.written += u64_of(length);
-        self.writing = Some(Writing::Record { sequence, tail, members, voids });
+        self.writing = Some(Writing::Record { sequence, tail, members, aborts });
         Some(self.tagged([Step::WriteDurable { file: self.file, at, buffer }]))
     }
 
@@ -360,14 +360,14 @@ impl Journal {
     /// Takes the outcome of a plan of its own.
     ///
     /// # Panics
-    /// When none is under way.
+    /// When none is in flight.
     pub fn finish(&mut self, finished: Finished) -> Written {
         let mut plan = finished.plan;
         if let Some(Step::WriteDurable { buffer, .. }) = plan.steps.pop() {
             self.buffer = Some(buffer);
         }
         match self.writing.take().expect("a write of the journal is under way") {
-            Writing::Record { sequence, tail, members, voids } => {
+            Writing::Record { sequence, tail, members, aborts } => {
                 let is_durable = finished.result.is_ok();
                 match finished.result {
                     Ok(()) => {
@@ -378,7 +378,7 @@ impl Journal {
                     }
                     Err(failure) => self.state = JournalState::Frozen(failure.error),
                 }
-                Written { is_durable, members, voids }
+                Written { is_durable, members, aborts }
             }
             Writing::Superblock { next, closes } => {
                 match finished.result {
@@ -398,8 +398,8 @@ impl Journal {
     }
 
     /// The log's files have come so far; to be told whenever one of its plans is over. Whether a
-    /// sync that it was asked for is over: then [`Journal::next_settle`] may have another.
-    pub fn settled(&mut self, log: &PartitionLog) -> bool {
+    /// sync that it was asked for is over: then [`Journal::next_segment_sync`] may have another.
+    pub fn segments_synced(&mut self, log: &PartitionLog) -> bool {
         let owner = log.number();
         if !self.holders.contains(owner) {
             return false;
@@ -409,10 +409,10 @@ impl Journal {
             // What failed is taken back, not kept.
             self.holders.cut(owner, log.cursors().log_end);
         }
-        self.holders.settled(owner, log.on_file_end());
-        let is_over = self.holders.is_syncing(owner) && !log.is_settling();
-        if is_over || !log.can_settle() {
-            self.holders.sync_ended(owner, log.can_settle());
+        self.holders.segments_synced(owner, log.on_file_end());
+        let is_over = self.holders.is_syncing(owner) && !log.is_syncing_segments();
+        if is_over || !log.can_sync_segments() {
+            self.holders.sync_ended(owner, log.can_sync_segments());
         }
         self.holders.syncing() < before
     }
@@ -422,10 +422,10 @@ impl Journal {
         self.holders.forget(owner);
     }
 
-    /// The log whose files should be synced next ([`PartitionLog::settle`]); `None` while there is
-    /// no hurry or enough is under way. Begins early and takes the oldest first, so that there is
-    /// never much to do at once.
-    pub fn next_settle(&mut self) -> Option<u32> {
+    /// The log whose files should be synced next ([`PartitionLog::sync_segments`]); `None` while
+    /// there is no hurry or enough is in flight. Begins early and takes the oldest first, so that
+    /// there is never much to do at once.
+    pub fn next_segment_sync(&mut self) -> Option<u32> {
         let (used, capacity) = (self.circle.used().0, self.circle.capacity().0);
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
         let eighth = if is_frozen { 7 } else { usize_of(8 * used / capacity).min(7) };
@@ -437,7 +437,7 @@ impl Journal {
             () => return None,
         };
         self.holders.sync_begins(owner);
-        self.counters.settles += 1;
+        self.counters.segment_syncs += 1;
         Some(owner)
     }
 
@@ -476,6 +476,6 @@ impl Journal {
     }
 }
 
-fn plan_of(log: &mut PartitionLog, now: Timestamp) -> Turn {
-    log.plan(now).map_or(Turn::Nothing, Turn::Plan)
+fn plan_of(log: &mut PartitionLog, now: Timestamp) -> PlanDecision {
+    log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan)
 }

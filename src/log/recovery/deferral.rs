@@ -2,14 +2,14 @@
 //! page-cache tier need not wait for the device, as no producer did.
 
 use super::Recovery;
+use super::checkpoint_validation::Proven;
 use super::directory::{Directory, Seen};
 use super::files::Files;
 use super::formats::begins_as_segment;
-use super::point::Proven;
 use super::report::OpenError;
 use super::segments::names;
 use super::walk::Window;
-use crate::format::durable_points::Point;
+use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::partition::Target;
 use crate::log::segment::Largest;
@@ -60,7 +60,7 @@ impl Recovery<'_> {
     }
 }
 
-fn target_of(point: &Point) -> Target {
-    let Point { segment, next, at, largest: (timestamp, offset), .. } = *point;
+fn target_of(point: &RecoveryCheckpoint) -> Target {
+    let RecoveryCheckpoint { segment, next, at, largest: (timestamp, offset), .. } = *point;
     Target { next, segment, at, largest: Largest { timestamp, offset } }
 }

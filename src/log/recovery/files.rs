@@ -23,7 +23,7 @@ pub(in crate::log) struct Files<'a> {
     pub open: Vec<FileId>,
     /// Whether a sync has failed: what the page cache holds may never reach the device.
     pub has_failed_sync: bool,
-    /// How many plans of [`Files::start`] are under way, and those that are over.
+    /// How many plans of [`Files::start`] are in flight, and those that are over.
     started: (usize, Vec<Finished>),
 }
 
@@ -57,7 +57,7 @@ impl Files<'_> {
     /// Runs steps to their end.
     pub fn run(&mut self, steps: Steps) -> Result<Plan, OpenError> {
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number: 0 };
-        let finished = self.run_beside_started(Plan { tag, steps });
+        let finished = self.run_while_others_in_flight(Plan { tag, steps });
         let done = finished.result.map_or_else(|it| it.step, |()| finished.plan.steps.len());
         for step in &finished.plan.steps[..done] {
             match step {
@@ -88,13 +88,13 @@ impl Files<'_> {
 
     /// The outcomes of all that were started.
     pub fn finish_started(&mut self) -> Vec<Finished> {
-        let (under_way, mut over) = std::mem::take(&mut self.started);
+        let (in_flight, mut over) = std::mem::take(&mut self.started);
         self.disk.enter();
-        over.extend((0..under_way).map(|_| self.disk.reap(true).expect("each has a plan")));
+        over.extend((0..in_flight).map(|_| self.disk.reap(true).expect("each has a plan")));
         over
     }
 
-    fn run_beside_started(&mut self, plan: Plan) -> Finished {
+    fn run_while_others_in_flight(&mut self, plan: Plan) -> Finished {
         if self.started.0 == 0 {
             return self.disk.run(plan);
         }

@@ -22,7 +22,7 @@ mod directory;
 
 pub(in crate::log) mod strangers;
 
-mod point;
+mod checkpoint_validation;
 
 mod deferral;
 
@@ -68,13 +68,13 @@ use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target}
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
 use crate::disk::{Disk, DiskError, Listed, Step};
-use crate::format::durable_points::{Point, Prefix};
+use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId};
+use checkpoint_validation::Proven;
 use directory::Directory;
 use files::Files;
-use point::Proven;
 use producers::{Rebuild, Recovered, Span};
 use segments::{Examination, Examined};
 use walk::Rebuilt;
@@ -163,7 +163,7 @@ impl PartitionLog {
     pub fn open_at(
         disk: &mut dyn Disk,
         spec: LogSpec,
-        (how, points): (Opening, &[Arc<Point>]),
+        (how, points): (Opening, &[Arc<RecoveryCheckpoint>]),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
@@ -191,7 +191,7 @@ impl PartitionLog {
     /// [`OpenError`]; with [`DiskError::NoSpace`] there is still no room.
     ///
     /// # Panics
-    /// When the log isn't read-only, and while a plan of it is under way.
+    /// When the log isn't read-only, and while a plan of it is in flight.
     pub fn resume(
         &mut self,
         disk: &mut dyn Disk,
@@ -199,7 +199,7 @@ impl PartitionLog {
     ) -> Result<RecoveryReport, OpenError> {
         assert!(matches!(self.state, LogState::ReadOnly(_)), "there is nothing to resume");
         assert!(!self.is_in_flight(), "a plan is still under way");
-        assert!(!self.awaits_void(), "the journal would bring back what failed");
+        assert!(!self.awaits_abort(), "the journal would bring back what failed");
         let cursors = self.cursors;
         let how = Opening {
             clean: false,
@@ -214,7 +214,7 @@ impl PartitionLog {
             may_defer: false,
             synced: cursors.log_end,
         };
-        let points = self.pointing.last.as_slice();
+        let points = self.checkpoints.last.as_slice();
         let recovery = Recovery { spec: self.spec(), how, now, start, points };
         let mut files = Files::new(disk, self.directory.clone(), self.number);
         let (log, report) = match recovery.run(&mut files) {
@@ -235,7 +235,7 @@ impl PartitionLog {
             disk.run(crate::disk::Plan { tag, steps });
         }
         self.inherit_record(&before);
-        self.inherit_flaws(&before);
+        self.inherit_corrupt_ranges(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;
         self.epochs.truncate_from_end(self.cursors.log_end);
@@ -257,7 +257,7 @@ impl PartitionLog {
 }
 
 struct Recovery<'a> {
-    points: &'a [Arc<Point>],
+    points: &'a [Arc<RecoveryCheckpoint>],
     spec: LogSpec,
     how: Opening,
     now: Timestamp,

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::checkpoint_validation::Proven;
 use super::files::Files;
-use super::point::Proven;
 use super::report::{OpenError, RecoveryReport};
 use super::walk::{Replay, Window};
 use crate::disk::Step;

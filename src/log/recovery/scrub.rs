@@ -9,7 +9,7 @@ use super::walk::{WINDOW_BYTES, Window};
 use crate::disk::Disk;
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::scan::{self, Scan};
-use crate::log::flaws::Boundary;
+use crate::log::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Offset, Position, u64_of};
 
 /// To learn its first offset, a packed message of an old format is unpacked up to this size.

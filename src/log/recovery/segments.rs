@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::checkpoint_validation::Proven;
 use super::directory::Seen;
 use super::files::Files;
 use super::indexes::has_whole_entries;
-use super::point::Proven;
 use super::repair::{Broken, Left, quarantine_name};
 use super::report::{Gap, OpenError, RecoveryReport};
 use super::walk::{Rebuilt, Walk, Window, are_zeros};
@@ -422,7 +422,7 @@ fn sealed(base: Offset, next_base: Offset, segment: Seen, found: &Found) -> Seal
         extras: Extras { snapshot: false, txn_index: segment.txn_index_bytes.is_some() },
         log: None,
         unflushed: None,
-        is_settled: true,
+        is_seal_complete: true,
         is_log_durable: true,
         last_record: None,
         is_loading: false,

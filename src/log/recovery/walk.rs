@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 
+use super::checkpoint_validation::Proven;
 use super::files::Files;
-use super::point::Proven;
 use super::report::OpenError;
 use crate::disk::FileId;
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
@@ -395,7 +395,7 @@ impl Rebuilt {
     }
 }
 
-/// A walk under way.
+/// A walk in flight.
 struct State<'a> {
     walked: Walked,
     bytes_since_entry: u64,

@@ -91,7 +91,7 @@ impl Partition {
     async fn served(&self, range: TimestampScan) -> Result<Served<'_>, ReadError> {
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
         let _pin = FilePin::new(self, range.segment, range.file);
-        let from = self.cell.log().position_past_flaws(range.segment, range.from);
+        let from = self.cell.log().position_past_corruption(range.segment, range.from);
         let walk = self.walk((range.segment, range.file), from..range.to, Position(0)).await?;
         Ok(Served { partition: self, range, walk, _pin })
     }
@@ -146,7 +146,7 @@ impl Served<'_> {
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
         let Served { partition, range, walk, .. } = self;
         loop {
-            walk.at = partition.cell.log().position_past_flaws(range.segment, walk.at);
+            walk.at = partition.cell.log().position_past_corruption(range.segment, walk.at);
             let Some((header, at)) = walk.next().await? else { return Ok(None) };
             if range.offset_min <= header.last_offset().ok_or(ReadError::Corrupt { at })? {
                 return Ok(Some((header, at)));

@@ -5,7 +5,7 @@ use uringlog::format::aborted::{self, AbortedTransaction};
 use uringlog::format::names::FileKind;
 use uringlog::format::record::RecordsIter;
 use uringlog::log::producers::{Ended, Marker};
-use uringlog::log::{AppendError, Guard, LogConfig};
+use uringlog::log::{AppendError, AppendOrigin, LogConfig};
 use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::checklist::fixture::{Folder, bases, marker, transactional};
@@ -13,7 +13,7 @@ use crate::support::{CLEAN, KILLED, START, Store, batch, idempotent};
 
 fn begin(store: &mut Store<PlainDisk>, id: i64, sequence: i32, count: usize) -> Offset {
     let batch = transactional(id, sequence, count);
-    store.log.append(batch, Guard::Verified, START).expect("vouched for").base_offset
+    store.log.append(batch, AppendOrigin::Verified, START).expect("vouched for").base_offset
 }
 
 fn end(store: &mut Store<PlainDisk>, id: i64, commits: bool) -> Offset {
@@ -268,7 +268,10 @@ fn an_open_transaction_survives_a_stop() {
         let (mut store, _) = folder.open(how);
         assert_eq!(store.log.last_stable(), Offset(3));
         // Nobody has to vouch for what goes on.
-        store.log.append(transactional(1, 2, 1), Guard::Unverified, START).expect("it is open");
+        store
+            .log
+            .append(transactional(1, 2, 1), AppendOrigin::Unverified, START)
+            .expect("it is open");
         assert_eq!(end(&mut store, 1, false), Offset(6));
         store.settle();
         assert_eq!(store.log.last_stable(), Offset(7));
@@ -287,15 +290,15 @@ fn a_transaction_begins_with_the_word_of_its_coordinator_only() {
     for round in 0..2 {
         let sequence = 2 * round;
         let first = || transactional(1, sequence, 1);
-        assert!(is_refused(store.log.append(first(), Guard::Unverified, START)));
-        store.log.append(first(), Guard::Verified, START).expect("vouched for");
+        assert!(is_refused(store.log.append(first(), AppendOrigin::Unverified, START)));
+        store.log.append(first(), AppendOrigin::Verified, START).expect("vouched for");
         store
             .log
-            .append(transactional(1, sequence + 1, 1), Guard::Unverified, START)
+            .append(transactional(1, sequence + 1, 1), AppendOrigin::Unverified, START)
             .expect("it is open");
         let outside = idempotent(1, sequence + 2, 1);
         assert!(
-            is_refused(store.log.append(outside, Guard::Unverified, START)),
+            is_refused(store.log.append(outside, AppendOrigin::Unverified, START)),
             "not while it is open"
         );
         end(&mut store, 1, round == 0);

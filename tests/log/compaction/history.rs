@@ -10,7 +10,7 @@ use uringlog::format::codec;
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::log::clean::RoundReport;
 use uringlog::log::producers::Marker;
-use uringlog::log::{CleanupPolicy, Durability, Guard, LogConfig, LogSpec};
+use uringlog::log::{AppendOrigin, CleanupPolicy, Durability, LogConfig, LogSpec};
 use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::compaction::rounds::{self, MEMORY};
@@ -127,7 +127,10 @@ impl<D: Disk> History<D> {
         let batch = self.batch(of, Fate::Open);
         self.transaction = (epoch, sequence + batch.header().record_count, true);
         let now = self.store.now;
-        self.store.log.append(batch, Guard::Verified, now).expect("the coordinator vouches for it");
+        self.store
+            .log
+            .append(batch, AppendOrigin::Verified, now)
+            .expect("the coordinator vouches for it");
     }
 
     pub fn end_transaction(&mut self) {

@@ -8,7 +8,7 @@ use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::log::clean::{RoundOptions, RoundReport};
 use uringlog::log::producers::Marker;
-use uringlog::log::{CleanupPolicy, Durability, Guard, LogConfig, LogSpec, Opening};
+use uringlog::log::{AppendOrigin, CleanupPolicy, Durability, LogConfig, LogSpec, Opening};
 use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::compaction::rounds;
@@ -104,7 +104,10 @@ impl Topic {
         let batch = self.batch(builder, &records);
         self.sequence += batch.header().record_count;
         let now = self.store.now;
-        self.store.log.append(batch, Guard::Verified, now).expect("the coordinator vouches for it");
+        self.store
+            .log
+            .append(batch, AppendOrigin::Verified, now)
+            .expect("the coordinator vouches for it");
     }
 
     /// Ends it, as a coordinator does that doesn't raise epochs.

@@ -12,7 +12,7 @@ use uringlog::disk::{Disk, Plan};
 use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES, RecordBatch};
 use uringlog::format::index::OFFSET_ENTRY_BYTES;
 use uringlog::format::{checkpoint, codec, partition_metadata};
-use uringlog::log::{Guard, LogSpec, Opening, PartitionLog};
+use uringlog::log::{AppendOrigin, LogSpec, Opening, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use crate::compaction::rounds::{self, MEMORY};
@@ -156,7 +156,7 @@ impl Replay {
         // Kafka 4.3 has transaction version 2.
         let appended = match marker(&batch, true) {
             Some(marker) => self.log.append_marker(&marker, now),
-            None => self.log.append(batch, Guard::Verified, now),
+            None => self.log.append(batch, AppendOrigin::Verified, now),
         };
         assert!(!appended.expect("Kafka took it").duplicate);
     }

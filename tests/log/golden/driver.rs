@@ -13,7 +13,7 @@ use uringlog::format::batch::RecordBatch;
 use uringlog::format::checkpoint;
 use uringlog::format::record::RecordsIter;
 use uringlog::log::producers::Marker;
-use uringlog::log::{AppendError, Guard, LogConfig, LogSpec, Opening, PartitionLog};
+use uringlog::log::{AppendError, AppendOrigin, LogConfig, LogSpec, Opening, PartitionLog};
 use uringlog::units::{LeaderEpoch, Offset, Timestamp};
 
 use super::keep::Keep;
@@ -165,7 +165,7 @@ impl Replay {
         let raises_epoch = known.is_some_and(|it| *it < header.producer_epoch.0);
         let appended = match marker(&batch, raises_epoch) {
             Some(marker) => self.log.append_marker(&marker, stamp).map(drop),
-            None => match self.log.append(batch, Guard::Verified, now) {
+            None => match self.log.append(batch, AppendOrigin::Verified, now) {
                 Ok(appended) if appended.duplicate => {
                     outcome.differences.push(format!("{about}: taken for a duplicate"));
                     Ok(())

@@ -9,7 +9,8 @@ use uringlog::log::clean::{OffsetMap, RoundEnd, RoundOptions};
 use uringlog::log::{CleanupPolicy, Located, Opening};
 use uringlog::units::Position;
 use uringlog::{
-    BatchBuilder, ByteCount, Codec, Durability, Guard, LogConfig, NewRecord, Offset, Timestamp,
+    AppendOrigin, BatchBuilder, ByteCount, Codec, Durability, LogConfig, NewRecord, Offset,
+    Timestamp,
 };
 
 use super::{COUNT, Case, assert_same, check_goes_on, offsets, size_bytes};
@@ -242,7 +243,8 @@ fn in_whatever_order_sequences_arrive_the_acknowledged_ones_are_stored_once_and_
         let mut store = simulated(0, config(Durability::PageCache));
         let sent = (0..5).map(|it| order / 4_i32.pow(it) % 4).chain(0..4);
         let mut acknowledged = Vec::from_iter(sent.filter_map(|sequence| {
-            let appended = store.log.append(idempotent(1, sequence, 1), Guard::Unverified, START);
+            let appended =
+                store.log.append(idempotent(1, sequence, 1), AppendOrigin::Unverified, START);
             Some((sequence, appended.ok()?.base_offset.to_wire()))
         }));
         acknowledged.sort_unstable();
@@ -279,8 +281,9 @@ fn a_log_at_the_end_of_the_offsets_refuses_batches() {
     for left in 0..6 {
         let how = Opening { log_start: Some(Offset(Offset::MAX.0 - left)), ..KILLED };
         let mut store = reopened(simulated(0, config(Durability::Device)), how);
-        let taken = (0..3)
-            .filter(|_| store.log.append(batch(2, 1, START), Guard::Unverified, START).is_ok());
+        let taken = (0..3).filter(|_| {
+            store.log.append(batch(2, 1, START), AppendOrigin::Unverified, START).is_ok()
+        });
         assert_eq!(taken.count() as u64, left.saturating_sub(1) / 2);
         let end = store.log.cursors().next;
         assert_eq!(reopened(store, KILLED).log.cursors().log_end, end);

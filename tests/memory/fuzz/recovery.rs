@@ -8,8 +8,8 @@ use bytes::Bytes;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::journal::{
-    self, BLOCK_BYTES, Data, Generation, PartitionName, RecordBuilder, RecordHeader, Superblock,
-    Void,
+    self, AbortEntry, BLOCK_BYTES, Data, Generation, PartitionName, RecordBuilder, RecordHeader,
+    Superblock,
 };
 use uringlog::format::names::SegmentFile;
 use uringlog::format::properties::DirectoryId;
@@ -21,8 +21,8 @@ use uringlog::log::{
 };
 use uringlog::units::{Position, ProducerEpoch, ProducerId, Sequence};
 use uringlog::{
-    BatchBuilder, ByteCount, Codec, Durability, Guard, LeaderEpoch, LogConfig, Offset, PartitionId,
-    Timestamp, TopicId,
+    AppendOrigin, BatchBuilder, ByteCount, Codec, Durability, LeaderEpoch, LogConfig, Offset,
+    PartitionId, Timestamp, TopicId,
 };
 
 use super::damage::{self, Tree};
@@ -73,7 +73,7 @@ pub fn history(dice: &mut Dice) -> (LogSpec, Tree) {
     durable_points::put(
         &mut points,
         NAME,
-        running.log.closing_point().and_then(|it| it.1).as_deref(),
+        running.log.closing_checkpoint().and_then(|it| it.1).as_deref(),
     );
     if dice.one_in(2) {
         running = Running::open(running.disk, &spec, true);
@@ -121,7 +121,7 @@ fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
         let data = Data { name: NAME, epoch: header.leader_epoch, first, segment, at, bytes };
         record.data(block, data, [bytes].into_iter());
         if dice.one_in(4) {
-            record.void(block, Void { name: NAME, from: first });
+            record.abort(block, AbortEntry { name: NAME, from: first });
         }
         record.finish(block, RecordHeader { generation, sequence, tail: 0 });
         at += header.size;
@@ -193,7 +193,7 @@ impl Running {
         self.close();
         // What a point has left unread may be forged with a right checksum: only the next point
         // leaves it unread again.
-        let point = self.log.closing_point().and_then(|it| it.1).filter(|_| has_points);
+        let point = self.log.closing_checkpoint().and_then(|it| it.1).filter(|_| has_points);
         let how = Opening {
             clean: true,
             recovery_point: None,
@@ -229,7 +229,7 @@ impl Running {
                 self.log.append_marker(&marker, self.now)
             } else {
                 let builder = if 0 < producer_id.0 { builder.transactional() } else { builder };
-                self.log.append(records::filled(dice, builder), Guard::Verified, self.now)
+                self.log.append(records::filled(dice, builder), AppendOrigin::Verified, self.now)
             };
             self.settle();
         }

@@ -84,7 +84,7 @@ impl Run {
             ("syncs/turn", self.per_turn(it.handed.syncs)),
             ("records/turn", self.per_turn(it.journal.records)),
             ("copied MB", f64_of(it.journal.copied) / 1e6),
-            ("settles", f64_of(it.journal.settles)),
+            ("settles", f64_of(it.journal.segment_syncs)),
             ("full", f64_of(it.journal.full)),
             ("large", f64_of(it.journal.large)),
         ]
@@ -124,7 +124,7 @@ impl Run {
             "journal": {"records": journal.records, "plans": journal.plans,
                         "copied": journal.copied, "written": journal.written,
                         "full": journal.full, "large": journal.large,
-                        "settles": journal.settles},
+                        "settles": journal.segment_syncs},
         })
     }
 }

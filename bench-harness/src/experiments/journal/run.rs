@@ -296,7 +296,7 @@ fn drive(
         let turned = one_turn(shard, maker, limits)?;
         turn.saturating_record(nanoseconds(turned.took));
         latency.record(turned.took);
-        let which = if turned.is_settling { &mut settling } else { &mut quiet };
+        let which = if turned.is_syncing_segments { &mut settling } else { &mut quiet };
         which.saturating_record(nanoseconds(turned.took));
         bytes += maker.cell.turn_bytes() * u64::from(limits.batches);
         if let Some(warm) = warm {
@@ -337,12 +337,12 @@ fn one_turn(shard: &mut Shard, maker: &mut Maker, limits: Limits) -> Result<Turn
         return shard.turn(&mut maker.batches);
     }
     let logs = maker.batches.len() / measure::usize_of(u64::from(limits.batches));
-    let mut whole = Turned { took: Duration::ZERO, is_settling: false };
+    let mut whole = Turned { took: Duration::ZERO, is_syncing_segments: false };
     while !maker.batches.is_empty() {
         let mut one = maker.batches.drain(..logs).collect();
         let turned = shard.turn(&mut one)?;
         whole.took += turned.took;
-        whole.is_settling |= turned.is_settling;
+        whole.is_syncing_segments |= turned.is_syncing_segments;
     }
     Ok(whole)
 }
@@ -355,10 +355,10 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         enters: after.enters - before.enters,
         splices: after.splices - before.splices,
         syncs: after.syncs - before.syncs,
-        syncs_beside: after.syncs_beside - before.syncs_beside,
+        offloaded_syncs: after.offloaded_syncs - before.offloaded_syncs,
         durable_writes: after.durable_writes - before.durable_writes,
         fixed_writes: after.fixed_writes - before.fixed_writes,
-        writes_beside: after.writes_beside - before.writes_beside,
+        offloaded_writes: after.offloaded_writes - before.offloaded_writes,
         short_writes: after.short_writes - before.short_writes,
         punts: after.punts - before.punts,
         waited: after.waited - before.waited,
@@ -384,7 +384,7 @@ fn counted_since(after: JournalCounters, before: JournalCounters) -> JournalCoun
         written: after.written - before.written,
         full: after.full - before.full,
         large: after.large - before.large,
-        settles: after.settles - before.settles,
+        segment_syncs: after.segment_syncs - before.segment_syncs,
     }
 }
 
@@ -466,7 +466,7 @@ mod tests {
             match variant.has_journal() {
                 // The journal wraps several times, so files are synced on its behalf.
                 true => {
-                    assert!(0 < measured.journal.settles, "{name}");
+                    assert!(0 < measured.journal.segment_syncs, "{name}");
                     assert!(measured.journal.records >= 1, "{name}");
                     assert_eq!(measured.handed.durable_writes, measured.journal.records, "{name}");
                 }

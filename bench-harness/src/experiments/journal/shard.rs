@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use uringlog::disk::plan::Steps;
 use uringlog::disk::{Disk, Finished, Lane, Plan, Step};
 use uringlog::log::journal::JournalCounters;
-use uringlog::log::{Guard, Journal, LogConfig, LogSpec, Logs, PartitionLog};
+use uringlog::log::{AppendOrigin, Journal, LogConfig, LogSpec, Logs, PartitionLog};
 use uringlog::shard::JournalFile;
 use uringlog::shard::journals::nonce;
 use uringlog::units::{LeaderEpoch, TopicId};
@@ -35,7 +35,7 @@ pub struct Handed {
 pub struct Turned {
     pub took: Duration,
     /// Whether files were synced for the journal's sake meanwhile.
-    pub is_settling: bool,
+    pub is_syncing_segments: bool,
 }
 
 /// All logs of a shard, and the disk under them.
@@ -46,7 +46,7 @@ pub struct Shard {
     /// Plans of the housekeeping lane that are under way.
     housekeeping: usize,
     /// One of them was under way since the turn began.
-    is_settling: bool,
+    is_syncing_segments: bool,
     chores_at: Instant,
     handed: Handed,
     /// No file is synced for the journal's sake.
@@ -67,7 +67,7 @@ impl Shard {
             logs: Logs::new(journal.map_err(|error| Failure::Wrong(error.to_string()))?),
             partitions,
             housekeeping: 0,
-            is_settling: false,
+            is_syncing_segments: false,
             chores_at: Instant::now(),
             handed: Handed::default(),
             keeps_records: false,
@@ -117,23 +117,23 @@ impl Shard {
     /// One turn: as many batches for each log, one log after the other, until all are shown.
     pub fn turn(&mut self, batches: &mut Vec<RecordBatch>) -> Result<Turned, Failure> {
         self.reap(false)?;
-        self.is_settling = 0 < self.housekeeping;
+        self.is_syncing_segments = 0 < self.housekeeping;
         let started = Instant::now();
         self.append(batches)?;
         self.turn_until(|log| log.cursors().high_watermark == log.cursors().next)?;
         let took = started.elapsed();
-        let is_settling = self.is_settling;
+        let is_syncing_segments = self.is_syncing_segments;
         if CHORES_EVERY <= self.chores_at.elapsed() {
             self.chores_at = Instant::now();
             self.logs.tick(now(), nonce());
         }
-        Ok(Turned { took, is_settling })
+        Ok(Turned { took, is_syncing_segments })
     }
 
     fn append(&mut self, batches: &mut Vec<RecordBatch>) -> Result<(), Failure> {
         let now = now();
         for (number, batch) in (0..self.partitions).cycle().zip(batches.drain(..)) {
-            let appended = self.logs.append(number, batch, Guard::Unverified, now);
+            let appended = self.logs.append(number, batch, AppendOrigin::Unverified, now);
             appended.map_err(|error| Failure::Wrong(error.to_string()))?;
         }
         Ok(())
@@ -164,15 +164,15 @@ impl Shard {
                 return;
             }
             self.housekeeping += 1;
-            self.is_settling = true;
+            self.is_syncing_segments = true;
         }
         let handed = &mut self.handed;
         handed.plans += 1;
         for step in &plan.steps {
             let is_sync = matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
-            let is_settling = is_sync && plan.tag.lane == Lane::Housekeeping;
+            let is_syncing_segments = is_sync && plan.tag.lane == Lane::Housekeeping;
             handed.syncs += u64::from(is_sync);
-            handed.settling_syncs += u64::from(is_settling);
+            handed.settling_syncs += u64::from(is_syncing_segments);
             handed.durable_writes += u64::from(matches!(step, Step::WriteDurable { .. }));
         }
         self.disk.submit(plan);

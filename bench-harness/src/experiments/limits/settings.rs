@@ -111,7 +111,7 @@ async fn volume(context: &Context, partition: &Partition, bytes: u64) -> Result<
     while appended < bytes {
         context.check()?;
         let due = partition.append(batches::copy(&batch))?.due;
-        partition.reached(due).await?;
+        partition.wait_for_high_watermark(due).await?;
         appended += u64_of(batch.as_bytes().len());
     }
     Ok(())
@@ -123,7 +123,7 @@ async fn hourly(partition: &Partition) -> Result<(), Failure> {
     for hour in 0..HOURLY {
         let at = Timestamp(last - (HOURLY - 1 - hour) * HOUR_MS);
         let due = partition.append(batches::uniform(&[b"an hour"], at))?.due;
-        partition.reached(due).await?;
+        partition.wait_for_high_watermark(due).await?;
     }
     Ok(())
 }

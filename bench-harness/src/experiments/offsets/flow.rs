@@ -6,7 +6,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use uringlog::{AppendError, ByteCount, Cursors, Durability, Engine, Offset, Partition, edge, now};
+use uringlog::{
+    AppendError, ByteCount, Cursors, Durability, Engine, Offset, Partition, now, runtime,
+};
 
 use super::consumer::Consumer;
 use crate::engines::{batches, library};
@@ -167,17 +169,17 @@ impl Flow {
             let appended = self.partition.append(batches::uniform(&values, now()))?;
             self.appended.borrow_mut().push(Instant::now());
             self.seen.borrow_mut().take(self.sample());
-            let reached = self.partition.reached(appended.due);
-            edge::spawn(self.clone().acknowledge(Instant::now(), reached));
+            let reached = self.partition.wait_for_high_watermark(appended.due);
+            runtime::spawn(self.clone().acknowledge(Instant::now(), reached));
             let Cursors { next, high_watermark, .. } = self.partition.cursors();
             if OPEN_BATCHES_MAX * self.batch_records < next.0 - high_watermark.0 {
-                self.partition.reached(appended.due).await?;
+                self.partition.wait_for_high_watermark(appended.due).await?;
             }
             let passed = started.elapsed().as_secs().min(whole.as_secs());
             progress.advance(passed - told);
             told = passed;
         }
-        self.partition.reached(self.partition.cursors().next).await?;
+        self.partition.wait_for_high_watermark(self.partition.cursors().next).await?;
         self.is_over.set(true);
         Ok(())
     }

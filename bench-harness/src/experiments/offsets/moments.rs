@@ -83,7 +83,7 @@ async fn moments(
     for count in programme.batches(acknowledged) {
         context.check()?;
         let due = append(&partition, &value, count)?;
-        partition.reached(due).await?;
+        partition.wait_for_high_watermark(due).await?;
     }
     while consumer.position < programme.consumed {
         let left = programme.consumed - consumer.position;
@@ -102,7 +102,7 @@ async fn moments(
     stopped(context, (&partition, hook), due).await?;
     let second = Moment::of("held", &partition, &consumer).await?;
     hook.release_syncs();
-    partition.reached(due).await?;
+    partition.wait_for_high_watermark(due).await?;
     let third = Moment::of("released", &partition, &consumer).await?;
     Ok([first, second, third])
 }

@@ -61,7 +61,7 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Held, Failure> {
         let is_it = number == parameters.number("future_record");
         let at = if is_it { future } else { Timestamp(started.0 - OLD_MS) };
         let due = partition.append(batches::uniform(&[value], at))?.due;
-        partition.reached(due).await?;
+        partition.wait_for_high_watermark(due).await?;
     }
     let mut config = partition.config();
     config.retention_ms = Some(parameters.number("lifetime_retention_ms"));

@@ -128,7 +128,7 @@ impl Stream {
         if self.next_at <= Instant::now() {
             let at = now();
             let due = self.partition.append(batches::uniform(&[b"a record"], at))?.due;
-            self.partition.reached(due).await?;
+            self.partition.wait_for_high_watermark(due).await?;
             self.appended.push(at.0);
             let segments = files::segments(self.partition.directory())?;
             self.bases.extend(segments.iter().map(|it| it.base));

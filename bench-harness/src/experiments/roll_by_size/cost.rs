@@ -233,7 +233,7 @@ pub async fn one_turn(
     for (partition, batch) in partitions.iter().zip(batches) {
         let started = Instant::now();
         let appended = partition.append(batch)?;
-        waiting.push((started, partition.reached(appended.due)));
+        waiting.push((started, partition.wait_for_high_watermark(appended.due)));
     }
     // Each is asked when it is over, not when those before it are: all of them are polled.
     let mut took = vec![Duration::ZERO; waiting.len()];

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::plan::{PlanTag, Steps};
 use uringlog::disk::{Disk, FileId, Finished, Lane, Place, Plan, Step};
-use uringlog::log::{Guard, LogConfig, LogSpec, PartitionLog};
+use uringlog::log::{AppendOrigin, LogConfig, LogSpec, PartitionLog};
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::{Durability, EngineKind, RecordBatch, now};
@@ -164,7 +164,7 @@ impl Set {
     ) -> Result<(), Failure> {
         let mut plans = Vec::new();
         for log in &mut self.logs {
-            log.append(batches::copy(batch), Guard::Unverified, now())?;
+            log.append(batches::copy(batch), AppendOrigin::Unverified, now())?;
             let plan = log.plan(now());
             plans.push(plan.ok_or_else(|| Failure::Wrong("no plan for a batch".to_owned()))?);
         }

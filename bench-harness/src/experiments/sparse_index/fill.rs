@@ -71,7 +71,7 @@ pub async fn fill(
         for _ in 0..count {
             due = Some(partition.append(batches::copy(&batch))?.due);
         }
-        partition.reached(due.expect("one at least was appended")).await?;
+        partition.wait_for_high_watermark(due.expect("one at least was appended")).await?;
         left -= count;
         progress.advance(count);
     }

@@ -10,8 +10,8 @@ use crate::broker::metadata::errors;
 use crate::broker::node::Node;
 use crate::broker::peers::{Asked, Away};
 use crate::format::batch::RecordBatch;
-use crate::log::{AppendError, Appended, Guard};
-use crate::shard::{Partition, Reached};
+use crate::log::{AppendError, AppendOrigin, Appended};
+use crate::shard::{HighWatermarkWait, Partition};
 use crate::wire::error::ErrorCode;
 use crate::wire::produce::{PartitionAnswer, RecordError};
 
@@ -34,7 +34,7 @@ pub struct Pending {
 }
 
 enum Due {
-    Here(Reached),
+    Here(HighWatermarkWait),
     There(Asked<PartitionAnswer>),
 }
 
@@ -72,13 +72,16 @@ impl Parcel {
             return timed_out(index).into();
         }
         let appended = batch.and_then(|batch| {
-            let holds =
-                word.is_some_and(|it| it.holds(partition.standing(batch.header().producer_id)));
-            partition.append_guarded(batch, if holds { Guard::Verified } else { Guard::Unverified })
+            let holds = word
+                .is_some_and(|it| it.holds(partition.producer_state(batch.header().producer_id)));
+            partition.append_guarded(
+                batch,
+                if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified },
+            )
         });
         match appended {
             Ok(appended) => {
-                let due = Some(Due::Here(partition.reached(appended.due)));
+                let due = Some(Due::Here(partition.wait_for_high_watermark(appended.due)));
                 Pending { answer: accepted(index, &appended), due }
             }
             Err(error) => {

@@ -19,7 +19,7 @@ use crate::broker::node::Node;
 use crate::coordinator::transactions::{Producer, TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
 use crate::format::batch::BatchHeader;
-use crate::log::producers::Standing;
+use crate::log::producers::ProducerState;
 use crate::wire::error::ErrorCode;
 use crate::wire::produce::ProduceFrame;
 
@@ -83,7 +83,7 @@ impl Question {
                 let home = node.home(topic.as_deref(), sent.index);
                 let (Ok(topic), Ok(home)) = (&topic, home) else { continue };
                 let is_open_here = home.shard == node.shard
-                    && node.partition(home).is_ok_and(|it| goes_on(it.standing(its.id), its));
+                    && node.partition(home).is_ok_and(|it| goes_on(it.producer_state(its.id), its));
                 if !is_open_here {
                     let name =
                         TopicPartition { topic: topic.name.clone(), partition: home.partition };
@@ -103,7 +103,7 @@ impl Question {
     pub async fn put(self, node: &Node) -> Vouched {
         let Question { id, version, producer, partitions } = self;
         let homes = partitions.values().map(|home| (Ok(*home), producer.id));
-        let standings = node.visit(homes, async |_, it, id| Ok(it.standing(id))).await;
+        let standings = node.visit(homes, async |_, it, id| Ok(it.producer_state(id))).await;
         let asking = partitions.into_keys().zip(standings);
         let asking = asking.filter(|(_, stood)| !stood.is_ok_and(|it| goes_on(it, producer)));
         let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
@@ -130,7 +130,7 @@ impl Question {
 }
 
 /// Whether the producer has its transaction open there.
-fn goes_on(standing: Option<Standing>, producer: Producer) -> bool {
+fn goes_on(standing: Option<ProducerState>, producer: Producer) -> bool {
     standing.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
 }
 

@@ -46,7 +46,7 @@ pub struct Replayed {
     /// Bytes of batches that were, as the page cache has it; they are written again.
     pub present: ByteCount,
     /// Entries that were taken back by later records.
-    pub voided: u64,
+    pub rolled_back: u64,
     /// Entries whose partition or segment was deleted.
     pub deleted: u64,
     /// Entries that don't fit their segment: directory and first offset. They were not put in
@@ -66,7 +66,7 @@ impl Replayed {
             records: 0,
             written: ByteCount(0),
             present: ByteCount(0),
-            voided: 0,
+            rolled_back: 0,
             deleted: 0,
             holes: Vec::new(),
             damaged: None,
@@ -105,8 +105,8 @@ impl fmt::Display for JournalReplay {
             let separator = if number == 0 { "" } else { "; " };
             write!(f, "{separator}{}: {records} records, ", file_name(*shard))?;
             write!(f, "{written} bytes written, {present} bytes were in place")?;
-            if 0 < it.voided {
-                write!(f, ", {} entries taken back", it.voided)?;
+            if 0 < it.rolled_back {
+                write!(f, ", {} entries taken back", it.rolled_back)?;
             }
             if 0 < it.deleted {
                 write!(f, ", {} entries of what was deleted since", it.deleted)?;
@@ -255,8 +255,8 @@ impl Run {
             files.remove(clean_shutdown::FILE_NAME).map_err(failed)?;
             files.sync_directory().map_err(failed)?;
         }
-        let (entries, voided) = live_entries(&usable);
-        report.voided = voided;
+        let (entries, rolled_back) = live_entries(&usable);
+        report.rolled_back = rolled_back;
         if !entries.is_empty() {
             let numbers = entries.keys().map(|name| name.partition).collect();
             let folders = Folders::of(files, &numbers).map_err(failed)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::scan::{Noted, Scanned, Stored};
-use crate::format::journal::{PartitionName, Void};
+use crate::format::journal::{AbortEntry, PartitionName};
 use crate::units::u64_of;
 
 /// The records that count, oldest first.
@@ -43,29 +43,29 @@ pub(super) type Entries<'a> = BTreeMap<PartitionName, Vec<&'a Stored>>;
 /// back.
 pub(super) fn live_entries<'a>(usable: &Usable<'a>) -> (Entries<'a>, u64) {
     let mut live = Entries::new();
-    let mut voided = 0;
-    let mut take_back = |live: &mut Entries<'a>, Void { name, from }| {
+    let mut rolled_back = 0;
+    let mut roll_back = |live: &mut Entries<'a>, AbortEntry { name, from }| {
         let Some(entries) = live.get_mut(&name) else { return };
         let before = entries.len();
         entries.retain(|data| data.first < from);
-        voided += u64_of(before - entries.len());
+        rolled_back += u64_of(before - entries.len());
     };
     for entry in usable.records.iter().copied().flatten() {
         match entry {
             Noted::Data(data) => live.entry(data.name).or_default().push(data),
-            Noted::Void(void) => take_back(&mut live, *void),
+            Noted::Abort(abort) => roll_back(&mut live, *abort),
         }
     }
     for entry in usable.behind.iter().copied().flatten() {
-        let void = match entry {
-            Noted::Void(void) => *void,
-            // Offsets are given again only after a void, which is in the gap then.
-            Noted::Data(data) => Void { name: data.name, from: data.first },
+        let abort = match entry {
+            Noted::Abort(abort) => *abort,
+            // Offsets are given again only after an abort entry, which is in the gap then.
+            Noted::Data(data) => AbortEntry { name: data.name, from: data.first },
         };
-        take_back(&mut live, void);
+        roll_back(&mut live, abort);
     }
     live.retain(|_, entries| !entries.is_empty());
-    (live, voided)
+    (live, rolled_back)
 }
 
 #[cfg(test)]
@@ -94,8 +94,8 @@ mod tests {
         })
     }
 
-    fn void(partition: u32, from: u64) -> Entry<'static> {
-        Entry::Void(Void { name: name(partition), from: Offset(from) })
+    fn abort(partition: u32, from: u64) -> Entry<'static> {
+        Entry::Abort(AbortEntry { name: name(partition), from: Offset(from) })
     }
 
     /// A journal of these records, all of them needed, some damaged.
@@ -109,7 +109,7 @@ mod tests {
                     Entry::Data(data) => {
                         builder.data(&mut memory, *data, std::iter::once(data.bytes));
                     }
-                    Entry::Void(void) => builder.void(&mut memory, *void),
+                    Entry::Abort(abort) => builder.abort(&mut memory, *abort),
                 }
             }
             let sequence = FIRST_SEQUENCE + u64_of(number);
@@ -132,17 +132,17 @@ mod tests {
     ) -> (Vec<(u32, u64)>, u64, Option<u64>) {
         let journal = journal(records, damaged);
         let usable = usable(&journal, false);
-        let (live, voided) = live_entries(&usable);
+        let (live, rolled_back) = live_entries(&usable);
         let entries = live.into_values().flatten();
         let mut found: Vec<_> = entries.map(|it| (it.name.partition.0, it.first.0)).collect();
         found.sort_unstable();
-        (found, voided, usable.damaged.map(|sequence| sequence - FIRST_SEQUENCE))
+        (found, rolled_back, usable.damaged.map(|sequence| sequence - FIRST_SEQUENCE))
     }
 
     #[test]
     fn records_count_in_order_and_voids_take_back_what_is_older() {
         let records: &[&[_]] =
-            &[&[data(1, 5), data(2, 5)], &[data(1, 6)], &[void(1, 6)], &[data(1, 6), data(1, 7)]];
+            &[&[data(1, 5), data(2, 5)], &[data(1, 6)], &[abort(1, 6)], &[data(1, 6), data(1, 7)]];
         assert_eq!(check(records, &[]), (vec![(1, 5), (1, 6), (1, 7), (2, 5)], 1, None));
     }
 
@@ -150,10 +150,10 @@ mod tests {
     fn nothing_behind_a_gap_is_put_in_place_but_what_it_takes_back_is_gone() {
         let records: &[&[_]] = &[&[data(1, 5), data(2, 5)], &[data(3, 1)], &[data(2, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5), (2, 5)], 0, Some(1)));
-        let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[data(3, 1)], &[void(1, 6)]];
+        let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[data(3, 1)], &[abort(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
         // The void itself is damaged: what has its offset now tells.
-        let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[void(1, 6)], &[data(1, 6)]];
+        let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[abort(1, 6)], &[data(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
         assert_eq!(check(records, &[0]), (vec![], 0, Some(0)));
     }

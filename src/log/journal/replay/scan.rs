@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::disk::{FileId, errors};
 use crate::format::journal::{
-    BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START, Record,
-    RecordHeader, Superblock, Void,
+    AbortEntry, BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START,
+    Record, RecordHeader, Superblock,
 };
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
@@ -33,7 +33,7 @@ pub(super) struct Scanned {
 /// An [`Entry`] that has outlived the window.
 pub(super) enum Noted {
     Data(Stored),
-    Void(Void),
+    Abort(AbortEntry),
 }
 
 /// A [`Data`] likewise.
@@ -99,7 +99,7 @@ impl Scanned {
             return;
         }
         let noted = record.entries().map(|entry| match entry {
-            Entry::Void(void) => Noted::Void(void),
+            Entry::Abort(abort) => Noted::Abort(abort),
             Entry::Data(data) => {
                 let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
                 Noted::Data(Stored::of(data, at + byte_count(distance)))

@@ -17,7 +17,7 @@ pub struct Boundary {
 
 /// A range of a segment that is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Flaw {
+pub struct CorruptRange {
     /// Base offset of the segment.
     pub segment: Offset,
     /// The end of the last good batch.
@@ -35,54 +35,57 @@ impl PartitionLog {
     }
 
     /// No read gets these bytes from now on.
-    pub fn hide(&mut self, flaw: Flaw) {
-        if !self.flaws.contains(&flaw) {
-            self.flaws.push(flaw);
-            self.flaws.sort_by_key(|it| (it.segment, it.from.at));
+    pub fn hide(&mut self, corrupt_range: CorruptRange) {
+        if !self.corrupt_ranges.contains(&corrupt_range) {
+            self.corrupt_ranges.push(corrupt_range);
+            self.corrupt_ranges.sort_by_key(|it| (it.segment, it.from.at));
             self.cleaning.abort();
         }
     }
 
     /// Whether a segment that it still has is known to be damaged.
-    pub fn has_flaws(&self) -> bool {
-        self.flaws
+    pub fn has_corrupt_ranges(&self) -> bool {
+        self.corrupt_ranges
             .last()
             .zip(self.sealed.front())
             .is_some_and(|(it, first)| first.base <= it.segment)
     }
 
     /// The first offset from this one on that is in no flaw.
-    pub fn offset_past_flaws(&self, offset: Offset) -> Offset {
-        let pass = |at, it: &Flaw| if it.from.offset <= at { it.to.offset.max(at) } else { at };
-        self.flaws.iter().fold(offset, pass)
+    pub fn offset_past_corruption(&self, offset: Offset) -> Offset {
+        let pass =
+            |at, it: &CorruptRange| if it.from.offset <= at { it.to.offset.max(at) } else { at };
+        self.corrupt_ranges.iter().fold(offset, pass)
     }
 
     /// The same for a position in a segment.
-    pub fn position_past_flaws(&self, segment: Offset, at: Position) -> Position {
-        let pass = |at, it: &Flaw| if it.from.at <= at { it.to.at.max(at) } else { at };
-        self.flaws.iter().filter(|it| it.segment == segment).fold(at, pass)
+    pub fn position_past_corruption(&self, segment: Offset, at: Position) -> Position {
+        let pass = |at, it: &CorruptRange| if it.from.at <= at { it.to.at.max(at) } else { at };
+        self.corrupt_ranges.iter().filter(|it| it.segment == segment).fold(at, pass)
     }
 
     /// The part of a slice between the flaws before and behind an offset.
-    pub(super) fn between_flaws(&self, mut slice: Slice, offset: Offset) -> Slice {
-        for flaw in self.flaws.iter().filter(|it| it.segment == slice.segment) {
-            if offset < flaw.to.offset {
-                let (at, exact) =
-                    (slice.at.min(flaw.from.at), slice.exact && slice.at < flaw.from.at);
-                let next_segment = Some(flaw.to.offset);
-                return Slice { at, exact, end: flaw.from.at, next_segment, ..slice };
+    pub(super) fn between_corrupt_ranges(&self, mut slice: Slice, offset: Offset) -> Slice {
+        for corrupt_range in self.corrupt_ranges.iter().filter(|it| it.segment == slice.segment) {
+            if offset < corrupt_range.to.offset {
+                let (at, exact) = (
+                    slice.at.min(corrupt_range.from.at),
+                    slice.exact && slice.at < corrupt_range.from.at,
+                );
+                let next_segment = Some(corrupt_range.to.offset);
+                return Slice { at, exact, end: corrupt_range.from.at, next_segment, ..slice };
             }
-            if slice.at < flaw.to.at {
-                (slice.at, slice.exact) = (flaw.to.at, false);
+            if slice.at < corrupt_range.to.at {
+                (slice.at, slice.exact) = (corrupt_range.to.at, false);
             }
         }
         slice
     }
 
     /// After a resume: the flaws of the segments that recovery has left as they were.
-    pub(super) fn inherit_flaws(&mut self, before: &PartitionLog) {
+    pub(super) fn inherit_corrupt_ranges(&mut self, before: &PartitionLog) {
         let size = |log: &PartitionLog, base| Some(log.segments().find(|it| it.base == base)?.size);
-        let is_left = |it: &&Flaw| size(self, it.segment) == size(before, it.segment);
-        self.flaws = before.flaws.iter().filter(is_left).copied().collect();
+        let is_left = |it: &&CorruptRange| size(self, it.segment) == size(before, it.segment);
+        self.corrupt_ranges = before.corrupt_ranges.iter().filter(is_left).copied().collect();
     }
 }

@@ -24,9 +24,9 @@ use crate::disk::plain::{parts_bytes, write_durable};
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{Writeback, length_of};
 use crate::disk::{Aligned, DiskError, FileId, Lane, Plan, Step};
-use crate::ring::detours::classified;
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
+use crate::ring::syscall_fallback::classified;
 use crate::ring::writeback::sync_range;
 use crate::units::u64_of;
 
@@ -52,14 +52,14 @@ enum Cores {
     Any,
 }
 
-pub(super) struct Beside {
+pub(super) struct Offload {
     workers: Workers,
     /// On the shard's core; `workers` run on any.
     near: Workers,
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
-    /// The ring polls it while `under_way` is not 0.
-    bell: Arc<OwnedFd>,
-    under_way: usize,
+    /// The ring polls it while `in_flight` is not 0.
+    wakeup: Arc<OwnedFd>,
+    in_flight: usize,
     /// The length that a file had at its last long sync.
     lengths: FxHashMap<FileId, u64>,
     writeback: Arc<Writeback>,
@@ -73,14 +73,14 @@ pub(super) struct Beside {
     pub(super) takes_writes: bool,
 }
 
-impl Beside {
-    pub(super) fn new() -> io::Result<Beside> {
-        Ok(Beside {
+impl Offload {
+    pub(super) fn new() -> io::Result<Offload> {
+        Ok(Offload {
             workers: Workers::new("sync", THREADS_MAX),
             near: Workers::near("shard-sync", THREADS_MAX),
             done: mpsc::channel(),
-            bell: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
-            under_way: 0,
+            wakeup: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
+            in_flight: 0,
             lengths: FxHashMap::default(),
             writeback: Arc::new(Writeback::new(sync_range)),
             writes_since_large: u32::MAX,
@@ -133,50 +133,51 @@ impl Beside {
         let length = length_of(descriptor);
         let before = self.lengths.get(&file).copied().unwrap_or(0);
         let is_long = LARGE_BYTES <= length.saturating_sub(before);
-        let is_taken = if is_awaited { self.under_way < THREADS_MAX } else { is_long };
+        let is_taken = if is_awaited { self.in_flight < THREADS_MAX } else { is_long };
         is_taken.then(|| (descriptor.clone(), before..length))
     }
 }
 
-impl Drop for Beside {
+impl Drop for Offload {
     /// Their descriptors go with the disk: a directory may be unmounted next.
     fn drop(&mut self) {
-        self.done.1.iter().take(self.under_way).for_each(drop);
+        self.done.1.iter().take(self.in_flight).for_each(drop);
     }
 }
 
 impl RingDisk {
     /// Has threads carry out large durable writes from now on, if appends are
     /// [written inline](RingDisk::write_inline).
-    pub fn write_durably_beside(&mut self) {
-        self.inline.beside.iter_mut().for_each(|it| it.takes_writes = true);
+    pub fn offload_durable_writes(&mut self) {
+        self.inline.offload.iter_mut().for_each(|it| it.takes_writes = true);
     }
 
     /// That of its background syncs, if threads carry them out.
     pub fn writeback(&self) -> Option<&Writeback> {
-        self.inline.beside.as_ref().map(|it| &*it.writeback)
+        self.inline.offload.as_ref().map(|it| &*it.writeback)
     }
 
     /// Hands the step that is next in a slot to a thread; `false` when it is the ring's.
-    pub(super) fn run_beside(&mut self, index: usize) -> bool {
+    pub(super) fn offload_step(&mut self, index: usize) -> bool {
         let slot = self.slots.get(index);
         match slot.plan.steps[slot.progress.step] {
-            Step::Sync { file } => self.sync_beside(index, file),
-            Step::WriteDurable { file, .. } => self.write_beside(index, file),
+            Step::Sync { file } => self.offload_sync(index, file),
+            Step::WriteDurable { file, .. } => self.offload_write(index, file),
             _ => false,
         }
     }
 
-    fn sync_beside(&mut self, index: usize, file: FileId) -> bool {
+    fn offload_sync(&mut self, index: usize, file: FileId) -> bool {
         let is_awaited = self.slots.get(index).is_written_inline;
-        let both = self.inline.beside.as_ref().zip(self.descriptor_of(file));
-        let long = both.and_then(|(beside, descriptor)| beside.long(file, descriptor, is_awaited));
-        let Some(((descriptor, tail), beside)) = long.zip(self.inline.beside.as_mut()) else {
+        let both = self.inline.offload.as_ref().zip(self.descriptor_of(file));
+        let long =
+            both.and_then(|(offload, descriptor)| offload.long(file, descriptor, is_awaited));
+        let Some(((descriptor, tail), offload)) = long.zip(self.inline.offload.as_mut()) else {
             return false;
         };
-        beside.lengths.insert(file, tail.end);
-        let writeback = (!is_awaited).then(|| beside.writeback.clone());
-        self.hand_to_thread(index, Cores::Any, move || {
+        offload.lengths.insert(file, tail.end);
+        let writeback = (!is_awaited).then(|| offload.writeback.clone());
+        self.spawn_step(index, Cores::Any, move || {
             let result = match writeback {
                 Some(writeback) => writeback.sync(&descriptor, tail),
                 None => rustix::fs::fdatasync(&descriptor),
@@ -184,13 +185,13 @@ impl RingDisk {
             (classified(result), None)
         });
         self.counters.syncs += 1;
-        self.counters.syncs_beside += 1;
+        self.counters.offloaded_syncs += 1;
         true
     }
 
-    fn write_beside(&mut self, index: usize, file: FileId) -> bool {
+    fn offload_write(&mut self, index: usize, file: FileId) -> bool {
         // An answer waits for it, so it must not stand in line.
-        let has_thread = self.inline.beside.as_ref().is_some_and(|it| it.under_way < THREADS_MAX);
+        let has_thread = self.inline.offload.as_ref().is_some_and(|it| it.in_flight < THREADS_MAX);
         let Some(descriptor) = self.descriptor_of(file).filter(|_| has_thread).cloned() else {
             return false;
         };
@@ -200,49 +201,49 @@ impl RingDisk {
         };
         let (at, buffer) = (*at, replace(buffer, Box::new(Aligned::new(0))));
         let cores = if self.inline.plans.len() <= NEAR_PLANS_MAX { Cores::Own } else { Cores::Any };
-        self.hand_to_thread(index, cores, move || {
+        self.spawn_step(index, cores, move || {
             let result = write_durable(&descriptor, at, buffer.bytes());
             (result.map_err(|(_, error)| error), Some(buffer))
         });
         self.counters.durable_writes += 1;
-        self.counters.writes_beside += 1;
+        self.counters.offloaded_writes += 1;
         true
     }
 
     /// The job's descriptor is gone before its plan goes on and may close the file: the last to let
     /// go frees the file's pages.
-    fn hand_to_thread(
+    fn spawn_step(
         &mut self,
         index: usize,
         cores: Cores,
         job: impl FnOnce() -> Outcome + Send + 'static,
     ) {
-        let beside = self.inline.beside.as_mut().expect("it has taken the step");
-        let (done, bell) = (beside.done.0.clone(), beside.bell.clone());
+        let offload = self.inline.offload.as_mut().expect("it has taken the step");
+        let (done, wakeup) = (offload.done.0.clone(), offload.wakeup.clone());
         let workers = match cores {
-            Cores::Own => &beside.near,
-            Cores::Any => &beside.workers,
+            Cores::Own => &offload.near,
+            Cores::Any => &offload.workers,
         };
         workers.run(move || {
             // The disk may be gone; a count of 64 bits never fills.
             let _ = done.send((index, job()));
-            let _ = rustix::io::write(&bell, &1_u64.to_ne_bytes());
+            let _ = rustix::io::write(&wakeup, &1_u64.to_ne_bytes());
         });
-        beside.under_way += 1;
-        if beside.under_way == 1 {
-            self.await_bell();
+        offload.in_flight += 1;
+        if offload.in_flight == 1 {
+            self.poll_eventfd();
         }
     }
 
     /// Lets the plans go on whose steps are over.
-    pub(super) fn bell_rang(&mut self) {
-        let beside = self.inline.beside.as_mut().expect("its bell was polled");
+    pub(super) fn reap_offloaded(&mut self) {
+        let offload = self.inline.offload.as_mut().expect("its bell was polled");
         // First: who is done from here on rings again.
-        let _ = rustix::io::read(&beside.bell, &mut [0; size_of::<u64>()]);
-        let done = Vec::from_iter(beside.done.1.try_iter());
-        beside.under_way -= done.len();
-        if 0 < beside.under_way && !self.is_ending {
-            self.await_bell();
+        let _ = rustix::io::read(&offload.wakeup, &mut [0; size_of::<u64>()]);
+        let done = Vec::from_iter(offload.done.1.try_iter());
+        offload.in_flight -= done.len();
+        if 0 < offload.in_flight && !self.is_ending {
+            self.poll_eventfd();
         }
         for (index, (result, taken)) in done {
             let slot = self.slots.get(index);
@@ -255,9 +256,9 @@ impl RingDisk {
         }
     }
 
-    fn await_bell(&mut self) {
-        let bell = self.inline.beside.as_ref().expect("a step is under way").bell.as_raw_fd();
-        let entry = opcode::PollAdd::new(types::Fd(bell), PollFlags::IN.bits().into()).build();
-        self.push(&[entry.user_data(Ticket::Bell.encode())]);
+    fn poll_eventfd(&mut self) {
+        let wakeup = self.inline.offload.as_ref().expect("a step is under way").wakeup.as_raw_fd();
+        let entry = opcode::PollAdd::new(types::Fd(wakeup), PollFlags::IN.bits().into()).build();
+        self.push(&[entry.user_data(Ticket::Eventfd.encode())]);
     }
 }

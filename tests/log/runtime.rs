@@ -5,12 +5,12 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
 
-use uringlog::edge::{self, EdgeKind, Socket};
+use uringlog::runtime::{self, RuntimeKind, Socket};
 
 /// With `yield_now` in its place, tokio-uring would submit the receive only after the work.
 #[test]
 fn a_socket_is_served_while_long_work_gives_way() {
-    for kind in [EdgeKind::Uring, EdgeKind::Tokio] {
+    for kind in [RuntimeKind::Uring, RuntimeKind::Tokio] {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         TcpStream::connect(address).and_then(|mut it| it.write_all(b"ping")).expect("it listens");
@@ -20,22 +20,22 @@ fn a_socket_is_served_while_long_work_gives_way() {
             let (socket, got) =
                 (Socket::from_std(stream).expect("a socket"), Rc::new(Cell::new(0)));
             let noted = got.clone();
-            edge::spawn(async move {
+            runtime::spawn(async move {
                 noted.set(socket.receive(Vec::with_capacity(16)).await.0.expect("bytes"));
             });
             for _ in 0..100 {
-                edge::give_way().await;
+                runtime::yield_to_reactor().await;
             }
             got.get()
         };
-        assert_eq!(edge::run(kind, work).expect("this host has io_uring"), 4, "{kind:?}");
+        assert_eq!(runtime::run(kind, work).expect("this host has io_uring"), 4, "{kind:?}");
     }
 }
 
 /// A turn that yields keeps tokio from going idle, and epoll brings the next request meanwhile.
 #[test]
 fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
-    for kind in [EdgeKind::Uring, EdgeKind::Tokio] {
+    for kind in [RuntimeKind::Uring, RuntimeKind::Tokio] {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let mut client = TcpStream::connect(address).expect("it listens");
@@ -46,7 +46,7 @@ fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
             let socket = Socket::from_std(stream).expect("a socket");
             let (requests, mut longest) = (Rc::new(Cell::new(0)), 0);
             let counted = requests.clone();
-            edge::spawn(async move {
+            runtime::spawn(async move {
                 while counted.get() < 1000 {
                     client.write_all(b"x").expect("it has room");
                     while arrived.peek(&mut [0]).is_err() {}
@@ -58,12 +58,12 @@ fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
             });
             for _ in 0..10 {
                 let before = requests.get();
-                edge::give_way().await;
+                runtime::yield_to_reactor().await;
                 longest = longest.max(requests.get() - before);
             }
             longest
         };
-        let longest = edge::run(kind, work).expect("this host has io_uring");
+        let longest = runtime::run(kind, work).expect("this host has io_uring");
         assert!(longest <= 34, "{kind:?}: {longest} requests came before the ring's turn");
     }
 }

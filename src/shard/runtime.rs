@@ -25,9 +25,12 @@ use tokio_uring::buf::BoundedBuf;
 
 use crate::ring::set_receive_low_water;
 
+// The names of release 0.1.0, which stay usable.
+pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
+
 /// Which face a shard's runtime has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EdgeKind {
+pub enum RuntimeKind {
     /// tokio-uring.
     Uring,
     /// Plain tokio, for hosts that refuse io_uring.
@@ -35,8 +38,8 @@ pub enum EdgeKind {
 }
 
 /// Submission entries of the edge's own ring; completions get eight times as many.
-const EDGE_ENTRIES: u32 = 1024;
-const EDGE_CQ_ENTRIES: u32 = 8 * EDGE_ENTRIES;
+const NETWORK_SQ_ENTRIES: u32 = 1024;
+const NETWORK_CQ_ENTRIES: u32 = 8 * NETWORK_SQ_ENTRIES;
 
 /// Answers up to this size leave at once: an entry of the ring would wait until the thread has
 /// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
@@ -50,27 +53,27 @@ thread_local! {
     /// How often the ring is known to have been submitted, and the waits by epoll since.
     static SUBMITS: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
     /// The face of the runtime that this thread is in.
-    static RUNNING: Cell<EdgeKind> = const { Cell::new(EdgeKind::Tokio) };
+    static RUNNING: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
 }
 
 /// Runs `main` to its end on a single-threaded runtime of the given kind.
 ///
 /// # Errors
 /// When the runtime can't be made: for tokio-uring whatever `io_uring_setup` says.
-pub fn run<F: Future>(kind: EdgeKind, main: F) -> io::Result<F::Output> {
+pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     match kind {
-        EdgeKind::Uring => {
+        RuntimeKind::Uring => {
             let mut ring = tokio_uring::uring_builder();
-            ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(EDGE_CQ_ENTRIES);
+            ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(NETWORK_CQ_ENTRIES);
             let mut builder = tokio_uring::builder();
-            builder.entries(EDGE_ENTRIES).uring_builder(&ring);
+            builder.entries(NETWORK_SQ_ENTRIES).uring_builder(&ring);
             let runtime = tokio_uring::Runtime::new(&builder)?;
-            RUNNING.set(EdgeKind::Uring);
+            RUNNING.set(RuntimeKind::Uring);
             let outcome = runtime.block_on(main);
-            RUNNING.set(EdgeKind::Tokio);
+            RUNNING.set(RuntimeKind::Tokio);
             Ok(outcome)
         }
-        EdgeKind::Tokio => {
+        RuntimeKind::Tokio => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             Ok(tokio::task::LocalSet::new().block_on(&runtime, main))
         }
@@ -87,8 +90,8 @@ pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
 /// tokio-uring enters the kernel only when the thread has nothing left to do, and `yield_now` never
 /// lets it come to that: receives and sends would wait until all the work is over. An empty
 /// operation of its ring comes back only after the others were submitted.
-pub async fn give_way() {
-    if RUNNING.get() == EdgeKind::Tokio || tokio_uring::no_op().await.is_err() {
+pub async fn yield_to_reactor() {
+    if RUNNING.get() == RuntimeKind::Tokio || tokio_uring::no_op().await.is_err() {
         tokio::task::yield_now().await;
     }
 }
@@ -106,13 +109,13 @@ impl Listener {
     ///
     /// # Errors
     /// When the socket can't be registered.
-    pub fn from_std(kind: EdgeKind, socket: std::net::TcpListener) -> io::Result<Listener> {
+    pub fn from_std(kind: RuntimeKind, socket: std::net::TcpListener) -> io::Result<Listener> {
         match kind {
-            EdgeKind::Uring => {
+            RuntimeKind::Uring => {
                 socket.set_nonblocking(false)?;
                 Ok(Listener::Uring(tokio_uring::net::TcpListener::from_std(socket)))
             }
-            EdgeKind::Tokio => {
+            RuntimeKind::Tokio => {
                 socket.set_nonblocking(true)?;
                 Ok(Listener::Tokio(tokio::net::TcpListener::from_std(socket)?))
             }
@@ -172,7 +175,7 @@ impl Stream {
     }
 }
 
-/// A connection. Receiving and sending may be under way together, each from one task.
+/// A connection. Receiving and sending may be in flight together, each from one task.
 #[derive(Clone)]
 pub struct Socket {
     stream: Rc<Stream>,
@@ -190,8 +193,8 @@ impl Socket {
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
         Socket::new(match RUNNING.get() {
-            EdgeKind::Uring => Stream::of_ring(tokio_uring::net::TcpStream::from_std(stream))?,
-            EdgeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
+            RuntimeKind::Uring => Stream::of_ring(tokio_uring::net::TcpStream::from_std(stream))?,
+            RuntimeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
         })
     }
 

@@ -15,18 +15,18 @@ use super::report::OpenError;
 use super::walk::Window;
 use super::{Opening, Recovery};
 use crate::format::batch::HEADER_BYTES;
-use crate::format::durable_points::{Point, Prefix};
+use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::{aborted, index, stored};
+use crate::log::checkpoints::sealed_crc;
 use crate::log::epochs::LeaderEpochs;
-use crate::log::points::sealed_crc;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{IndexBytes, relative};
 use crate::units::{ByteCount, Offset, u64_of};
 
 /// A point that holds, with the state of its segment there.
 pub(super) struct Proven {
-    pub point: Arc<Point>,
+    pub point: Arc<RecoveryCheckpoint>,
     pub index: IndexBytes,
     pub producers: Producers,
     pub aborted: Vec<Ended>,
@@ -83,7 +83,7 @@ impl Recovery<'_> {
         &self,
         files: &mut Files<'_>,
         directory: &Directory,
-        point: &Arc<Point>,
+        point: &Arc<RecoveryCheckpoint>,
     ) -> Result<Option<Proven>, OpenError> {
         let Some(seen) = directory.segments.get(&point.segment) else { return Ok(None) };
         let next_base = directory.segments.range(point.segment..).nth(1).map(|(base, _)| *base);
@@ -113,7 +113,7 @@ impl Recovery<'_> {
     }
 }
 
-fn knows_sealed(directory: &Directory, point: &Point) -> bool {
+fn knows_sealed(directory: &Directory, point: &RecoveryCheckpoint) -> bool {
     let length = |it: Option<ByteCount>| it.map_or(u64::MAX, |it| it.0);
     let sealed = directory.segments.range(..point.segment).map(|(base, it)| {
         [base.0, it.log_bytes.0, length(it.index_bytes), length(it.time_index_bytes)]
@@ -122,7 +122,7 @@ fn knows_sealed(directory: &Directory, point: &Point) -> bool {
 }
 
 /// Whether all files of the segment end at the point, as the stop that made it left them.
-fn is_end(point: &Point, seen: &Seen) -> bool {
+fn is_end(point: &RecoveryCheckpoint, seen: &Seen) -> bool {
     let lengths = point.indexes.map(|it| Some(it.length));
     seen.log_bytes.0 == point.at.0 && index_lengths(seen) == lengths
 }
@@ -131,7 +131,11 @@ fn index_lengths(seen: &Seen) -> [Option<ByteCount>; 3] {
     [seen.index_bytes, seen.time_index_bytes, Some(seen.txn_index_bytes.unwrap_or_default())]
 }
 
-fn has_last_batch(files: &mut Files<'_>, point: &Point, seen: &Seen) -> Result<bool, OpenError> {
+fn has_last_batch(
+    files: &mut Files<'_>,
+    point: &RecoveryCheckpoint,
+    seen: &Seen,
+) -> Result<bool, OpenError> {
     if seen.log_bytes.0 < point.at.0 {
         return Ok(false);
     }
@@ -147,7 +151,7 @@ fn has_last_batch(files: &mut Files<'_>, point: &Point, seen: &Seen) -> Result<b
 
 fn read_indexes(
     files: &mut Files<'_>,
-    point: &Point,
+    point: &RecoveryCheckpoint,
     seen: &Seen,
 ) -> Result<Option<[Vec<u8>; 3]>, OpenError> {
     let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex];

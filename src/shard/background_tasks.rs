@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 
 use crate::disk::DiskError;
 use crate::log::{Completed, OpenError};
-use crate::shard::edge;
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
+use crate::shard::runtime;
 use crate::units::{Offset, Timestamp, u64_of};
 
 /// How often the shard looks. Delays of deletion and flushing are exact to this.
@@ -29,13 +29,13 @@ const RESUME_PAUSES: u32 = 20;
 const SKEW_MS_MAX: i64 = 3_600_000;
 
 /// How long housekeeping gives way between two plans, at most.
-const GIVE_WAY_MAX: Duration = Duration::from_millis(20);
+const YIELD_MAX: Duration = Duration::from_millis(20);
 
 /// Housekeeping plans that are started without giving way. Making a file can take a millisecond.
 const PLANS_AT_ONCE: usize = 8;
 
 /// More logs become due during a pass, and under load there may be no end of that.
-const THINNING_PASSES_MAX: usize = 4;
+const GROUPED_PASSES_MAX: usize = 4;
 
 /// The task; ends with the engine. Intervals don't follow the wall clock, which may be set back.
 pub async fn run(core: Rc<Core>) {
@@ -60,34 +60,34 @@ pub async fn run(core: Rc<Core>) {
             core.resume(now());
         }
         core.keep_clean(now());
-        thin_out(&core).await;
+        start_in_groups(&core).await;
         if !core.is_stopped() {
-            core.keep_house(now());
+            core.start_due_housekeeping(now());
         }
     }
 }
 
 /// Starts a crowd of due plans a few at a time, with a turn of everybody else's in between. After a
 /// crash or a retention pass thousands of logs may have one, and plain files run most of it inline.
-async fn thin_out(core: &Core) {
-    for _ in 0..THINNING_PASSES_MAX {
-        let (mut crowd, began) = (core.cells(), now());
-        crowd.retain(|cell| {
+async fn start_in_groups(core: &Core) {
+    for _ in 0..GROUPED_PASSES_MAX {
+        let (mut due_logs, began) = (core.cells(), now());
+        due_logs.retain(|cell| {
             let log = cell.log();
             log.next_due().is_some_and(|due| due <= began)
                 && !log.is_cleaning()
                 && !log.is_in_flight()
         });
-        if crowd.len() <= PLANS_AT_ONCE {
+        if due_logs.len() <= PLANS_AT_ONCE {
             return;
         }
-        for few in crowd.chunks(PLANS_AT_ONCE).take_while(|_| !core.is_stopped()) {
+        for few in due_logs.chunks(PLANS_AT_ONCE).take_while(|_| !core.is_stopped()) {
             let idle = few.iter().filter(|cell| !cell.is_removed() && !cell.log().is_cleaning());
             let plans = idle.filter_map(|cell| core.change(cell, |log| log.housekeeping(now())));
             let started = plans.map(|plan| core.submit(plan)).count();
             if 0 < started {
                 core.enter_and_reap();
-                give_way().await;
+                yield_briefly().await;
             }
         }
     }
@@ -95,7 +95,7 @@ async fn thin_out(core: &Core) {
 
 /// Logs that have one more housekeeping plan due when one is over, as after a retention pass.
 #[derive(Default)]
-pub struct House {
+pub struct BackgroundTasks {
     due: RefCell<VecDeque<Rc<PartitionCell>>>,
     begun: Notify,
     /// Whether there has been a retention pass.
@@ -106,7 +106,7 @@ pub struct House {
     pub keep_all_until: Cell<Option<Timestamp>>,
 }
 
-impl House {
+impl BackgroundTasks {
     /// Whether no readable record may be removed now.
     pub fn keeps_all(&self, now: Timestamp) -> bool {
         Some(now) < self.keep_all_until.get()
@@ -115,21 +115,21 @@ impl House {
 
 /// The task that starts the next housekeeping plan where one is over; ends with the engine. A turn
 /// of everybody else's comes between a plan and the next.
-pub async fn keep_on(core: Rc<Core>) {
+pub async fn run_queued(core: Rc<Core>) {
     loop {
-        core.house.begun.notified().await;
-        give_way().await;
+        core.background.begun.notified().await;
+        yield_briefly().await;
         if core.is_stopped() {
             return;
         }
-        core.go_on_keeping(now());
-        core.go_on_cleaning(now());
+        core.continue_housekeeping(now());
+        core.continue_cleaning(now());
     }
 }
 
 /// For a while at most: a program that embeds the engine may have a task that never rests.
-pub async fn give_way() {
-    let _ = tokio::time::timeout(GIVE_WAY_MAX, edge::give_way()).await;
+pub async fn yield_briefly() {
+    let _ = tokio::time::timeout(YIELD_MAX, runtime::yield_to_reactor()).await;
 }
 
 struct Interval {
@@ -151,7 +151,7 @@ impl Core {
     /// One retention pass over every log; the files follow through the housekeeping lane. Producers
     /// that have been silent for long go with it.
     pub fn retain(&self, now: Timestamp) {
-        self.house.has_retained.set(true);
+        self.background.has_retained.set(true);
         for cell in self.cells() {
             cell.log_mut().expire_producers(now);
             if !self.is_the_cleaners(&cell) {
@@ -164,7 +164,11 @@ impl Core {
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let retain = || {
             self.change(cell, |log| {
-                if self.house.keeps_all(now) { log.retain_readable(now) } else { log.retain(now) }
+                if self.background.keeps_all(now) {
+                    log.retain_readable(now)
+                } else {
+                    log.retain(now)
+                }
             })
         };
         let mut retained = retain();
@@ -194,19 +198,19 @@ impl Core {
     }
 
     /// Starts every housekeeping plan that is due.
-    fn keep_house(&self, now: Timestamp) {
+    fn start_due_housekeeping(&self, now: Timestamp) {
         self.in_turn(|logs| logs.tick(now, nonce()));
         // Slices of cleaning queue up: appends wait for one of them at most.
         for cell in self.cells().iter().filter(|cell| cell.log().is_cleaning()) {
-            self.want_house(cell);
+            self.queue_housekeeping(cell);
         }
         // Plans that were submitted in passing leave, and those that a fault hook held go on.
         self.enter_and_reap();
     }
 
     /// A housekeeping plan is over, and may have sealed or replaced segments.
-    pub fn chore_over(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
-        self.want_house(cell);
+    pub fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
+        self.queue_housekeeping(cell);
         if let Some(range) = completed.swapped {
             self.sealed.borrow_mut().forget_range(cell.number, range);
         }
@@ -233,22 +237,22 @@ impl Core {
     }
 
     /// A housekeeping plan of this log is over: the next one need not wait for the next look.
-    pub fn want_house(&self, cell: &Rc<PartitionCell>) {
+    pub fn queue_housekeeping(&self, cell: &Rc<PartitionCell>) {
         let is_due = cell.log().next_due().is_some_and(|due| due <= now());
         if is_due {
-            let mut due = self.house.due.borrow_mut();
+            let mut due = self.background.due.borrow_mut();
             // Once is enough: its completion asks again.
             if !due.iter().any(|it| Rc::ptr_eq(it, cell)) {
                 due.push_back(cell.clone());
             }
-            self.house.begun.notify_one();
+            self.background.begun.notify_one();
         }
     }
 
     /// Starts the plan that has waited longest. One at a time: with plain files it is over
     /// afterwards, and everybody else has waited for it.
-    fn go_on_keeping(&self, now: Timestamp) {
-        let next = self.house.due.borrow_mut().pop_front();
+    fn continue_housekeeping(&self, now: Timestamp) {
+        let next = self.background.due.borrow_mut().pop_front();
         if let Some(cell) = next
             && let Some(plan) = self.change(&cell, |log| log.housekeeping(now))
         {
@@ -256,8 +260,8 @@ impl Core {
             self.submit(plan);
             self.enter_and_reap();
         }
-        if !self.house.due.borrow().is_empty() {
-            self.house.begun.notify_one();
+        if !self.background.due.borrow().is_empty() {
+            self.background.begun.notify_one();
         }
     }
 
@@ -302,7 +306,7 @@ impl Core {
             }
             Err(OpenError::Disk {
                 error: DiskError::NoSpace | DiskError::TooManyFiles(_), ..
-            }) if cell.log().can_settle() => {}
+            }) if cell.log().can_sync_segments() => {}
             Err(error) => {
                 tracing::error!(partition = %directory, %error, "cannot resume writing");
                 self.note_unsynced(cell);
@@ -334,8 +338,8 @@ mod tests {
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
     use crate::log::LogState;
-    use crate::shard::edge::{self, EdgeKind};
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
+    use crate::shard::runtime::{self, RuntimeKind};
     use crate::shard::storage::EngineKind;
     use crate::units::ByteCount;
 
@@ -346,7 +350,7 @@ mod tests {
     fn files_of_deleted_segments_go_one_after_the_other_between_two_looks() {
         const SEGMENTS: usize = 100;
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
             let engine = Engine::start(options).expect("plain files need nothing");
             let topic = TopicName::new("topic").expect("a name");
@@ -359,7 +363,7 @@ mod tests {
                 let long_ago = Timestamp(1_000_000 * i64::try_from(number).expect("small"));
                 batch.push(&NewRecord::value(long_ago, b"x"));
                 let appended = partition.append(batch.build()).expect("serving");
-                partition.reached(appended.due).await.expect("written");
+                partition.wait_for_high_watermark(appended.due).await.expect("written");
             }
             let mut config = partition.config();
             config.retention_ms = Some(1);
@@ -369,15 +373,15 @@ mod tests {
             engine.core.retain(now());
             // The active segment rolls in the turn.
             for _ in 0..10 {
-                give_way().await;
+                yield_briefly().await;
             }
-            engine.core.keep_house(now());
+            engine.core.start_due_housekeeping(now());
             // A flush, a rename and an unlink each; the looks of the chores are far fewer.
             for _ in 0..50 * SEGMENTS {
-                give_way().await;
+                yield_briefly().await;
                 // Syncs and unlinks run on other threads, for any number of turns.
                 while partition.cell.log().is_in_flight() {
-                    give_way().await;
+                    yield_briefly().await;
                 }
             }
             assert!(files() < 10, "{} files are left", files());
@@ -388,7 +392,7 @@ mod tests {
     #[test]
     fn a_segment_that_an_answer_held_beyond_the_limit_is_closed_later() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
             let options = EngineOptions { sealed_files_max: 1, ..options };
             let engine = Engine::start(options).expect("plain files need nothing");
@@ -400,10 +404,10 @@ mod tests {
                 let mut batch = BatchBuilder::new(Codec::None);
                 batch.push(&NewRecord::value(Timestamp(now().0 + 1_000 * number), b"x"));
                 let appended = partition.append(batch.build()).expect("serving");
-                partition.reached(appended.due).await.expect("written");
+                partition.wait_for_high_watermark(appended.due).await.expect("written");
             }
             while partition.cursors().recovery_point < Offset(4) {
-                give_way().await;
+                yield_briefly().await;
             }
             let loaded =
                 || [0, 1, 2].map(|it| partition.cell.log().loaded_bytes(Offset(it)).is_some());
@@ -422,7 +426,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_asked_before_the_log_is_recovered() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let run = edge::run(EdgeKind::Tokio, async move {
+        let run = runtime::run(RuntimeKind::Tokio, async move {
             let faults = FaultHook::new();
             let options = EngineOptions {
                 faults: Some(faults.clone()),
@@ -436,7 +440,7 @@ mod tests {
             batch.push(&NewRecord::value(now(), b"x"));
             faults.fail_write(1, ENOSPC);
             let appended = partition.append(batch.build()).expect("serving");
-            partition.reached(appended.due).await.expect_err("there is no room");
+            partition.wait_for_high_watermark(appended.due).await.expect_err("there is no room");
             // The first write from here on is the question; a recovery would succeed.
             faults.fail_write(1, ENOSPC);
             engine.core.resume(now());

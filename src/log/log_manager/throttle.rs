@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::mem::{replace, take};
 
 use super::Logs;
-use super::pace::LARGE_BYTES;
+use super::sync_scheduler::LARGE_BYTES;
 use crate::log::{LogState, PartitionLog};
 use crate::units::{ByteCount, Timestamp};
 
@@ -45,7 +45,7 @@ impl Throttle {
         if log.unsynced_bytes().0 + bytes < LARGE_BYTES || log.is_sync_due(now) {
             return false;
         }
-        if granted <= self.debt + self.planned && !log.has_unwritten_point() {
+        if granted <= self.debt + self.planned && !log.has_unwritten_checkpoint() {
             self.held.push_back(log.number());
             self.plans_held += 1;
             return true;

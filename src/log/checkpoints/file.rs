@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk::{Disk, Step};
-use crate::format::durable_points::{self, FILE_NAME, Frame, HEAD, Point};
+use crate::format::durable_points::{self, FILE_NAME, Frame, HEAD, RecoveryCheckpoint};
 use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
@@ -19,23 +19,23 @@ const BYTES_MAX: u64 = 1 << 28;
 
 /// A partition's newest point, which holds after a kill; and if its indexes were not synced, behind
 /// it the newest one that holds after a power cut.
-pub type KeptPoints = Vec<Arc<Point>>;
+pub type KeptCheckpoints = Vec<Arc<RecoveryCheckpoint>>;
 
 /// `durable-points`, and what it says.
 #[derive(Debug)]
-pub struct PointFile {
+pub struct CheckpointFile {
     owner: u32,
     root: Arc<Path>,
-    points: BTreeMap<PartitionName, KeptPoints>,
+    points: BTreeMap<PartitionName, KeptCheckpoints>,
     /// From its end to where it may grow. Empty until this process has written it whole: nothing
     /// is appended to an end that may be torn.
     room: std::ops::Range<u64>,
 }
 
-impl PointFile {
+impl CheckpointFile {
     /// Knows no point yet. `owner` is a number that no log of the disk has.
-    pub fn new(owner: u32, root: Arc<Path>) -> PointFile {
-        PointFile { owner, root, points: BTreeMap::new(), room: 0..0 }
+    pub fn new(owner: u32, root: Arc<Path>) -> CheckpointFile {
+        CheckpointFile { owner, root, points: BTreeMap::new(), room: 0..0 }
     }
 
     /// Reads the file, if there is one. One of another version is put aside; returns its new name.
@@ -61,7 +61,7 @@ impl PointFile {
     }
 
     /// All points.
-    pub fn points(&self) -> &BTreeMap<PartitionName, KeptPoints> {
+    pub fn points(&self) -> &BTreeMap<PartitionName, KeptCheckpoints> {
         &self.points
     }
 
@@ -120,7 +120,7 @@ impl PointFile {
     fn with_files<T>(
         &mut self,
         disk: &mut dyn Disk,
-        work: impl FnOnce(&mut PointFile, &mut Files<'_>) -> T,
+        work: impl FnOnce(&mut CheckpointFile, &mut Files<'_>) -> T,
     ) -> T {
         let mut files = Files::new(disk, self.root.clone(), self.owner);
         let outcome = work(self, &mut files);

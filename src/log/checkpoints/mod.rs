@@ -8,12 +8,12 @@ mod file;
 
 use std::sync::Arc;
 
-pub use file::{KeptPoints, PointFile};
+pub use file::{CheckpointFile, KeptCheckpoints};
 
 use super::partition::{Cause, LogState, PartitionLog, Target};
 use crate::disk::Step;
 use crate::disk::plan::Steps;
-use crate::format::durable_points::{Frame, Point, Prefix};
+use crate::format::durable_points::{Frame, Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
@@ -24,9 +24,9 @@ const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
 
 /// What a log knows of its points.
 #[derive(Debug, Default)]
-pub(super) struct Pointing {
+pub(super) struct CheckpointState {
     /// The newest one that was reached, or proven at the start.
-    pub last: Option<Arc<Point>>,
+    pub last: Option<Arc<RecoveryCheckpoint>>,
     /// The log when it was last noted.
     seen: Option<Seen>,
     noted: Option<Box<Noted>>,
@@ -44,7 +44,7 @@ struct Seen {
 
 #[derive(Debug)]
 struct Noted {
-    point: Point,
+    point: RecoveryCheckpoint,
     /// Without, the files are synced and no point comes of it.
     has_producers: bool,
     wants_indexes: bool,
@@ -62,7 +62,7 @@ pub(super) struct Lag {
 }
 
 /// How far a noted point has come.
-pub(super) enum Pursuit {
+pub(super) enum CheckpointProgress {
     /// It waits for an append plan.
     Writing,
     /// It waits for the housekeeping lane.
@@ -73,27 +73,31 @@ pub(super) enum Pursuit {
 
 impl PartitionLog {
     /// The point at the end of a log that was closed in order.
-    pub fn closing_point(&mut self) -> Option<Frame> {
+    pub fn closing_checkpoint(&mut self) -> Option<Frame> {
         if self.state != LogState::Offline(Cause::Closed) || self.is_in_flight() {
             return None;
         }
         let producers = self.producers.save();
-        self.reached(Point { is_indexed: true, producers, ..self.point_at_end()? })
+        self.reached(RecoveryCheckpoint {
+            is_indexed: true,
+            producers,
+            ..self.checkpoint_at_end()?
+        })
     }
 
     /// Recovery began at this point.
-    pub(super) fn opened_at(&mut self, point: Arc<Point>) {
+    pub(super) fn opened_at(&mut self, point: Arc<RecoveryCheckpoint>) {
         let is_current = point.sealed == self.sealed_crc(point.segment);
         let (end, is_indexed) = ((point.segment, point.at), point.is_indexed);
-        self.pointing.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
-        self.pointing.last = Some(point);
+        self.checkpoints.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
+        self.checkpoints.last = Some(point);
     }
 
     /// Recovery has left what lies behind this place in the page cache, names included.
     pub(super) fn has_only_synced(&mut self, place: Target) {
         // Else the segment was repaired, which syncs.
         if place.segment == self.active.base {
-            (self.synced, self.recorded.end) = (place, place);
+            (self.synced, self.journaled.end) = (place, place);
             self.cursors = self.cursors.durable_only_to(place.next);
         }
         self.has_unsynced_name = true;
@@ -101,11 +105,11 @@ impl PartitionLog {
 
     /// `None` while there is nothing to note.
     pub(super) fn lag(&self) -> Option<Lag> {
-        let is_free = self.state == LogState::Serving && self.pointing.noted.is_none();
+        let is_free = self.state == LogState::Serving && self.checkpoints.noted.is_none();
         if !is_free || self.active.last_batch.is_none() {
             return None;
         }
-        let seen = self.pointing.seen;
+        let seen = self.checkpoints.seen;
         let bytes = self.bytes_behind(seen.map(|it| it.end));
         let has_changed = 0 < bytes.0 || seen.is_none_or(|it| it.shape != self.shape());
         let needs_sync = self.on_file_end() < self.cursors.log_end;
@@ -118,7 +122,7 @@ impl PartitionLog {
 
     /// About what a start would have to read.
     pub(super) fn tail_bytes(&self) -> ByteCount {
-        self.bytes_behind(self.pointing.last.as_ref().map(|it| (it.segment, it.at)))
+        self.bytes_behind(self.checkpoints.last.as_ref().map(|it| (it.segment, it.at)))
     }
 
     /// What is written, and in the page cache only.
@@ -133,74 +137,75 @@ impl PartitionLog {
     }
 
     /// Whether a noted point waits for an append plan.
-    pub(super) fn has_unwritten_point(&self) -> bool {
-        self.pointing.noted.as_ref().is_some_and(|it| !self.is_written(it))
+    pub(super) fn has_unwritten_checkpoint(&self) -> bool {
+        self.checkpoints.noted.as_ref().is_some_and(|it| !self.is_written(it))
     }
 
     /// Whether a noted point waits for a sync of its records.
-    pub(super) fn has_unsynced_point(&self) -> bool {
-        self.pointing.noted.as_ref().is_some_and(|it| self.on_file_end() < it.point.next)
+    pub(super) fn has_unsynced_checkpoint(&self) -> bool {
+        self.checkpoints.noted.as_ref().is_some_and(|it| self.on_file_end() < it.point.next)
     }
 
     /// From now on index entries wait for the next point. Not behind the back of one that is noted:
     /// it counts on those of the staged batches.
     pub(super) fn hold_entries(&mut self) {
-        if self.pointing.noted.is_none() {
+        if self.checkpoints.noted.is_none() {
             self.active.hold_entries();
         }
     }
 
-    /// Notes a point at the end of what is staged; [`PartitionLog::pursue_point`] follows it up.
-    pub(super) fn note_point(&mut self, wants_indexes: bool) {
-        let Some(mut point) = self.lag().and_then(|_| self.point_at_end()) else { return };
+    /// Notes a point at the end of what is staged; [`PartitionLog::advance_checkpoint`] follows it
+    /// up.
+    pub(super) fn note_checkpoint(&mut self, wants_indexes: bool) {
+        let Some(mut point) = self.lag().and_then(|_| self.checkpoint_at_end()) else { return };
         let costly = u64_of(self.producers.len().saturating_sub(PRODUCERS_FREE));
         let has_producers = costly * TAIL_BYTES_PER_PRODUCER <= self.tail_bytes().0;
         if has_producers {
             point.producers = self.producers.save();
         }
         let end = (point.segment, point.at);
-        self.pointing.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
+        self.checkpoints.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
         let has_held_entries = self.active.release_entries();
         let noted = Noted { point, has_producers, wants_indexes, has_held_entries };
-        self.pointing.noted = Some(Box::new(noted));
+        self.checkpoints.noted = Some(Box::new(noted));
     }
 
     /// Asks for what the noted point still lacks; from then on to be called whenever a plan of the
     /// log is over.
-    pub(super) fn pursue_point(&mut self) -> Pursuit {
+    pub(super) fn advance_checkpoint(&mut self) -> CheckpointProgress {
         let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
         // A segment that retention has taken is never synced, and a power cut may bring it back.
         let is_serving = self.state == LogState::Serving;
-        self.pointing.noted.take_if(|it| !is_serving || it.point.segment < first);
-        let Some(noted) = &self.pointing.noted else { return Pursuit::Over(None) };
-        let Point { segment, next, .. } = noted.point;
+        self.checkpoints.noted.take_if(|it| !is_serving || it.point.segment < first);
+        let Some(noted) = &self.checkpoints.noted else { return CheckpointProgress::Over(None) };
+        let RecoveryCheckpoint { segment, next, .. } = noted.point;
         if !self.is_written(noted) {
-            return Pursuit::Writing;
+            return CheckpointProgress::Writing;
         }
         if self.on_file_end() < next {
-            if !self.is_settling() {
-                self.settle();
+            if !self.is_syncing_segments() {
+                self.sync_segments();
             }
-            return Pursuit::Syncing;
+            return CheckpointProgress::Syncing;
         }
         if self.unflushed().any(|it| it.base < segment) || self.wants_index_sync() {
-            return Pursuit::Syncing;
+            return CheckpointProgress::Syncing;
         }
-        let noted = self.pointing.noted.take().filter(|it| it.has_producers);
-        Pursuit::Over(noted.and_then(|it| self.reached(it.point)))
+        let noted = self.checkpoints.noted.take().filter(|it| it.has_producers);
+        CheckpointProgress::Over(noted.and_then(|it| self.reached(it.point)))
     }
 
     /// Syncs the indexes of the noted point, if it waits for that; with its offset.
     pub(super) fn index_sync(&mut self) -> Option<(Offset, Steps)> {
-        let noted = self.pointing.noted.as_ref().filter(|_| self.wants_index_sync())?;
-        let Point { segment, next, indexes: [.., aborted], .. } = noted.point;
+        let noted = self.checkpoints.noted.as_ref().filter(|_| self.wants_index_sync())?;
+        let RecoveryCheckpoint { segment, next, indexes: [.., aborted], .. } = noted.point;
         let files = [self.active.files.index, self.active.files.time_index];
         let mut steps = Steps::from_iter(files.map(|file| Step::Sync { file }));
         let has_aborted = 0 < aborted.length.0;
         if has_aborted {
             steps.extend(self.sync_steps(SegmentFile::new(segment, FileKind::TxnIndex)));
         }
-        if self.pointing.named.replace(segment) != Some(segment) || has_aborted {
+        if self.checkpoints.named.replace(segment) != Some(segment) || has_aborted {
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         }
         Some((next, steps))
@@ -208,14 +213,14 @@ impl PartitionLog {
 
     pub(super) fn indexes_synced(&mut self, next: Offset) {
         // The point that asked may have been left behind by a roll.
-        if let Some(noted) = self.pointing.noted.as_mut().filter(|it| it.point.next == next) {
+        if let Some(noted) = self.checkpoints.noted.as_mut().filter(|it| it.point.next == next) {
             noted.point.is_indexed = true;
         }
     }
 
     /// Those of a sealed segment are left to its flush.
     fn wants_index_sync(&self) -> bool {
-        let Some(noted) = self.pointing.noted.as_deref() else { return false };
+        let Some(noted) = self.checkpoints.noted.as_deref() else { return false };
         let Noted { point, wants_indexes, .. } = noted;
         let is_written = self.state == LogState::Serving && self.is_written(noted);
         *wants_indexes && !point.is_indexed && is_written && point.segment == self.active.base
@@ -232,14 +237,14 @@ impl PartitionLog {
     }
 
     /// Without producers and sealed segments.
-    fn point_at_end(&self) -> Option<Point> {
+    fn checkpoint_at_end(&self) -> Option<RecoveryCheckpoint> {
         let active = &self.active;
-        let last = self.pointing.last.as_ref().filter(|it| it.segment == active.base);
+        let last = self.checkpoints.last.as_ref().filter(|it| it.segment == active.base);
         let [offsets, times, _] = last.map(|it| it.indexes).unwrap_or_default();
         let grown = |known: Prefix, all: &[u8]| known.and(&all[usize_of(known.length.0)..]);
         let (offsets, times) =
             (grown(offsets, &active.index.offsets), grown(times, &active.index.times));
-        Some(Point {
+        Some(RecoveryCheckpoint {
             segment: active.base,
             next: self.cursors.next,
             at: Position(active.size.0),
@@ -253,10 +258,10 @@ impl PartitionLog {
         })
     }
 
-    fn reached(&mut self, point: Point) -> Option<Frame> {
+    fn reached(&mut self, point: RecoveryCheckpoint) -> Option<Frame> {
         let sealed = self.sealed_crc(point.segment);
-        self.pointing.last = Some(Arc::new(Point { sealed, ..point }));
-        Some((self.recorded.name?, self.pointing.last.clone()))
+        self.checkpoints.last = Some(Arc::new(RecoveryCheckpoint { sealed, ..point }));
+        Some((self.journaled.name?, self.checkpoints.last.clone()))
     }
 
     fn sealed_crc(&self, before: Offset) -> u32 {

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 /// When a shard last gave a sign of life; cheap to clone, readable from any thread.
 #[derive(Clone, Debug)]
-pub struct Pulse {
+pub struct Watchdog {
     origin: Instant,
     beat_ms: Arc<AtomicU64>,
 }
 
-impl Pulse {
-    /// How often a shard that runs calls [`Pulse::beat`].
+impl Watchdog {
+    /// How often a shard that runs calls [`Watchdog::beat`].
     pub const EVERY: Duration = Duration::from_millis(250);
 
     /// The shard runs.
@@ -28,8 +28,8 @@ impl Pulse {
     }
 }
 
-impl Default for Pulse {
-    fn default() -> Pulse {
-        Pulse { origin: Instant::now(), beat_ms: Arc::default() }
+impl Default for Watchdog {
+    fn default() -> Watchdog {
+        Watchdog { origin: Instant::now(), beat_ms: Arc::default() }
     }
 }

@@ -13,14 +13,14 @@ use std::collections::VecDeque;
 use std::mem::take;
 
 use super::{Entry, Logs};
-use crate::disk::writeback::Haste;
+use crate::disk::writeback::WritebackPriority;
 use crate::format::durable_points::Frame;
 use crate::log::LogState;
-use crate::log::points::Pursuit;
+use crate::log::checkpoints::CheckpointProgress;
 use crate::units::{ByteCount, Timestamp};
 
 /// Logs of a shard that are synced at a time; the journal's writes queue behind them.
-const UNDER_WAY_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
 /// From here on a sync is not rationed.
 pub(super) const LARGE_BYTES: u64 = 256 << 10;
 /// Indexes wait so many intervals: only a power cut takes them.
@@ -56,10 +56,10 @@ impl SyncPolicy {
 
 /// Times are the caller's uptime: the wall clock may be set back.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct SyncScheduler {
     /// Logs that are due, and whether with their indexes.
     queue: VecDeque<(u32, bool)>,
-    under_way: Vec<u32>,
+    in_flight: Vec<u32>,
     reached: Vec<Frame>,
     looked_ms: u64,
     /// Thousandths of syncs that were taken in advance.
@@ -75,7 +75,7 @@ pub(super) struct Since {
     indexes: Option<u64>,
     /// No acknowledged record that the device lacks is older, but for one look.
     unsynced: Option<u64>,
-    /// When the point under way was noted.
+    /// When the point in flight was noted.
     noted: u64,
     /// Whether that point waits for a sync that comes anyway.
     is_riding: bool,
@@ -98,42 +98,42 @@ struct Due {
 
 impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
-    pub fn pace(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
+    pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
         if policy.crowded_from <= self.entries.len() {
             self.entries.values_mut().for_each(|it| it.log.hold_entries());
         }
         let ends = self.entries.values().map(|it| it.log.cursors().next.0);
         let ends = ends.fold(0, u64::wrapping_add);
-        if self.pace.appended.0 != ends {
-            self.pace.appended = (ends, uptime_ms);
+        if self.scheduler.appended.0 != ends {
+            self.scheduler.appended = (ends, uptime_ms);
         }
-        let is_idle = policy.interval_ms <= uptime_ms - self.pace.appended.1;
+        let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended.1;
         let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
-        let passed_ms = uptime_ms - std::mem::replace(&mut self.pace.looked_ms, uptime_ms);
+        let passed_ms = uptime_ms - std::mem::replace(&mut self.scheduler.looked_ms, uptime_ms);
         let is_over_limit = self.grant(policy.unsynced_max) || policy.bytes <= self.tail_bytes();
         let due = self.due(policy, uptime_ms, (is_idle, is_over_limit));
         let (riders, due) = due.into_iter().partition::<Vec<_>, _>(|it| it.may_ride);
         for Due { number, .. } in riders {
-            self.change(number, |log| log.note_point(false));
+            self.change(number, |log| log.note_checkpoint(false));
             let since = &mut self.entries.get_mut(&number).expect("it is due").since;
             (since.noted, since.is_riding) = (uptime_ms, true);
         }
-        self.pace.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
-        self.pursue_points(now);
-        if is_idle && self.pace.under_way.is_empty() {
+        self.scheduler.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
+        self.advance_checkpoints(now);
+        if is_idle && self.scheduler.in_flight.is_empty() {
             self.release_journal();
         }
     }
 
-    /// Begins no further sync, and holds no plan back, until the next [`Logs::pace`].
-    pub fn stop_pace(&mut self) {
-        self.pace.queue.clear();
+    /// Begins no further sync, and holds no plan back, until the next [`Logs::schedule_syncs`].
+    pub fn stop_scheduling_syncs(&mut self) {
+        self.scheduler.queue.clear();
         self.grant(None);
     }
 
     /// The points that were reached since the last call.
-    pub fn take_points(&mut self) -> Vec<Frame> {
-        take(&mut self.pace.reached)
+    pub fn take_checkpoints(&mut self) -> Vec<Frame> {
+        take(&mut self.scheduler.reached)
     }
 
     /// Bytes behind the newest points.
@@ -142,7 +142,7 @@ impl Logs {
     }
 
     /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
-    /// each [`Logs::pace`].
+    /// each [`Logs::schedule_syncs`].
     pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
         let ages = self.entries.values_mut().filter_map(|entry| {
             let (cursors, since) = (entry.log.cursors(), &mut entry.since.unsynced);
@@ -154,7 +154,7 @@ impl Logs {
     }
 
     /// How soon the syncs of large tails are needed; to be asked after [`Logs::unsynced_ms`].
-    pub fn haste(&self, policy: SyncPolicy, uptime_ms: u64) -> Haste {
+    pub fn writeback_priority(&self, policy: SyncPolicy, uptime_ms: u64) -> WritebackPriority {
         let late_ms = policy.interval_ms + policy.interval_ms / 2;
         let (mut backlog, mut is_awaited, mut is_late) = (0, false, false);
         for Entry { log, since, .. } in self.entries.values().map(Box::as_ref) {
@@ -167,20 +167,20 @@ impl Logs {
         }
         let limit = policy.unsynced_max.map_or(u64::MAX, |it| it.0 / 8 * 3);
         if is_late {
-            Haste::Full
+            WritebackPriority::Full
         } else if is_awaited || backlog == 0 {
-            Haste::Awaited
+            WritebackPriority::Awaited
         } else if limit.min(BACKLOG_BYTES_MAX) <= backlog {
-            Haste::Behind
+            WritebackPriority::Behind
         } else {
-            Haste::None
+            WritebackPriority::None
         }
     }
 
     /// A plan of this log is over.
-    pub(super) fn keep_pace(&mut self, number: u32, now: Timestamp) {
-        if self.pace.under_way.contains(&number) {
-            self.pursue_points(now);
+    pub(super) fn continue_scheduled_sync(&mut self, number: u32, now: Timestamp) {
+        if self.scheduler.in_flight.contains(&number) {
+            self.advance_checkpoints(now);
         }
     }
 
@@ -215,44 +215,44 @@ impl Logs {
         due.collect()
     }
 
-    fn pursue_points(&mut self, now: Timestamp) {
-        let mut under_way = take(&mut self.pace.under_way);
-        under_way.retain(|number| self.pursue(*number, now));
-        while under_way.len() < UNDER_WAY_MAX
-            && let Some((number, wants_indexes)) = self.pace.queue.pop_front()
+    fn advance_checkpoints(&mut self, now: Timestamp) {
+        let mut in_flight = take(&mut self.scheduler.in_flight);
+        in_flight.retain(|number| self.pursue(*number, now));
+        while in_flight.len() < IN_FLIGHT_MAX
+            && let Some((number, wants_indexes)) = self.scheduler.queue.pop_front()
         {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
-            entry.log.note_point(wants_indexes);
+            entry.log.note_checkpoint(wants_indexes);
             let indexes = entry.since.indexes.filter(|_| !wants_indexes);
             let Since { unsynced, noted, is_riding, .. } = entry.since;
             // What came during a ride has been waiting since.
             let point = is_riding.then_some(noted);
-            let noted = point.unwrap_or(self.pace.looked_ms);
+            let noted = point.unwrap_or(self.scheduler.looked_ms);
             entry.since = Since { point, indexes, unsynced, noted, is_riding: false };
             if self.pursue(number, now) {
-                under_way.push(number);
+                in_flight.push(number);
             }
         }
-        self.pace.under_way = under_way;
+        self.scheduler.in_flight = in_flight;
     }
 
-    /// Whether the log's point is still under way.
+    /// Whether the log's point is still in flight.
     fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(&number) else { return false };
-        match entry.log.pursue_point() {
-            Pursuit::Writing => {
+        match entry.log.advance_checkpoint() {
+            CheckpointProgress::Writing => {
                 if entry.log.active.are_entries_due() {
                     self.list(number);
                 }
                 self.let_through(number);
             }
-            Pursuit::Syncing => drop(self.start_chore(number, now)),
-            Pursuit::Over(reached) => {
+            CheckpointProgress::Syncing => drop(self.start_housekeeping(number, now)),
+            CheckpointProgress::Over(reached) => {
                 let since = &mut entry.since;
                 if entry.log.state() == LogState::Serving {
                     since.unsynced = since.unsynced.map(|it| it.max(since.noted));
                 }
-                self.pace.reached.extend(reached);
+                self.scheduler.reached.extend(reached);
                 return false;
             }
         }
@@ -261,7 +261,7 @@ impl Logs {
 
     /// Only a record says that those before it need no replay, and an idle shard writes none.
     fn release_journal(&mut self) {
-        let last = self.entries.values().filter_map(|it| it.log.recorded.last()).max();
+        let last = self.entries.values().filter_map(|it| it.log.journaled.last()).max();
         if let (Some(journal), Some(last)) = (&mut self.journal, last) {
             journal.pass(last);
             self.is_begun |= journal.wants_seal();
@@ -274,7 +274,7 @@ impl Entry {
     /// log has left the device tier.
     fn ride_over(&self, number: u32, old_ms: Option<u64>) -> Option<Due> {
         let since_ms = self.since.point.expect("it was due");
-        let needs_sync = self.log.has_unsynced_point();
+        let needs_sync = self.log.has_unsynced_checkpoint();
         let is_over = !needs_sync || Some(since_ms) <= old_ms || !self.log.is_device_tier();
         is_over.then(|| Due {
             is_for_indexes_only: false,
@@ -288,7 +288,7 @@ impl Entry {
     }
 }
 
-impl Pace {
+impl SyncScheduler {
     /// `ration` is in thousandths of syncs.
     fn enqueue(&mut self, mut due: Vec<Due>, ration: u64) {
         due.sort_unstable();

@@ -2,7 +2,8 @@
 //!
 //! A small plan is made durable by a record of the journal instead of a sync of its own file: its
 //! batches stand in the record as they stand in `.log`. The files follow when the journal wants its
-//! space back ([`PartitionLog::settle`]). A replay knows the files by name and position only, so:
+//! space back ([`PartitionLog::sync_segments`]). A replay knows the files by name and position
+//! only, so:
 //!
 //! - A plan that makes a file, or seals one, syncs it as ever, and its name: a segment that a
 //!   record names and that isn't there was deleted since.
@@ -16,15 +17,15 @@ use super::partition::{Cause, LogState, PartitionLog, Target};
 use super::segment::SealedSegment;
 use crate::disk::plan::Steps;
 use crate::disk::{FileId, Plan, Step};
-use crate::format::journal::{Data, ENTRY_HEADER_BYTES, PartitionName, Void};
+use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName};
 use crate::format::names::PartitionDirectory;
 use crate::units::{Offset, Position, TopicId};
 
-/// How far the record is that covers the append plan under way.
+/// How far the record is that covers the append plan in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum InRecord {
     /// Neither the plan nor the record is over.
-    UnderWay,
+    InFlight,
     /// The plan is over.
     Awaited,
     /// The record is durable.
@@ -35,7 +36,7 @@ pub(super) enum InRecord {
 
 /// What a log knows of the journal.
 #[derive(Debug)]
-pub(super) struct Recorded {
+pub(super) struct Journaled {
     /// What records call the log; `None` when its directory has no partition's name.
     pub name: Option<PartitionName>,
     /// Newest end that a durable record covers; everything before it is durable, too.
@@ -46,14 +47,14 @@ pub(super) struct Recorded {
     tail: u64,
     /// Data at this offset or beyond is to be taken back before the offset is given again.
     above: Option<Offset>,
-    /// What the record under way takes back.
+    /// What the record in flight takes back.
     asked: Option<Offset>,
 }
 
-impl Recorded {
+impl Journaled {
     /// Of a log whose records all stand in its files.
-    pub fn new(end: Target, name: Option<PartitionName>) -> Recorded {
-        Recorded { name, end, last: None, tail: 0, above: None, asked: None }
+    pub fn new(end: Target, name: Option<PartitionName>) -> Journaled {
+        Journaled { name, end, last: None, tail: 0, above: None, asked: None }
     }
 
     /// The newest record that has data of this log.
@@ -85,7 +86,7 @@ impl PartitionLog {
             && self.active.is_log_present()
             && !self.has_unsynced_name
             && self.cursors.durable_end == self.cursors.log_end;
-        if !is_ready || self.recorded.name.is_none() {
+        if !is_ready || self.journaled.name.is_none() {
             return None;
         }
         let (_, _, parts) = self.active.staged()?;
@@ -97,26 +98,26 @@ impl PartitionLog {
     ///
     /// # Panics
     /// When there is nothing recordable, and when the record has no room for it.
-    pub fn plan_recorded(&mut self, record: &mut OpenRecord<'_>) -> Plan {
+    pub fn plan_journaled(&mut self, record: &mut OpenRecord<'_>) -> Plan {
         assert!(self.recordable_bytes().is_some(), "there is something to record");
-        let name = self.recorded.name.expect("checked before");
+        let name = self.journaled.name.expect("checked before");
         let (segment, at, parts) = self.active.staged().expect("checked before");
         let first = first_offset(&parts[0]);
         let data = Data { name, epoch: self.leader_epoch, first, segment, at, bytes: &[] };
         record.data(data, parts.iter().map(|part| &part[..]));
         let plan = self.plan_steps(false);
         let in_flight = self.in_flight.as_mut().expect("it was just planned");
-        in_flight.record = Some(InRecord::UnderWay);
-        self.recorded.last = Some(record.sequence());
+        in_flight.record = Some(InRecord::InFlight);
+        self.journaled.last = Some(record.sequence());
         plan
     }
 
-    /// Whether a record makes the append plan under way durable.
-    pub fn is_recorded(&self) -> bool {
+    /// Whether a record makes the append plan in flight durable.
+    pub fn is_journaled(&self) -> bool {
         self.in_flight.is_some_and(|it| it.record.is_some())
     }
 
-    /// The record that covers the plan under way is over; with `is_durable`, it is on the device.
+    /// The record that covers the plan in flight is over; with `is_durable`, it is on the device.
     pub fn record_over(&mut self, is_durable: bool) -> Completed {
         let before = self.cursors.high_watermark;
         let Some(in_flight) = &mut self.in_flight else { return Completed::default() };
@@ -138,61 +139,61 @@ impl PartitionLog {
 
     /// End of what either the files or the journal have on the device.
     pub(super) fn secured(&self) -> Offset {
-        self.synced.next.max(self.recorded.end.next)
+        self.synced.next.max(self.journaled.end.next)
     }
 
     /// A plan that the journal covers failed: its offsets may be given again.
-    pub(super) fn take_back(&mut self) {
+    pub(super) fn roll_back(&mut self) {
         let from = self.cursors.log_end;
-        let above = self.recorded.above.map_or(from, |above| above.min(from));
-        self.recorded.above = Some(above);
+        let above = self.journaled.above.map_or(from, |above| above.min(from));
+        self.journaled.above = Some(above);
     }
 
     /// Says which record is the first that a replay would look at.
     pub fn note_journal_tail(&mut self, tail: u64) {
-        self.recorded.tail = tail;
-        if !self.recorded.is_live() {
-            self.recorded.above = None;
+        self.journaled.tail = tail;
+        if !self.journaled.is_live() {
+            self.journaled.above = None;
         }
     }
 
     /// What the next record should take back.
-    pub fn void_wanted(&self) -> Option<Void> {
-        let from = self.recorded.above.filter(|_| self.recorded.is_live())?;
-        Some(Void { name: self.recorded.name?, from })
+    pub fn abort_wanted(&self) -> Option<AbortEntry> {
+        let from = self.journaled.above.filter(|_| self.journaled.is_live())?;
+        Some(AbortEntry { name: self.journaled.name?, from })
     }
 
-    /// The record under way takes back what [`PartitionLog::void_wanted`] says.
-    pub fn void_under_way(&mut self) {
-        self.recorded.asked = self.recorded.above;
+    /// The record in flight takes back what [`PartitionLog::abort_wanted`] says.
+    pub fn abort_in_flight(&mut self) {
+        self.journaled.asked = self.journaled.above;
     }
 
     /// The record that takes back is over.
-    pub fn void_over(&mut self, is_durable: bool) {
-        let asked = self.recorded.asked.take();
-        if is_durable && self.recorded.above == asked {
-            self.recorded.above = None;
+    pub fn abort_completed(&mut self, is_durable: bool) {
+        let asked = self.journaled.asked.take();
+        if is_durable && self.journaled.above == asked {
+            self.journaled.above = None;
         }
     }
 
     /// Whether the journal still has data at offsets that [`PartitionLog::resume`] would give
     /// again.
-    pub fn awaits_void(&self) -> bool {
-        self.recorded.above.is_some() && self.recorded.is_live()
+    pub fn awaits_abort(&self) -> bool {
+        self.journaled.above.is_some() && self.journaled.is_live()
     }
 
     /// Has the housekeeping lane sync what only the journal holds.
-    pub fn settle(&mut self) {
-        self.housekeeping.wants_settle = true;
+    pub fn sync_segments(&mut self) {
+        self.housekeeping.wants_segment_sync = true;
     }
 
-    /// Whether that is under way or will be.
-    pub fn is_settling(&self) -> bool {
-        self.housekeeping.is_settling()
+    /// Whether that is in flight or will be.
+    pub fn is_syncing_segments(&self) -> bool {
+        self.housekeeping.is_syncing_segments()
     }
 
     /// Whether the files can be synced: not once a sync has failed, nor after the end.
-    pub fn can_settle(&self) -> bool {
+    pub fn can_sync_segments(&self) -> bool {
         !matches!(
             self.state,
             LogState::Offline(Cause::Sync { .. } | Cause::Closed | Cause::Retired)
@@ -200,11 +201,11 @@ impl PartitionLog {
     }
 
     /// Syncs every `.log` that may hold what isn't durable, and their names.
-    pub(super) fn settle_steps(&self) -> (Target, Steps) {
+    pub(super) fn segment_sync_steps(&self) -> (Target, Steps) {
         let is_open = |file: &FileId| !self.not_open.contains(file);
         // The segment of the log end may be sealed already, by a plan that isn't over.
         let is_last = |base| base == self.end.segment && Position(0) < self.end.at;
-        let is_wanted = |it: &&SealedSegment| it.is_settled || is_last(it.base);
+        let is_wanted = |it: &&SealedSegment| it.is_seal_complete || is_last(it.base);
         let sealed = self.sealed.iter().filter(|it| !it.is_log_durable).filter(is_wanted);
         let files = sealed.filter_map(|it| it.unflushed.map(|files| files.log));
         let has_bytes = is_last(self.active.base);
@@ -217,9 +218,9 @@ impl PartitionLog {
         (self.end, steps)
     }
 
-    pub(super) fn settled(&mut self, target: Target) {
+    pub(super) fn segments_synced(&mut self, target: Target) {
         for segment in &mut self.sealed {
-            if segment.is_settled && segment.next_base <= target.segment {
+            if segment.is_seal_complete && segment.next_base <= target.segment {
                 segment.is_log_durable = true;
             }
         }
@@ -235,8 +236,8 @@ impl PartitionLog {
 
     /// After a resume: the journal may still have data of the log.
     pub(super) fn inherit_record(&mut self, before: &PartitionLog) {
-        let Recorded { name, last, tail, .. } = before.recorded;
-        self.recorded = Recorded { last, tail, ..Recorded::new(self.end, name) };
+        let Journaled { name, last, tail, .. } = before.journaled;
+        self.journaled = Journaled { last, tail, ..Journaled::new(self.end, name) };
         for segment in &mut self.sealed {
             segment.last_record = last;
         }

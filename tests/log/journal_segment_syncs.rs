@@ -7,7 +7,7 @@ use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::names::TopicName;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{Durability, LogConfig};
-use uringlog::shard::edge::{self, EdgeKind};
+use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{
     Engine, EngineKind, EngineOptions, JournalMode, JournalOptions, PartitionSpec,
 };
@@ -46,19 +46,19 @@ async fn first_batch_of_another(options: EngineOptions) {
     // More than an eighth of the journal; the next look has it synced.
     for bytes in [1000, 126_000, 20_000] {
         let due = filling.append(batch(bytes)).expect("serving").due;
-        filling.reached(due).await.expect("durable");
+        filling.wait_for_high_watermark(due).await.expect("durable");
     }
-    let settles = || engine.stats().journal.expect("a journal").counters.settles;
-    let settled = async {
-        while settles() == 0 || filling.is_settling() {
+    let segment_syncs = || engine.stats().journal.expect("a journal").counters.segment_syncs;
+    let synced = async {
+        while segment_syncs() == 0 || filling.is_syncing_segments() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), settled).await.expect("the log is synced");
+    tokio::time::timeout(Duration::from_secs(60), synced).await.expect("the log is synced");
     let journal = engine.stats().journal.expect("a journal");
     assert!(journal.used.0 * 8 >= journal.capacity.0, "{journal:?}");
     let due = other.append(batch(10)).expect("serving").due;
-    other.reached(due).await.expect("durable");
+    other.wait_for_high_watermark(due).await.expect("durable");
     assert_eq!(engine.close().await, []);
 }
 
@@ -67,6 +67,6 @@ fn a_first_record_is_acknowledged_while_space_is_wanted() {
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let options = options(directory.path(), kind);
-        edge::run(EdgeKind::Tokio, first_batch_of_another(options)).expect("a runtime");
+        runtime::run(RuntimeKind::Tokio, first_batch_of_another(options)).expect("a runtime");
     }
 }

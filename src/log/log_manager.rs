@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! append   -> dirty --end--> plan ------------------> complete -> dirty, if more is staged
-//!               ^       \--> later (a record is under way)   \--> voids, if it failed
+//!               ^       \--> later (a record is in flight)   \--> voids, if it failed
 //!               \--------------/ when that record is over
 //! ```
 //!
 //! The engine, the crash simulation and the harness all drive this type. Nobody visits every log in
 //! a turn, so a log that is missing from its list is never written, or never acknowledged.
 
-mod pace;
+mod sync_scheduler;
 mod throttle;
 
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ use std::mem::replace;
 
 use smallvec::SmallVec;
 
-pub use self::pace::SyncPolicy;
-use super::journal::{Journal, Turn};
-use super::producers::Guard;
+pub use self::sync_scheduler::SyncPolicy;
+use super::journal::{Journal, PlanDecision};
+use super::producers::AppendOrigin;
 use super::{AppendError, Appended, Completed, LogState, PartitionLog};
 use crate::disk::{Finished, Plan};
 use crate::format::batch::RecordBatch;
@@ -32,15 +32,15 @@ pub struct Logs {
     journal: Option<Journal>,
     /// To be planned at the end of this turn.
     dirty: Vec<u32>,
-    /// To be planned when the record under way is over.
+    /// To be planned when the record in flight is over.
     later: Vec<u32>,
     /// Logs whose failed plan the next record takes back.
-    voids: Vec<u32>,
+    aborts: Vec<u32>,
     /// Plans that no append waits for; they leave with the end of this turn.
-    chores: Vec<Plan>,
+    housekeeping_plans: Vec<Plan>,
     /// Whether the end of this turn may have something to do.
     is_begun: bool,
-    pace: pace::Pace,
+    scheduler: sync_scheduler::SyncScheduler,
     throttle: throttle::Throttle,
 }
 
@@ -49,7 +49,7 @@ struct Entry {
     log: PartitionLog,
     /// Whether it stands in `dirty`, in `later` or with the throttle: it never does twice.
     is_listed: bool,
-    since: pace::Since,
+    since: sync_scheduler::Since,
 }
 
 /// The logs that an outcome concerned, with what moved in each.
@@ -69,10 +69,10 @@ impl Logs {
         &mut self,
         number: u32,
         batch: RecordBatch,
-        guard: Guard,
+        origin: AppendOrigin,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.change(number, |log| log.append(batch, guard, now))
+        self.change(number, |log| log.append(batch, origin, now))
     }
 
     /// Anything else that may leave a log with something to write: a marker, a retention pass, new
@@ -95,13 +95,13 @@ impl Logs {
     /// wait longest, then the appends, then what gives the journal its space back.
     pub fn end(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         assert!(plans.is_empty(), "those of the turn before were submitted");
-        self.take_back();
+        self.roll_back();
         self.plan_dirty(now, plans);
         if let Some(record) = self.journal.as_mut().and_then(Journal::seal) {
             plans.insert(0, record);
         }
         self.start_due_syncs(now);
-        plans.append(&mut self.chores);
+        plans.append(&mut self.housekeeping_plans);
         self.is_begun = false;
     }
 
@@ -124,17 +124,17 @@ impl Logs {
     /// of a cleaning round are left to the caller, who puts a turn between two of them.
     pub fn tick(&mut self, now: Timestamp, nonce: u64) {
         for number in self.entries.keys().copied().collect::<Vec<_>>() {
-            self.list_void(number);
+            self.list_abort(number);
             let log = self.log(number);
             if log.next_due().is_some_and(|due| due <= now) {
                 if !log.is_cleaning() {
-                    self.start_chore(number, now);
+                    self.start_housekeeping(number, now);
                 }
                 self.list(number);
             }
         }
         if let Some(journal) = &mut self.journal {
-            self.chores.extend(journal.restart(nonce));
+            self.housekeeping_plans.extend(journal.restart(nonce));
             self.is_begun = true;
         }
     }
@@ -145,10 +145,10 @@ impl Logs {
         if self.log(number).has_staged() {
             self.list(number);
         }
-        self.list_void(number);
-        self.keep_pace(number, now);
+        self.list_abort(number);
+        self.continue_scheduled_sync(number, now);
         self.tell_journal(number);
-        if self.log(number).is_settling() && !self.start_chore(number, now) {
+        if self.log(number).is_syncing_segments() && !self.start_housekeeping(number, now) {
             // Another plan may have synced everything meanwhile.
             self.tell_journal(number);
         }
@@ -157,35 +157,35 @@ impl Logs {
     /// Whether a log is read-only and may be recovered now. What failed must be out of the journal
     /// before its offsets are given again.
     pub fn may_resume(&mut self, number: u32) -> bool {
-        self.list_void(number);
+        self.list_abort(number);
         let log = self.log(number);
-        matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_void() && !log.is_in_flight()
+        matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_abort() && !log.is_in_flight()
     }
 
     fn list(&mut self, number: u32) {
         let entry = self.entries.get_mut(&number).expect("only known logs are listed");
-        // While a plan is under way its outcome is what makes the next one possible.
+        // While a plan is in flight its outcome is what makes the next one possible.
         if !entry.log.is_planned() && !replace(&mut entry.is_listed, true) {
             self.dirty.push(number);
             self.is_begun = true;
         }
     }
 
-    fn list_void(&mut self, number: u32) {
+    fn list_abort(&mut self, number: u32) {
         let Some(tail) = self.journal.as_ref().map(Journal::tail) else { return };
         let log = self.log_mut(number);
         log.note_journal_tail(tail);
-        if log.void_wanted().is_some() && !self.voids.contains(&number) {
-            self.voids.push(number);
+        if log.abort_wanted().is_some() && !self.aborts.contains(&number) {
+            self.aborts.push(number);
             self.is_begun = true;
         }
     }
 
     /// Voids go into a record before its data, which would leave them no room under load.
-    fn take_back(&mut self) {
+    fn roll_back(&mut self) {
         let Some(journal) = &mut self.journal else { return };
-        self.voids.retain(|number| {
-            self.entries.get_mut(number).is_some_and(|entry| !journal.take_back(&mut entry.log))
+        self.aborts.retain(|number| {
+            self.entries.get_mut(number).is_some_and(|entry| !journal.roll_back(&mut entry.log))
         });
     }
 
@@ -193,54 +193,55 @@ impl Logs {
         for number in self.dirty.drain(..) {
             let due = self.entries.get_mut(&number).filter(|it| !self.throttle.holds(&it.log, now));
             let Some(entry) = due else { continue };
-            let turn = match &mut self.journal {
+            let decision = match &mut self.journal {
                 Some(journal) => journal.plan(&mut entry.log, now),
-                None => entry.log.plan(now).map_or(Turn::Nothing, Turn::Plan),
+                None => entry.log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan),
             };
-            entry.is_listed = matches!(turn, Turn::Later);
-            match turn {
-                Turn::Plan(plan) => plans.push(plan),
-                Turn::Later => self.later.push(number),
-                Turn::Nothing => {}
+            entry.is_listed = matches!(decision, PlanDecision::Later);
+            match decision {
+                PlanDecision::Plan(plan) => plans.push(plan),
+                PlanDecision::Later => self.later.push(number),
+                PlanDecision::Nothing => {}
             }
         }
     }
 
     fn start_due_syncs(&mut self, now: Timestamp) {
-        while let Some(number) = self.journal.as_mut().and_then(Journal::next_settle) {
-            self.log_mut(number).settle();
-            // A log whose first record is still under way has nothing to sync yet, and would be the
+        while let Some(number) = self.journal.as_mut().and_then(Journal::next_segment_sync) {
+            self.log_mut(number).sync_segments();
+            // A log whose first record is still in flight has nothing to sync yet, and would be the
             // next one again: what is over later looks anew.
-            if !self.start_chore(number, now) {
+            if !self.start_housekeeping(number, now) {
                 return self.tell_journal(number);
             }
         }
     }
 
-    fn start_chore(&mut self, number: u32, now: Timestamp) -> bool {
+    fn start_housekeeping(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(plan) = self.log_mut(number).housekeeping(now) else { return false };
-        self.chores.push(plan);
+        self.housekeeping_plans.push(plan);
         self.is_begun = true;
         true
     }
 
     fn tell_journal(&mut self, number: u32) {
         let Some(journal) = &mut self.journal else { return };
-        self.is_begun |= journal.settled(&self.entries[&number].log) || journal.wants_seal();
+        self.is_begun |=
+            journal.segments_synced(&self.entries[&number].log) || journal.wants_seal();
     }
 
     fn record_over(&mut self, finished: Finished, moved: &mut Moved) {
         let written = self.journal.as_mut().expect("the plan is its own").finish(finished);
-        for number in written.voids {
+        for number in written.aborts {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
-            entry.log.void_over(written.is_durable);
+            entry.log.abort_completed(written.is_durable);
         }
         for number in written.members {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
             moved.push((number, entry.log.record_over(written.is_durable)));
         }
         self.dirty.append(&mut self.later);
-        self.is_begun |= !self.dirty.is_empty() || !self.voids.is_empty();
+        self.is_begun |= !self.dirty.is_empty() || !self.aborts.is_empty();
     }
 }
 
@@ -248,7 +249,8 @@ impl Logs {
 impl Logs {
     /// Takes a log in, under its number.
     pub fn insert(&mut self, log: PartitionLog) {
-        let entry = Box::new(Entry { log, is_listed: false, since: pace::Since::default() });
+        let entry =
+            Box::new(Entry { log, is_listed: false, since: sync_scheduler::Since::default() });
         let former = self.entries.insert(entry.log.number(), entry);
         assert!(former.is_none(), "a number is given once");
     }

@@ -79,6 +79,8 @@ fn syncs(step: &Step) -> bool {
 pub fn failure(index: usize, step: &Step, done: u64, error: DiskError) -> StepFailure {
     let partial = match step {
         Step::Write { .. } => done != 0,
+        // The device gets its sectors in any order, so the count says nothing.
+        Step::WriteDirect { .. } => true,
         // Some pages may have reached the device before the failure.
         _ => syncs(step),
     };

@@ -18,6 +18,8 @@ mod listed;
 
 pub mod aligned;
 
+pub mod mmap;
+
 pub mod errors;
 
 pub mod faults;

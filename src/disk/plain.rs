@@ -7,6 +7,7 @@
 //! thread ([`PlainDisk::work_in_background`]).
 
 mod background;
+mod direct;
 mod listing;
 
 use std::collections::VecDeque;
@@ -14,10 +15,11 @@ use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
@@ -26,7 +28,7 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::listed::Listed;
-use crate::disk::plan::{Disk, DiskError, FileId, Finished, Parts, Place, Plan, Step, StepFailure};
+use crate::disk::plan::{Disk, DiskError, FileId, Finished, Place, Plan, Step, StepFailure};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
 /// Most buffers that one `pwritev` takes (`IOV_MAX`).
@@ -52,6 +54,8 @@ pub struct PlainDisk {
     held: Vec<(Plan, usize)>,
     faults: Option<FaultHook>,
     background: Option<background::Background>,
+    /// The bytes written with `O_DIRECT`; `None` while [`Step::WriteDirect`] is a buffered write.
+    direct_bytes: Option<Arc<AtomicU64>>,
 }
 
 /// What to do after one step.
@@ -78,6 +82,7 @@ impl PlainDisk {
             held: Vec::new(),
             faults,
             background: None,
+            direct_bytes: None,
         }
     }
 
@@ -163,7 +168,10 @@ impl PlainDisk {
                 SyncFault::Delay(by) => std::thread::sleep(by),
             }
         }
-        let writes = matches!(step, Step::Write { .. } | Step::WriteDurable { .. });
+        let writes = matches!(
+            step,
+            Step::Write { .. } | Step::WriteDirect { .. } | Step::WriteDurable { .. }
+        );
         match if writes { faults.before_write() } else { WriteFault::None } {
             WriteFault::None => self.step(is_handed_off, step),
             WriteFault::Short { bytes, errno } => self.short_write(step, bytes, errno),
@@ -175,6 +183,10 @@ impl PlainDisk {
         let (written, bytes) = match step {
             Step::Write { file, at, parts } => {
                 (self.write(*file, *at, parts, bytes_max), parts_bytes(parts).min(bytes_max))
+            }
+            Step::WriteDirect { file, at, parts, .. } => {
+                let bytes = whole_blocks(parts_bytes(parts).min(bytes_max));
+                (self.write(*file, *at, parts, bytes), bytes)
             }
             Step::WriteDurable { file, at, buffer } => {
                 let bytes = whole_blocks(bytes_max.min(u64_of(buffer.length())));
@@ -208,6 +220,13 @@ impl PlainDisk {
     fn attempt(&mut self, step: &mut Step) -> Result<(), (u64, DiskError)> {
         match step {
             Step::Write { file, at, parts } => self.write(*file, *at, parts, u64::MAX),
+            Step::WriteDirect { file, place, at, parts } => match &self.direct_bytes {
+                Some(count) => {
+                    let file = self.file(*file).map_err(|error| (0, error))?;
+                    direct::write((file, place), *at, parts, count)
+                }
+                None => self.write(*file, *at, parts, u64::MAX),
+            },
             Step::WriteDurable { file, at, buffer } => {
                 self.write_durable((*file, *at), buffer.bytes())
             }
@@ -228,6 +247,7 @@ impl PlainDisk {
             }
             Step::Sync { file } => outcome(step, rustix::fs::fdatasync(self.file(*file)?)),
             Step::Forget { file, from } => outcome(step, forget(self.file(*file)?, *from)),
+            Step::Lock { file, is_exclusive } => lock(self.file(*file)?, *is_exclusive),
             Step::CreateDirectory { place } => {
                 outcome(step, rustix::fs::mkdir(path_of(place), Mode::from(DIRECTORY_MODE)))
             }
@@ -240,7 +260,10 @@ impl PlainDisk {
             Step::Remove { place } => outcome(step, rustix::fs::unlink(path_of(place))),
             Step::RemoveDirectory { place } => outcome(step, rustix::fs::rmdir(path_of(place))),
             Step::SyncDirectory { directory } => outcome(step, sync_directory(directory)),
-            Step::Write { .. } | Step::WriteDurable { .. } | Step::Read { .. } => {
+            Step::Write { .. }
+            | Step::WriteDirect { .. }
+            | Step::WriteDurable { .. }
+            | Step::Read { .. } => {
                 unreachable!("these may be done in part")
             }
         }
@@ -268,7 +291,7 @@ impl PlainDisk {
         &self,
         file: FileId,
         at: Position,
-        parts: &Parts,
+        parts: &[impl AsRef<[u8]>],
         bytes_max: u64,
     ) -> Result<(), (u64, DiskError)> {
         if let Some(writeback) = self.writeback() {
@@ -321,7 +344,7 @@ pub(crate) fn write_durable(
 pub(crate) fn write_at(
     descriptor: &OwnedFd,
     at: Position,
-    parts: &Parts,
+    parts: &[impl AsRef<[u8]>],
     bytes_max: u64,
 ) -> Result<(), (u64, DiskError)> {
     let total = parts_bytes(parts).min(bytes_max);
@@ -454,8 +477,18 @@ pub fn path_of(place: &Place) -> PathBuf {
 }
 
 /// How many bytes a write writes.
-pub fn parts_bytes(parts: &Parts) -> u64 {
-    parts.iter().map(|part| u64_of(part.len())).sum()
+pub fn parts_bytes(parts: &[impl AsRef<[u8]>]) -> u64 {
+    parts.iter().map(|part| u64_of(part.as_ref().len())).sum()
+}
+
+/// Carries out a [`Step::Lock`].
+pub(crate) fn lock(file: &OwnedFd, is_exclusive: bool) -> Result<(), DiskError> {
+    let operation =
+        if is_exclusive { FlockOperation::LockExclusive } else { FlockOperation::LockShared };
+    match rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation)) {
+        Ok(()) | Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
+        Err(errno) => Err(errors::classify(errno.raw_os_error())),
+    }
 }
 
 /// Drops clean pages from a position on. A folio that begins before the range stays, but most are
@@ -512,10 +545,14 @@ fn outcome(step: &Step, result: rustix::io::Result<()>) -> Result<(), DiskError>
 }
 
 /// The next `bytes` bytes of `parts` after the first `done`, in pieces that one call takes.
-fn slices_from(parts: &Parts, done: u64, bytes: u64) -> SmallVec<[IoSlice<'_>; 8]> {
+pub(crate) fn slices_from(
+    parts: &[impl AsRef<[u8]>],
+    done: u64,
+    bytes: u64,
+) -> SmallVec<[IoSlice<'_>; 8]> {
     let mut slices = SmallVec::new();
     let (mut skip, mut left) = (usize_of(done), usize_of(bytes));
-    for part in parts {
+    for part in parts.iter().map(AsRef::as_ref) {
         let piece = &part[skip.min(part.len())..];
         skip -= part.len() - piece.len();
         let piece = &piece[..left.min(piece.len())];
@@ -536,7 +573,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::disk::plan::{Lane, PlanTag};
+    use crate::disk::plan::{Lane, Parts, PlanTag};
 
     const FILE: FileId = FileId { owner: 1, number: 7 };
 

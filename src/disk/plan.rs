@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use crate::disk::aligned::Aligned;
 use crate::disk::listed::Listed;
+use crate::disk::mmap::ChunkSlice;
 use crate::units::{ByteCount, Position};
 
 /// A file that a disk knows by number; the log never sees a descriptor.
@@ -83,6 +84,27 @@ pub enum Step {
         /// What to write; slices of received frames, never copied.
         parts: Parts,
     },
+    /// Writes whole blocks of the write cache past the page cache. The file may grow. As after
+    /// [`Step::Write`], the bytes are durable only after a [`Step::Sync`] of `file`.
+    ///
+    /// The disk opens `place` with `O_DIRECT` for this step alone, so that a partition needs no
+    /// second descriptor. Where that open fails, or direct I/O is refused (`EINVAL`) or not wanted,
+    /// it writes the same bytes to `file`.
+    ///
+    /// A failed one always counts as partial: any of its sectors may have been written.
+    /// Such a write may land after its process was killed; see [`Step::Lock`].
+    WriteDirect {
+        /// The file, as it is open for buffered I/O.
+        file: FileId,
+        /// Its name. The name may be gone, but it must not lead to another file.
+        place: Place,
+        /// Position of the first byte, a multiple of [`BLOCK_BYTES`].
+        ///
+        /// [`BLOCK_BYTES`]: crate::disk::BLOCK_BYTES
+        at: Position,
+        /// What to write. The address and the length of each part are multiples of a block.
+        parts: Blocks,
+    },
     /// Overwrites [`Aligned::bytes`] from `at` on, and is over when they are durable (`RWF_DSYNC`,
     /// pwritev2(2)): one request instead of a write and a sync. Meant for a file of
     /// [`Step::OpenDirect`], inside its length, and for bytes that were written before: then no
@@ -140,6 +162,18 @@ pub enum Step {
         /// From here to its end.
         from: Position,
     },
+    /// Waits for an advisory lock (flock(2)) and holds it until the file is closed. A killed
+    /// process's ring keeps its files open until all of its writes have landed. So a writer takes
+    /// a shared lock on any one file, and its successor waits for an exclusive one.
+    ///
+    /// The wait blocks the disk's thread. On a file system without such locks nothing happens.
+    /// The file must not be the directory's `.lock`: closing a descriptor frees that POSIX lock.
+    Lock {
+        /// Which file.
+        file: FileId,
+        /// Whether it also waits for shared locks.
+        is_exclusive: bool,
+    },
     /// Sets when a file was last modified: what is written in the place of old files keeps their
     /// age (`LogSegment#setLastModified`). Goes by name, since a file of a ring's table has no
     /// descriptor; not made durable.
@@ -181,6 +215,9 @@ pub enum Step {
 /// The pieces of one write. Four batches a turn are kept without a heap allocation.
 pub type Parts = SmallVec<[Bytes; 4]>;
 
+/// The pieces of one direct write.
+pub type Blocks = SmallVec<[ChunkSlice; 2]>;
+
 /// Steps of one plan. A chain of write, two index writes and a sync needs no heap allocation.
 pub type Steps = SmallVec<[Step; 4]>;
 
@@ -189,6 +226,9 @@ pub type Steps = SmallVec<[Step; 4]>;
 pub enum Lane {
     /// Appends to the active segment.
     Append,
+    /// Writes of cached bytes to the active segment, with or without a sync. No acknowledgement
+    /// waits for them, and none overlaps with a plan of the append lane.
+    WriteOut,
     /// Everything that no append touches: unlink, checkpoints, flush of sealed segments.
     Housekeeping,
     /// Reads on behalf of fetches; any number may be in flight.
@@ -280,6 +320,10 @@ pub trait Disk {
     fn register(&mut self, buffer: &mut Aligned) {
         let _ = buffer;
     }
+
+    /// Lets go of registered chunks of the write cache that were dropped since the last call: the
+    /// kernel keeps their pages until then.
+    fn unregister_dropped(&mut self) {}
 
     /// The entries of a directory, sorted by name. Blocks; for start-up and tools.
     ///

@@ -38,7 +38,7 @@ impl PartitionLog {
         let before = self.cursors.high_watermark;
         let mut completed = match finished.plan.tag.lane {
             Lane::Append => self.complete_append(finished),
-            Lane::Housekeeping => self.complete_housekeeping(finished, now),
+            Lane::WriteOut | Lane::Housekeeping => self.complete_housekeeping(finished, now),
             Lane::Read => self.complete_load(finished),
         };
         let after = self.cursors.high_watermark;

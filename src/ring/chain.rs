@@ -9,20 +9,21 @@ use io_uring::{opcode, types};
 
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
-use crate::disk::plain::{DIRECTORY_MODE, FILE_MODE, WRITE_PARTS_MAX, parts_bytes, path_of};
-use crate::disk::plan::Parts;
+use crate::disk::plain::{DIRECTORY_MODE, FILE_MODE, parts_bytes, path_of, slices_from};
 use crate::disk::{FileId, Place, Step};
-use crate::ring::durable::{Buffers, push_durable};
+use crate::ring::buffers::Buffers;
+use crate::ring::direct::push_direct;
+use crate::ring::durable::push_durable;
 use crate::ring::files::{FileSlot, FileTable};
 use crate::ring::links::Links;
 use crate::ring::setup::FileMode;
-use crate::ring::slots::{Member, OffChain, Slot, Ticket};
+use crate::ring::slots::{Member, OffChain, Role, Slot, Ticket};
 use crate::units::{ByteCount, u64_of, usize_of};
 
 /// Bytes that one entry moves at most; the kernel cuts at 2 GiB less a page.
 pub(super) const ENTRY_BYTES_MAX: u64 = 1 << 30;
 
-/// Entries that one step makes at most: open, sync and close of a directory.
+/// Entries that one step makes at most: an open, a sync or a direct write, and a close.
 pub(crate) const STEP_ENTRIES_MAX: usize = 3;
 
 /// What the builder needs besides the slot.
@@ -30,14 +31,14 @@ pub(crate) struct Means<'a> {
     pub(crate) files: &'a mut FileTable,
     pub(crate) mode: FileMode,
     pub(crate) links: Links,
-    /// The table slot for directories that the plan syncs.
+    /// The table slot for what a step opens and closes again.
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
     /// Whether the plan's syncs may go to another thread.
     pub(crate) may_offload_sync: bool,
     /// The same for its durable writes.
     pub(crate) may_offload_write: bool,
-    /// The buffers that durable writes need not pin.
+    /// The memory that writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
     pub(crate) entries_max: usize,
@@ -47,7 +48,7 @@ pub(crate) struct Means<'a> {
 pub(crate) fn entries_bound(slot: &Slot, entries_max: usize) -> usize {
     let rest = &slot.plan.steps[slot.progress.step..];
     let all = rest.iter().map(|step| match step {
-        Step::SyncDirectory { .. } => STEP_ENTRIES_MAX,
+        Step::SyncDirectory { .. } | Step::WriteDirect { .. } => STEP_ENTRIES_MAX,
         _ => 1,
     });
     all.sum::<usize>().min(entries_max)
@@ -120,14 +121,14 @@ fn off_chain_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<OffCh
         return Some(OffChain::Offload);
     }
     let step = &slot.plan.steps[step];
-    let by_syscall = matches!(step, Step::SetModified { .. })
+    let by_syscall = matches!(step, Step::SetModified { .. } | Step::Lock { .. })
         || (means.mode == FileMode::Registered && sets_table_or_length(step));
     by_syscall.then_some(OffChain::Syscall)
 }
 
 fn ask(slot: &mut Slot, step: usize, faults: &FaultHook) -> Option<OffChain> {
     match &slot.plan.steps[step] {
-        Step::Write { .. } => match faults.before_write() {
+        Step::Write { .. } | Step::WriteDirect { .. } => match faults.before_write() {
             WriteFault::None => None,
             WriteFault::Short { bytes: 0, errno } => Some(OffChain::Fail(errors::classify(errno))),
             WriteFault::Short { bytes, errno } => {
@@ -167,6 +168,7 @@ fn push(
 ) -> Result<bool, OffChain> {
     match &slot.plan.steps[step] {
         Step::Write { .. } => return push_write(slot, step, means, entries),
+        Step::WriteDirect { .. } => return push_direct(slot, step, means, entries),
         Step::WriteDurable { .. } => return push_durable(slot, step, means, entries),
         Step::Read { .. } => return push_read(slot, step, means, entries),
         Step::SyncDirectory { .. } => {
@@ -176,7 +178,7 @@ fn push(
         _ => {}
     }
     let (entry, pins) = whole_entry(slot, step, means)?;
-    slot.members.push(Member { step, wanted: None, ends_step: true, pins, result: None });
+    slot.members.push(Member::on(step, pins));
     pin(means.files, pins);
     entries.push(entry);
     Ok(false)
@@ -235,8 +237,9 @@ fn whole_entry(
             let path = keep(paths, &path_of(place));
             (opcode::UnlinkAt::new(CWD, path).flags(libc::AT_REMOVEDIR).build(), None)
         }
-        Step::SetModified { .. } => unreachable!("no operation of the ring's"),
+        Step::SetModified { .. } | Step::Lock { .. } => unreachable!("no operation of the ring's"),
         Step::Write { .. }
+        | Step::WriteDirect { .. }
         | Step::WriteDurable { .. }
         | Step::Read { .. }
         | Step::SyncDirectory { .. } => unreachable!("these have functions of their own"),
@@ -275,27 +278,30 @@ fn push_write(
     let rest = parts_bytes(parts) - done;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| bytes.min(ENTRY_BYTES_MAX));
-    let (from, wanted) = vectors_from(parts, (done, rest.min(bytes_max)), &mut slot.vectors);
-    let vectors = &slot.vectors[from..];
-    let entry = match vectors {
-        [one] => {
-            let length = u32::try_from(one.iov_len).expect("an entry moves at most 1 GiB");
-            let start = one.iov_base.cast_const().cast();
-            opcode::Write::new(types::Fixed(fixed), start, length).offset(at).build()
-        }
-        _ => {
-            let count = u32::try_from(vectors.len()).expect("at most IOV_MAX parts");
-            let start = vectors.as_ptr();
-            opcode::Writev::new(types::Fixed(fixed), start, count).offset(at).build()
-        }
-    };
+    let (vectors, wanted) = vectors_from(parts, (done, rest.min(bytes_max)), &mut slot.vectors);
+    let entry = write_entry(fixed, at, vectors);
     let is_whole = wanted == rest;
     let member =
-        Member { step, wanted: Some(wanted), ends_step: is_whole, pins: Some(fixed), result: None };
+        Member { wanted: Some(wanted), ends_step: is_whole, ..Member::on(step, Some(fixed)) };
     slot.members.push(member);
     pin(means.files, Some(fixed));
     entries.push(entry);
     Ok(!is_whole || cut.is_some())
+}
+
+/// `WRITE` or `WRITEV`. The vectors and their bytes must belong to the slot.
+pub(super) fn write_entry(file: FileSlot, at: u64, vectors: &[libc::iovec]) -> Entry {
+    match vectors {
+        [one] => {
+            let length = u32::try_from(one.iov_len).expect("an entry moves at most 1 GiB");
+            let start = one.iov_base.cast_const().cast();
+            opcode::Write::new(types::Fixed(file), start, length).offset(at).build()
+        }
+        _ => {
+            let count = u32::try_from(vectors.len()).expect("at most IOV_MAX parts");
+            opcode::Writev::new(types::Fixed(file), vectors.as_ptr(), count).offset(at).build()
+        }
+    }
 }
 
 fn push_read(
@@ -315,7 +321,7 @@ fn push_read(
         opcode::Read::new(types::Fixed(fixed), rest.as_mut_ptr(), length).offset(at).build();
     let is_whole = wanted == u64_of(rest.len());
     let member =
-        Member { step, wanted: Some(wanted), ends_step: is_whole, pins: Some(fixed), result: None };
+        Member { wanted: Some(wanted), ends_step: is_whole, ..Member::on(step, Some(fixed)) };
     slot.members.push(member);
     pin(means.files, Some(fixed));
     entries.push(entry);
@@ -327,16 +333,29 @@ fn push_sync_directory(slot: &mut Slot, step: usize, fixed: FileSlot, entries: &
     let Step::SyncDirectory { directory } = &slot.plan.steps[step] else {
         unreachable!("a directory's sync")
     };
-    let path = keep(&mut slot.paths, directory);
-    let open = opcode::OpenAt::new(CWD, path)
-        .flags(libc::O_RDONLY | libc::O_DIRECTORY)
-        .file_index(Some(destination(fixed)));
-    entries.push(open.build());
+    entries.push(open_scratch(
+        &mut slot.paths,
+        directory,
+        libc::O_RDONLY | libc::O_DIRECTORY,
+        fixed,
+    ));
     entries.push(opcode::Fsync::new(types::Fixed(fixed)).build());
     entries.push(opcode::Close::new(types::Fixed(fixed)).build());
-    for ends_step in [false, false, true] {
-        slot.members.push(Member { step, wanted: None, ends_step, pins: None, result: None });
-    }
+    slot.members.extend([
+        Member::new(step, Role::OpenScratch, false),
+        Member::new(step, Role::Operation, false),
+        Member::new(step, Role::CloseScratch, true),
+    ]);
+}
+
+pub(super) fn open_scratch(
+    paths: &mut Vec<CString>,
+    path: &Path,
+    flags: i32,
+    scratch: FileSlot,
+) -> Entry {
+    let open = opcode::OpenAt::new(CWD, keep(paths, path));
+    open.flags(flags).file_index(Some(destination(scratch))).build()
 }
 
 pub(super) fn fixed(file: FileId, means: &Means<'_>) -> Result<FileSlot, OffChain> {
@@ -369,35 +388,26 @@ fn keep(paths: &mut Vec<CString>, path: &Path) -> *const libc::c_char {
 fn parts_of(steps: &[Step]) -> usize {
     let parts = steps.iter().map(|step| match step {
         Step::Write { parts, .. } => parts.len(),
+        Step::WriteDirect { parts, .. } => parts.len(),
         _ => 0,
     });
     parts.sum()
 }
 
-/// Appends the vectors of the `bytes` bytes behind the first `done`, as many as one entry takes.
-/// Returns where they begin and how many bytes they are.
-fn vectors_from(
-    parts: &Parts,
+/// Appends the vectors of the `bytes` bytes after the first `done`, as many as one entry takes.
+/// Returns them, and how many bytes they cover.
+pub(super) fn vectors_from<'a>(
+    parts: &[impl AsRef<[u8]>],
     (done, bytes): (u64, u64),
-    vectors: &mut Vec<libc::iovec>,
-) -> (usize, u64) {
-    let from = vectors.len();
-    let (mut skip, mut left) = (usize_of(done), usize_of(bytes));
-    for part in parts {
-        let piece = &part[skip.min(part.len())..];
-        skip -= part.len() - piece.len();
-        let piece = &piece[..left.min(piece.len())];
-        left -= piece.len();
-        if !piece.is_empty() {
-            assert!(vectors.len() < vectors.capacity(), "entries point into this memory");
-            let start = piece.as_ptr().cast_mut().cast();
-            vectors.push(libc::iovec { iov_base: start, iov_len: piece.len() });
-        }
-        if left == 0 || vectors.len() - from == WRITE_PARTS_MAX {
-            break;
-        }
-    }
-    (from, bytes - u64_of(left))
+    vectors: &'a mut Vec<libc::iovec>,
+) -> (&'a [libc::iovec], u64) {
+    let (from, slices) = (vectors.len(), slices_from(parts, done, bytes));
+    assert!(from + slices.len() <= vectors.capacity(), "entries point into this memory");
+    vectors.extend(slices.iter().map(|slice| libc::iovec {
+        iov_base: slice.as_ptr().cast_mut().cast(),
+        iov_len: slice.len(),
+    }));
+    (&vectors[from..], slices.iter().map(|slice| u64_of(slice.len())).sum())
 }
 
 #[cfg(test)]

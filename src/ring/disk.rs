@@ -16,15 +16,16 @@ use crate::disk::plain::list_directory;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure,
 };
+use crate::ring::buffers::Buffers;
 use crate::ring::chain::{self, Means};
-use crate::ring::durable::Buffers;
+use crate::ring::direct;
 use crate::ring::error::RingError;
 use crate::ring::files::FileTable;
 use crate::ring::inline::Inline;
 use crate::ring::limits;
 use crate::ring::links::Links;
 use crate::ring::setup::{self, FileMode, Made, RingOptions, SetupFlags};
-use crate::ring::slots::{Slots, Ticket};
+use crate::ring::slots::{Role, Slots, Ticket};
 use crate::ring::splice::Transfers;
 use crate::ring::verdict::{self, Verdict};
 use crate::units::{u64_of, usize_of};
@@ -52,6 +53,12 @@ pub struct RingCounters {
     pub fixed_writes: u64,
     /// Those of them that another thread carried out.
     pub offloaded_writes: u64,
+    /// Writes of [`Step::WriteDirect`] that went by `O_DIRECT`, not through the page cache.
+    pub direct_writes: u64,
+    /// Those of them whose memory is registered.
+    pub direct_fixed_writes: u64,
+    /// The bytes of all of them.
+    pub direct_bytes: u64,
     /// Writes and reads that moved less than wanted.
     pub short_writes: u64,
     /// Entries that were not complete when their `io_uring_enter` returned: handed to a kernel
@@ -316,6 +323,7 @@ impl RingDisk {
             _ => false,
         });
         self.counters.short_writes += u64::from(short);
+        direct::count(&slot.members, &mut self.counters);
         match verdict::judge(slot) {
             Verdict::Again => self.continued.push_back(index),
             Verdict::Over(result) => self.finish(index, result),
@@ -340,9 +348,11 @@ impl RingDisk {
                     self.files.release(*file);
                     self.inline.forget(*file);
                 }
-                // Opened, and closed again only when the sync went well.
-                Step::SyncDirectory { .. } if is_done => is_scratch_open = !member.ends_step,
                 _ => {}
+            }
+            // A failure between the two cancels the close.
+            if is_done && matches!(member.role, Role::OpenScratch | Role::CloseScratch) {
+                is_scratch_open = member.role == Role::OpenScratch;
             }
             if let Some(pinned) = member.pins {
                 self.files.unpin(pinned);
@@ -409,8 +419,11 @@ impl RingDisk {
             u64_of(entries.iter().filter(|it| it.get_opcode() == u32::from(code)).count())
         };
         self.counters.syncs += count(opcode::Fsync::CODE);
-        self.counters.fixed_writes += count(opcode::WriteFixed::CODE);
-        self.counters.durable_writes += u64::from(self.slots.get(index).ends_durably());
+        if self.slots.get(index).ends_durably() {
+            let code = entries.last().map(Entry::get_opcode);
+            self.counters.fixed_writes += u64::from(code == Some(opcode::WriteFixed::CODE.into()));
+            self.counters.durable_writes += 1;
+        }
         self.counters.chains += 1;
         self.counters.linked_sqes += u64_of(entries.len() - 1);
     }
@@ -452,6 +465,7 @@ impl Disk for RingDisk {
         if plan.tag.lane == Lane::Housekeeping && !self.inline.plans.is_empty() {
             self.enter();
         }
+        self.buffers.register_mappings(&self.ring, &plan);
         if self.prepare_inline(&plan) {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {
@@ -495,7 +509,11 @@ impl Disk for RingDisk {
     }
 
     fn register(&mut self, buffer: &mut Aligned) {
-        self.register_buffer(buffer);
+        self.buffers.register(&self.ring, buffer);
+    }
+
+    fn unregister_dropped(&mut self) {
+        self.buffers.unregister_dropped(&self.ring);
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {

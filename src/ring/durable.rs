@@ -1,109 +1,17 @@
-//! Durable writes: direct, in place, and over when the bytes are on the device.
-//!
-//! The kernel pins the pages of such a write for its time. A buffer that is *registered* is pinned
-//! once, for as long as the ring lives, and its writes name it by number. Three things keep a
-//! number from ever standing for other memory than it was given for: it lives inside the buffer
-//! itself, so a new buffer at the same address has none; the ring notes whose it is, by an identity
-//! that no two buffers of a process share; and a buffer neither moves nor grows. A buffer without a
-//! number of this ring is written by the ordinary operation.
+//! The entry of a [`Step::WriteDurable`]: direct, in place, and complete when the bytes are on the
+//! device. The commit journal writes its records this way.
 
 use io_uring::squeue::Entry;
 use io_uring::{opcode, types};
 
+use crate::disk::Step;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::WriteFault;
-use crate::disk::{Aligned, Step};
 use crate::ring::chain::{ENTRY_BYTES_MAX, Means, done_of, fixed, pin};
-use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
 use crate::ring::slots::{Member, OffChain, Slot};
 use crate::units::{ByteCount, u64_of, usize_of};
-
-/// Buffers that one ring can register in its life. A place is not used again: nothing tells the
-/// ring when a buffer is dropped.
-const BUFFERS_MAX: u16 = 8;
-
-/// The registered buffers, by number.
-#[derive(Debug, Default)]
-pub(crate) struct Buffers {
-    /// Never longer than [`BUFFERS_MAX`].
-    registered: Vec<Registered>,
-    /// The kernel has the table that the numbers count in.
-    has_table: bool,
-    /// A refusal was reported.
-    has_complained: bool,
-}
-
-/// What the kernel has pinned under a number.
-#[derive(Clone, Copy, Debug)]
-struct Registered {
-    identity: u64,
-    address: usize,
-    bytes: usize,
-}
-
-impl Buffers {
-    /// The number that the kernel knows this buffer by, if it does.
-    fn number_of(&self, buffer: &Aligned) -> Option<u16> {
-        let number = buffer.registration()?;
-        let registered = self.registered.get(usize::from(number))?;
-        if registered.identity != buffer.identity() {
-            // Another ring gave it that number.
-            return None;
-        }
-        assert_eq!(registered.address, buffer.bytes().as_ptr().addr(), "a buffer never moves");
-        assert!(buffer.length() <= registered.bytes, "a buffer never grows");
-        Some(number)
-    }
-}
-
-impl RingDisk {
-    /// Registers a buffer; where that is refused, it stays as it is, and the first refusal is
-    /// reported.
-    pub(super) fn register_buffer(&mut self, buffer: &mut Aligned) {
-        if self.buffers.number_of(buffer).is_some() || buffer.capacity() == 0 {
-            return;
-        }
-        match self.try_register(buffer) {
-            Ok(number) => buffer.set_registration(Some(number)),
-            Err(why) if !self.buffers.has_complained => {
-                self.buffers.has_complained = true;
-                tracing::info!(
-                    "a write buffer of {} bytes can't be registered with io_uring ({why}); it is \
-                     pinned for each write instead, which costs some CPU. A higher memlock limit \
-                     (`ulimit -l`) helps when memory is what was refused",
-                    buffer.capacity()
-                );
-            }
-            Err(_) => {}
-        }
-    }
-
-    fn try_register(&mut self, buffer: &mut Aligned) -> std::io::Result<u16> {
-        let number = u16::try_from(self.buffers.registered.len()).expect("at most BUFFERS_MAX");
-        if number == BUFFERS_MAX {
-            return Err(std::io::Error::other("all places of the ring are taken"));
-        }
-        if !self.buffers.has_table {
-            self.ring.submitter().register_buffers_sparse(u32::from(BUFFERS_MAX))?;
-            self.buffers.has_table = true;
-        }
-        let memory = buffer.memory_mut();
-        let (address, bytes) = (memory.as_ptr().addr(), memory.len());
-        let vector = libc::iovec { iov_base: memory.as_mut_ptr().cast(), iov_len: bytes };
-        let submitter = self.ring.submitter();
-        // SAFETY: `buffer` owns the memory and is borrowed for this call, in which the kernel pins
-        // its pages; from then on it holds them itself, until the ring ends, whoever frees the
-        // buffer. It only ever reads them, and only in writes of a buffer that a slot owns until
-        // their last completion (`number_of` finds no number for any other). The crate asks for
-        // memory that outlives the ring because a fixed read would write to it; none is ever made.
-        unsafe { submitter.register_buffers_update(u32::from(number), &[vector], None) }?;
-        let identity = buffer.identity();
-        self.buffers.registered.push(Registered { identity, address, bytes });
-        Ok(number)
-    }
-}
 
 /// Pushes the one entry of a durable write. `Ok(true)`: only a part of it. The chain ends with it
 /// in any case.
@@ -135,11 +43,9 @@ pub(super) fn push_durable(
     entries.push(entry(fixed, (*at + ByteCount(done)).0, bytes, means.buffers.number_of(buffer)));
     let is_whole = bytes.len() == rest.len();
     slot.members.push(Member {
-        step,
         wanted: Some(u64_of(bytes.len())),
         ends_step: is_whole,
-        pins: Some(fixed),
-        result: None,
+        ..Member::on(step, Some(fixed))
     });
     pin(means.files, Some(fixed));
     Ok(!is_whole)
@@ -172,7 +78,7 @@ fn ask_about_bytes(slot: &mut Slot, step: usize, means: &Means<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::BLOCK_BYTES;
+    use crate::disk::{Aligned, BLOCK_BYTES};
 
     /// Words of an entry; `rw_flags` is the eighth (`struct io_uring_sqe`).
     fn words(entry: &Entry) -> [u32; 16] {
@@ -190,25 +96,6 @@ mod tests {
             assert_eq!(entry.get_opcode(), u32::from(code));
             let words = words(&entry);
             assert_eq!((words[1], words[3], words[6], words[7]), (7, 2, 8192, flag));
-        }
-    }
-
-    #[test]
-    fn a_number_counts_for_its_own_buffer_only() {
-        let mut ours = Aligned::new(BLOCK_BYTES);
-        ours.set_registration(Some(0));
-        let registered = Registered {
-            identity: ours.identity(),
-            address: ours.bytes().as_ptr().addr(),
-            bytes: ours.capacity(),
-        };
-        let buffers = Buffers { registered: vec![registered], ..Buffers::default() };
-        assert_eq!(buffers.number_of(&ours), Some(0));
-        let mut foreign = Aligned::new(BLOCK_BYTES);
-        assert_eq!(buffers.number_of(&foreign), None);
-        for number in [0, 1] {
-            foreign.set_registration(Some(number));
-            assert_eq!(buffers.number_of(&foreign), None, "another ring gave it {number}");
         }
     }
 }

@@ -50,7 +50,7 @@ impl FileTable {
         Some(slot)
     }
 
-    /// The slot for directories that plan number `index` syncs.
+    /// The slot for what a step of plan number `index` opens and closes again.
     pub(crate) fn scratch_of(&self, index: usize) -> FileSlot {
         let index = u32::try_from(index).expect("fewer plans than entries of a queue");
         assert!(index < self.scratches_max);

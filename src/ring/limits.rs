@@ -44,6 +44,17 @@ pub fn read() -> Limits {
     }
 }
 
+/// How many bytes of registered buffers the kernel allows; `None`: any number. `RLIMIT_MEMLOCK`
+/// does not bind a process with `CAP_IPC_LOCK`.
+pub(super) fn pinned_bytes_max() -> Option<u64> {
+    const CAP_IPC_LOCK: u64 = 1 << 14;
+    // Read from procfs, because a seccomp filter may kill for capget(2).
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:\t"));
+    let effective = effective.and_then(|it| u64::from_str_radix(it, 16).ok()).unwrap_or(0);
+    getrlimit(Resource::Memlock).current.filter(|_| effective & CAP_IPC_LOCK == 0)
+}
+
 /// Length of a page of memory.
 pub fn page_bytes() -> u64 {
     crate::units::u64_of(rustix::param::page_size())

@@ -69,12 +69,13 @@ impl Links {
             Step::Rename { .. } => !self.rename,
             Step::Close { .. } => !self.close,
             Step::Write { .. } | Step::Read { .. } => !self.short,
+            Step::WriteDirect { .. } => !(self.open && self.short),
             // A short count that is within a block is judged before anything follows.
             Step::WriteDurable { .. } => true,
             // Rare enough not to be asked about.
             Step::Forget { .. } => true,
             // Never part of a chain.
-            Step::SetModified { .. } => true,
+            Step::SetModified { .. } | Step::Lock { .. } => true,
             // Its failure may be fine, and must then not cancel anything.
             Step::CreateDirectory { .. } | Step::Remove { .. } => true,
             Step::RemoveDirectory { .. } => true,

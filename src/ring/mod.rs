@@ -27,10 +27,12 @@
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
+mod buffers;
 mod cached;
 mod chain;
 mod descriptor;
 mod device;
+mod direct;
 mod disk;
 mod durable;
 mod error;

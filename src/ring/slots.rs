@@ -25,6 +25,8 @@ pub(crate) struct Slot {
     pub(crate) retries: u32,
     /// The [`Step::Open`] that was denied for writing, and is tried for reading.
     pub(crate) read_only: Option<usize>,
+    /// The [`Step::WriteDirect`] that was refused, and goes through the page cache instead.
+    pub(crate) buffered: Option<usize>,
     /// The fault hook was asked about the steps before this one.
     pub(crate) asked: usize,
     /// The fault hook was asked about the bytes of durable writes before this step.
@@ -58,10 +60,36 @@ pub(crate) struct Member {
     pub(crate) wanted: Option<u64>,
     /// Whether the step is whole once this member is.
     pub(crate) ends_step: bool,
+    pub(crate) role: Role,
     /// The table slot that it pins.
     pub(crate) pins: Option<FileSlot>,
     /// What the kernel said; `None` until it has.
     pub(crate) result: Option<i32>,
+}
+
+/// What an entry does for its step.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    /// The step's own operation.
+    Operation,
+    /// Opens a name into the plan's scratch slot of the file table.
+    OpenScratch,
+    /// Writes to the scratch slot with `O_DIRECT`, from a registered buffer if `is_fixed`.
+    WriteScratch { is_fixed: bool },
+    /// Empties the scratch slot.
+    CloseScratch,
+}
+
+impl Member {
+    /// One that moves no bytes and names no file of a plan.
+    pub(crate) fn new(step: usize, role: Role, ends_step: bool) -> Member {
+        Member { step, wanted: None, ends_step, role, pins: None, result: None }
+    }
+
+    /// The operation of a step on a file of the table, or on none.
+    pub(crate) fn on(step: usize, pins: Option<FileSlot>) -> Member {
+        Member { pins, ..Member::new(step, Role::Operation, true) }
+    }
 }
 
 /// What happens instead of a step's entry.
@@ -96,6 +124,7 @@ impl Slot {
             off_chain: None,
             cut: None,
             read_only: None,
+            buffered: None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use rustix::fs::OFlags;
 
 use crate::disk::errors;
-use crate::disk::plain::{open_place, path_of, set_modified};
+use crate::disk::plain::{lock, open_place, path_of, set_modified};
 use crate::disk::{DiskError, FileId, Place, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::setup;
@@ -38,6 +38,9 @@ impl RingDisk {
             Step::SetModified { place, modified_ms } => {
                 classified(set_modified(&path_of(place), *modified_ms))
             }
+            // The lock belongs to the open file description, which the table's file shares with the
+            // lent descriptor. So it lasts exactly as long as the ring holds the file.
+            &Step::Lock { file, is_exclusive } => lock(&self.lend(file)?, is_exclusive),
             _ => unreachable!("all other steps run inside chains"),
         }
     }

@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use crate::disk::aligned::whole_blocks;
 use crate::disk::errors;
 use crate::disk::{DiskError, Step, StepFailure};
-use crate::ring::slots::{Member, Slot};
+use crate::ring::slots::{Member, Role, Slot};
 
 /// What follows from the completions of a whole chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +23,13 @@ pub(crate) fn judge(slot: &mut Slot) -> Verdict {
         let result = member.result.expect("all completions are in");
         let step = &slot.plan.steps[member.step];
         match u32::try_from(result) {
+            // The write before it has ended the step.
+            _ if member.step < slot.progress.step => {}
+            Err(_) if is_direct_refused(step, &member, -result) => {
+                assert_rest_is_canceled(slot, index);
+                slot.buffered = Some(member.step);
+                return Verdict::Again;
+            }
             Err(_) if errors::is_fine(step, -result) => advance(slot),
             Err(_) => {
                 assert_rest_is_canceled(slot, index);
@@ -38,7 +45,7 @@ pub(crate) fn judge(slot: &mut Slot) -> Verdict {
                 return ended(slot);
             }
             Ok(bytes) => {
-                let moved = moved(step, u64::from(bytes));
+                let moved = moved(step, &member, u64::from(bytes));
                 slot.progress.done += moved;
                 if let Some((_, _, errno)) = slot.cut.filter(|(step, ..)| *step == member.step) {
                     return failed(slot, errno);
@@ -54,11 +61,21 @@ pub(crate) fn judge(slot: &mut Slot) -> Verdict {
     if slot.progress.step < slot.plan.steps.len() { Verdict::Again } else { Verdict::Over(Ok(())) }
 }
 
-/// How much of a step `bytes` carry out: of a durable write, whole blocks only, since direct I/O
-/// can't go on inside one.
-fn moved(step: &Step, bytes: u64) -> u64 {
-    match step {
-        Step::WriteDurable { .. } => whole_blocks(bytes),
+/// Whether a direct write should go through the page cache instead. Whatever keeps the name from
+/// being opened, the file itself is open and can take the bytes.
+fn is_direct_refused(step: &Step, member: &Member, errno: i32) -> bool {
+    match member.role {
+        Role::OpenScratch => matches!(step, Step::WriteDirect { .. }),
+        Role::WriteScratch { .. } => errno == Errno::INVAL.raw_os_error(),
+        Role::Operation | Role::CloseScratch => false,
+    }
+}
+
+/// How much of a step `bytes` carry out. Direct I/O can't resume inside a block, so only its whole
+/// blocks count.
+fn moved(step: &Step, member: &Member, bytes: u64) -> u64 {
+    match (step, member.role) {
+        (Step::WriteDurable { .. }, _) | (_, Role::WriteScratch { .. }) => whole_blocks(bytes),
         _ => bytes,
     }
 }

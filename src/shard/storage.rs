@@ -109,6 +109,13 @@ impl Disk for Storage {
         }
     }
 
+    fn unregister_dropped(&mut self) {
+        match self {
+            Storage::Ring(ring) => ring.unregister_dropped(),
+            Storage::Plain(plain) => plain.unregister_dropped(),
+        }
+    }
+
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         match self {
             Storage::Ring(ring) => ring.list(directory),
@@ -157,6 +164,10 @@ impl Disk for Aside<'_> {
 
     fn register(&mut self, buffer: &mut Aligned) {
         self.storage.register(buffer);
+    }
+
+    fn unregister_dropped(&mut self) {
+        self.storage.unregister_dropped();
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {

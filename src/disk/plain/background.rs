@@ -7,13 +7,14 @@
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::{PlainDisk, outcome, path_of, sync_directory, write_durable};
+use super::{PlainDisk, direct, outcome, path_of, sync_directory, write_durable};
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback, length_of};
 use crate::disk::{DiskError, FileId, Lane, Plan, Step, errors};
@@ -94,22 +95,25 @@ impl PlainDisk {
 
     pub(super) fn is_for_background(&self, plan: &Plan, index: usize) -> bool {
         let Some(background) = &self.background else { return false };
-        let lane = plan.tag.lane;
+        let is_unawaited = matches!(plan.tag.lane, Lane::Housekeeping | Lane::WriteOut);
         match plan.steps[index] {
             Step::Sync { .. } if is_parking(plan) => true,
             // It frees the blocks of the file that it replaces.
-            Step::Rename { .. } => lane == Lane::Housekeeping,
+            Step::Rename { .. } => is_unawaited,
             Step::Sync { .. } | Step::SyncDirectory { .. } | Step::Remove { .. } => {
-                lane == Lane::Housekeeping || background.has_appends
+                is_unawaited || background.has_appends
             }
             Step::WriteDurable { .. } => background.has_appends,
+            Step::WriteDirect { .. } => self.direct_bytes.is_some(),
             _ => false,
         }
     }
 
     pub(super) fn hand_off(&mut self, plan: Plan, index: usize, delay: Duration) {
         let file = match &plan.steps[index] {
-            Step::Sync { file } | Step::WriteDurable { file, .. } => self.files.get(file).cloned(),
+            Step::Sync { file }
+            | Step::WriteDirect { file, .. }
+            | Step::WriteDurable { file, .. } => self.files.get(file).cloned(),
             _ => None,
         };
         let background = self.background.as_mut().expect("it was asked before");
@@ -120,10 +124,12 @@ impl PlainDisk {
             false => (&background.workers, tail),
         };
         let writeback = background.writeback.clone();
+        let direct_bytes = self.direct_bytes.clone();
         background.in_flight += 1;
         workers.run(move || {
             std::thread::sleep(delay);
-            let result = carry_out(&plan.steps[index], file, (&writeback, tail));
+            let result =
+                carry_out(&plan.steps[index], file, (&writeback, tail), direct_bytes.as_deref());
             // The disk may be gone; a count of 64 bits never fills.
             let _ = done.send((plan, index, result));
             let _ = rustix::io::write(&wakeup, &1_u64.to_ne_bytes());
@@ -153,6 +159,7 @@ fn carry_out(
     step: &Step,
     file: Option<Arc<OwnedFd>>,
     (writeback, tail): (&Writeback, Range<u64>),
+    direct_bytes: Option<&AtomicU64>,
 ) -> Result<(), (u64, DiskError)> {
     let file = || file.as_deref().ok_or((0, errors::not_open()));
     let whole = |result| outcome(step, result).map_err(|error| (0, error));
@@ -163,6 +170,10 @@ fn carry_out(
             Step::Rename { from, to } => whole(rustix::fs::rename(path_of(from), path_of(to))),
             Step::Remove { place } => whole(rustix::fs::unlink(path_of(place))),
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
+            Step::WriteDirect { place, at, parts, .. } => {
+                let count = direct_bytes.expect("buffered writes are not handed off");
+                direct::write((file()?, place), *at, parts, count)
+            }
             _ => whole(writeback.sync(file()?, tail.clone())),
         };
         match result {

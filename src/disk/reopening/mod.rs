@@ -232,6 +232,10 @@ impl<D: Disk> Disk for Reopening<D> {
         self.below.register(buffer);
     }
 
+    fn unregister_dropped(&mut self) {
+        self.below.unregister_dropped();
+    }
+
     fn sample(
         &mut self,
         directory: &Path,

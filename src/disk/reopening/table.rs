@@ -43,7 +43,7 @@ pub(super) struct Table {
 
 #[derive(Debug, Default)]
 struct File {
-    /// `None` for one that can't be opened again: it is direct, or its name is gone.
+    /// `None` for one that can't be opened again: it is direct or locked, or its name is gone.
     place: Option<Place>,
     state: State,
     turn: u64,
@@ -122,7 +122,7 @@ impl Table {
         for (number, step) in steps.iter().enumerate() {
             match step {
                 // One that failed may have left dirty pages, too. A new length leaves none.
-                Step::Write { file, .. } => {
+                Step::Write { file, .. } | Step::WriteDirect { file, .. } => {
                     self.files.entry(*file).and_modify(|it| it.is_dirty = true);
                 }
                 _ if done <= number => self.room += usize::from(opens(step)),
@@ -130,6 +130,8 @@ impl Table {
                     self.add(*file, Some(place.clone()))
                 }
                 Step::OpenDirect { file, .. } => self.add(*file, None),
+                // Parking would close it, and so free the lock.
+                Step::Lock { file, .. } if self.files.contains_key(file) => self.name(*file, None),
                 Step::Sync { file } => {
                     self.files.entry(*file).and_modify(|it| it.is_dirty &= it.is_shared);
                 }
@@ -231,11 +233,13 @@ impl Table {
         match step {
             Step::Allocate { file, .. }
             | Step::Write { file, .. }
+            | Step::WriteDirect { file, .. }
             | Step::WriteDurable { file, .. }
             | Step::Read { file, .. }
             | Step::Truncate { file, .. }
             | Step::Sync { file }
             | Step::Forget { file, .. }
+            | Step::Lock { file, .. }
             | Step::Close { file } => FileIds::from_slice(&[*file]),
             Step::Rename { from, to } => self.at(from).into_iter().chain(self.at(to)).collect(),
             Step::Remove { place } => self.at(place),

@@ -26,7 +26,7 @@ use crate::disk::sim::random::Random;
 use crate::disk::sim::sparse::Sparse;
 use crate::units::{ByteCount, u64_of, usize_of};
 
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 /// Number of a file or a directory, whatever its names.
 pub(crate) type Node = u64;

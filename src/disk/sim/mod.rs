@@ -4,6 +4,8 @@
 //! space, fails writes and syncs, and finishes plans of different owners in any order. The same
 //! seed and the same plans give the same outcome.
 
+mod direct;
+
 mod durable;
 
 mod files;
@@ -22,6 +24,7 @@ use crate::disk::plain::parts_bytes;
 use crate::disk::plan::{
     Disk, DiskError, FileId, Finished, Lane, Plan, PlanTag, Step, StepFailure,
 };
+use crate::disk::sim::direct::LateWrite;
 use crate::disk::sim::files::{Node, SimFiles};
 use crate::disk::sim::random::Random;
 use crate::units::{ByteCount, Timestamp, u64_of, usize_of};
@@ -67,6 +70,10 @@ pub struct SimDisk {
     random: Random,
     files: SimFiles,
     open: HashMap<FileId, Node>,
+    /// The open files that are locked, and whether exclusively.
+    locks: BTreeMap<FileId, bool>,
+    /// Direct writes of killed processes that have not landed yet, oldest first.
+    late: Vec<LateWrite>,
     running: Vec<Running>,
     finished: VecDeque<Finished>,
     /// Steps until the power fails, which the last of them meets.
@@ -97,6 +104,8 @@ impl SimDisk {
             options,
             files,
             open: HashMap::new(),
+            locks: BTreeMap::new(),
+            late: Vec::new(),
             running: Vec::new(),
             finished: VecDeque::new(),
             steps_left: None,
@@ -141,10 +150,14 @@ impl SimDisk {
         SimDisk::with(files, SimOptions { seed, ..self.options })
     }
 
-    /// Starts again in good order: nothing is lost, synced or not, as after a kill.
-    pub fn reopen(self) -> SimDisk {
-        let now = self.now;
-        SimDisk { now, ..SimDisk::with(self.files, self.options) }
+    /// Starts again in good order: nothing is lost, synced or not, as after a kill. Direct writes
+    /// that were in flight land later; see [`Step::Lock`].
+    pub fn reopen(mut self) -> SimDisk {
+        if !self.is_crashed {
+            self.orphan_direct_writes();
+        }
+        let (now, late) = (self.now, self.late);
+        SimDisk { now, late, ..SimDisk::with(self.files, self.options) }
     }
 
     /// All files below a directory with their bytes, by path relative to it.
@@ -192,6 +205,10 @@ impl SimDisk {
     }
 
     fn advance_plan(&mut self, index: usize) {
+        if self.steps_left == Some(0) && !self.is_crashed {
+            // This step ends the process. The caller says afterwards whether it was a kill.
+            self.orphan_direct_writes();
+        }
         let mut running = self.running.remove(index);
         let step_index = running.next;
         match self.guarded(&mut running.plan.steps[step_index]) {
@@ -231,6 +248,7 @@ impl SimDisk {
             Some(left) => *left -= 1,
             None => {}
         }
+        self.land_due_writes();
         self.step(step)
     }
 
@@ -242,6 +260,7 @@ impl SimDisk {
                 let bytes = self.random.below(u64::from(u16::MAX));
                 self.write(step, bytes);
             }
+            Step::WriteDirect { .. } => self.tear_direct(step),
             Step::WriteDurable { .. } => self.tear_durable(step),
             _ => {}
         }
@@ -250,6 +269,7 @@ impl SimDisk {
     fn step(&mut self, step: &mut Step) -> Outcome {
         match step {
             Step::Write { .. } => self.faulty_write(step),
+            Step::WriteDirect { .. } => self.faulty_write_direct(step),
             Step::WriteDurable { .. } => self.faulty_write_durable(step),
             Step::Sync { file } => self.faulty_sync(*file),
             Step::Read { file, at, bytes } => match self.node(*file) {
@@ -295,8 +315,13 @@ impl SimDisk {
             Step::Remove { place } => self.files.remove(place),
             Step::RemoveDirectory { place } => self.files.remove_directory(place),
             Step::SyncDirectory { directory } => self.files.sync_directory(directory),
-            Step::Close { file } => self.open.remove(file).map(drop).ok_or_else(errors::not_open),
+            Step::Lock { file, is_exclusive } => self.lock(*file, *is_exclusive),
+            Step::Close { file } => {
+                self.locks.remove(file);
+                self.open.remove(file).map(drop).ok_or_else(errors::not_open)
+            }
             Step::Write { .. }
+            | Step::WriteDirect { .. }
             | Step::WriteDurable { .. }
             | Step::Read { .. }
             | Step::Sync { .. } => {

@@ -302,6 +302,8 @@ fn describe(step: &Step) -> String {
         Step::OpenDirect { place, .. } => format!("open {} for direct writing", place.name),
         Step::Allocate { length, .. } => format!("extend a file to {length} bytes"),
         Step::Write { at, .. } => format!("write at {at}"),
+        Step::WriteDirect { at, .. } => format!("write directly at {at}"),
+        Step::Lock { .. } => "lock a file".to_owned(),
         Step::WriteDurable { at, .. } => format!("write durably at {at}"),
         Step::Read { at, .. } => format!("read at {at}"),
         Step::Truncate { length, .. } => format!("truncate a file to {length} bytes"),

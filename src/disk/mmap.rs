@@ -1,0 +1,205 @@
+//! Chunks: page-aligned, append-only memory for the write cache.
+//!
+//! One [`Chunk`] appends while any number of [`ChunkSlice`]s read what it appended earlier, on any
+//! thread or in the kernel. Appended bytes never change, so nobody takes a lock. A chunk is an
+//! anonymous mapping of its own: that aligns it for direct I/O, and dropping it returns the memory
+//! to the kernel, which an allocator does not promise.
+
+use std::fmt;
+use std::ops::{Deref, Range};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use memmap2::{MmapMut, MmapRaw};
+
+/// The only writer of a mapping.
+pub struct Chunk {
+    lease: Arc<Lease>,
+    /// Slices cover only bytes before this index, and appends only bytes from it on.
+    filled: usize,
+}
+
+/// Bytes of a chunk. The chunk's memory is neither reused nor unmapped while a slice exists.
+#[derive(Clone)]
+pub struct ChunkSlice {
+    lease: Arc<Lease>,
+    range: Range<usize>,
+}
+
+/// Bytes of a chunk that may be evicted, so that a slow reader holds no memory.
+#[derive(Clone, Debug)]
+pub struct WeakSlice {
+    lease: Weak<Lease>,
+    range: Range<usize>,
+}
+
+/// The memory of a chunk. It outlives [`Chunk::reuse`], so a ring registers it only once.
+#[derive(Debug)]
+pub struct Mapping {
+    raw: MmapRaw,
+    /// The sum of the lengths of all mappings that count against one limit.
+    total: Arc<AtomicUsize>,
+}
+
+/// One filling of a mapping. A weak slice of an earlier filling cannot be upgraded.
+#[derive(Debug)]
+struct Lease(Arc<Mapping>);
+
+impl Chunk {
+    /// An empty chunk, whose capacity is added to `total` until it is unmapped. `None` if the
+    /// kernel refuses the memory.
+    pub fn new(capacity: usize, total: &Arc<AtomicUsize>) -> Option<Chunk> {
+        let raw = MmapRaw::from(MmapMut::map_anon(capacity).ok()?);
+        total.fetch_add(raw.len(), Ordering::Relaxed);
+        let mapping = Arc::new(Mapping { raw, total: total.clone() });
+        Some(Chunk { lease: Arc::new(Lease(mapping)), filled: 0 })
+    }
+
+    /// How many bytes it can hold.
+    pub fn capacity(&self) -> usize {
+        self.lease.0.length()
+    }
+
+    /// How many bytes were appended or skipped.
+    pub fn filled(&self) -> usize {
+        self.filled
+    }
+
+    /// Leaves `count` bytes as they are, so that the next append starts inside a block.
+    pub fn skip(&mut self, count: usize) {
+        assert!(count <= self.capacity() - self.filled);
+        self.filled += count;
+    }
+
+    /// Appends as many of the bytes as fit, and returns their number.
+    pub fn append(&mut self, bytes: &[u8]) -> usize {
+        let count = bytes.len().min(self.capacity() - self.filled);
+        let to = self.lease.0.raw.as_mut_ptr().wrapping_add(self.filled);
+        // SAFETY: the lease keeps the mapping alive, and `count` bytes from `filled` on lie inside
+        // it. No slice covers them, so they cannot overlap `bytes`, and `self` is the only writer.
+        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, count) };
+        self.filled += count;
+        count
+    }
+
+    /// A range of the bytes that it has so far.
+    pub fn slice(&self, range: Range<usize>) -> ChunkSlice {
+        assert!(range.start <= range.end);
+        assert!(range.end <= self.filled);
+        ChunkSlice { lease: self.lease.clone(), range }
+    }
+
+    /// The same memory as an empty chunk. `None` if a slice still reads it: the last slice unmaps
+    /// it then.
+    pub fn reuse(self) -> Option<Chunk> {
+        let lease = Arc::try_unwrap(self.lease).ok()?;
+        Some(Chunk { lease: Arc::new(lease), filled: 0 })
+    }
+}
+
+impl ChunkSlice {
+    /// The memory that the bytes lie in.
+    pub fn mapping(&self) -> &Arc<Mapping> {
+        &self.lease.0
+    }
+
+    /// The same bytes for as long as their chunk is not evicted.
+    pub fn downgrade(&self) -> WeakSlice {
+        WeakSlice { lease: Arc::downgrade(&self.lease), range: self.range.clone() }
+    }
+}
+
+impl WeakSlice {
+    /// The bytes; `None` once their chunk was reused or dropped.
+    pub fn upgrade(&self) -> Option<ChunkSlice> {
+        Some(ChunkSlice { lease: self.lease.upgrade()?, range: self.range.clone() })
+    }
+}
+
+impl Mapping {
+    /// The first byte, which starts a page.
+    pub fn start(&self) -> *const u8 {
+        self.raw.as_ptr()
+    }
+
+    /// Its length in bytes.
+    pub fn length(&self) -> usize {
+        self.raw.len()
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.raw.len(), Ordering::Relaxed);
+    }
+}
+
+impl Deref for ChunkSlice {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        let start = self.mapping().start().wrapping_add(self.range.start);
+        // SAFETY: the lease keeps the mapping alive and prevents its reuse. The range lay before
+        // `filled` when the slice was made, and the chunk never writes there again.
+        unsafe { std::slice::from_raw_parts(start, self.range.len()) }
+    }
+}
+
+impl AsRef<[u8]> for ChunkSlice {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+impl PartialEq for ChunkSlice {
+    fn eq(&self, other: &ChunkSlice) -> bool {
+        **self == **other
+    }
+}
+
+impl fmt::Debug for Chunk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Chunk({} of {})", self.filled, self.capacity())
+    }
+}
+
+impl fmt::Debug for ChunkSlice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ChunkSlice({:?})", self.range)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::BLOCK_BYTES;
+
+    #[test]
+    fn a_slice_keeps_its_bytes_while_the_chunk_fills() {
+        let mut chunk = Chunk::new(BLOCK_BYTES, &Arc::default()).expect("one page");
+        chunk.skip(10);
+        assert_eq!(chunk.append(b"abc"), 3);
+        let slice = chunk.slice(10..13);
+        assert_eq!(chunk.append(&[7; BLOCK_BYTES]), BLOCK_BYTES - 13);
+        assert_eq!(&*slice, b"abc");
+        assert_eq!(slice.as_ptr().addr() % BLOCK_BYTES, 10);
+    }
+
+    #[test]
+    fn a_weak_slice_holds_no_memory_and_never_sees_a_later_filling() {
+        let total = Arc::default();
+        let mut chunk = Chunk::new(BLOCK_BYTES, &total).expect("one page");
+        chunk.append(b"old");
+        let weak = chunk.slice(0..3).downgrade();
+        assert_eq!(weak.upgrade().as_deref(), Some(&b"old"[..]));
+        let mut chunk = chunk.reuse().expect("nobody reads it");
+        chunk.append(b"new");
+        assert!(weak.upgrade().is_none());
+
+        let slice = chunk.slice(0..3);
+        assert!(chunk.reuse().is_none());
+        assert_eq!((&*slice, total.load(Ordering::Relaxed)), (&b"new"[..], BLOCK_BYTES));
+        drop(slice);
+        assert_eq!(total.load(Ordering::Relaxed), 0);
+    }
+}

@@ -34,10 +34,15 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
 }
 
 /// Reads their files as a start would, unless a refused setting would be missed then.
-fn try_listeners(Review { config, faults, .. }: &mut Review) {
+fn try_listeners(Review { config, notes, faults }: &mut Review) {
     if !faults.iter().map(ToString::to_string).any(|it| it.contains("ssl.") || it.contains("sasl."))
     {
-        faults.extend(Listeners::load(config).and_then(|_| certificates::of_http(config)).err());
+        let listeners = Listeners::load(config);
+        for listener in listeners.iter().flat_map(|it| &it.all) {
+            let tls = listener.entrance.tls.iter();
+            notes.warnings.extend(tls.flat_map(|it| certificates::warnings(&listener.name, it)));
+        }
+        faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
         faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
     }
 }

@@ -13,6 +13,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use super::der::{self, BITS, Der, EXPLICIT, INTEGER, OCTETS, SEQUENCE};
 use super::pbe;
 use super::pkcs12::{self, Item};
+use super::quoted;
 use super::x509::Certificate;
 use crate::units::u64_of;
 
@@ -22,6 +23,15 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Said in place of the path, which would show the key.
 pub const PEM_AS_PATH: &str = "it holds PEM text, which only ssl.keystore.key, \
     ssl.keystore.certificate.chain and ssl.truststore.certificates take";
+
+const IMPORT: &str = "import the authority with keytool -importcert, or name a PEM file";
+
+/// What a trust store holds.
+pub struct Trusted {
+    pub certificates: Vec<Vec<u8>>,
+    /// One for each authority in the file that doesn't count as one.
+    pub warnings: Vec<String>,
+}
 
 /// Where the parts of a store are.
 #[derive(Clone, PartialEq, Eq)]
@@ -59,10 +69,32 @@ impl Store {
         !self.files.is_empty() || !self.inline.is_empty()
     }
 
-    /// All certificates, at least one.
-    pub fn certificates(&self) -> Result<Vec<Vec<u8>>, String> {
+    /// The certificates that count in a trust store, at least one. As in Kafka, those are all of a
+    /// PEM file, with or without a key in it, and of PKCS12 those that Java trusts.
+    pub fn trusted(&self) -> Result<Trusted, String> {
         let items = self.items()?;
-        Ok(self.parsed(&items)?.iter().map(|it| it.der.to_vec()).collect())
+        let all = self.parsed(&items)?;
+        let certificates = Vec::from_iter(items.iter().filter_map(|item| match item {
+            Item::Certificate { der, is_trusted } => is_trusted.then(|| der.clone()),
+            Item::Key(_) | Item::EncryptedKey(_) => None,
+        }));
+        if certificates.is_empty() {
+            return Err(
+                self.fault(&format!("none of its certificates is a trusted entry; {IMPORT}"))
+            );
+        }
+        let warning = |it: &Certificate<'_>| {
+            let why = if !certificates.iter().any(|der| der == it.der) {
+                format!("it is no trusted entry; if it should, {IMPORT}")
+            } else if !it.is_authority() {
+                "its keyUsage lacks keyCertSign".to_owned()
+            } else {
+                return None;
+            };
+            Some(self.fault(&format!("{} vouches for nobody: {why}", quoted(&it.subject))))
+        };
+        let warnings = all.iter().filter(|it| it.claims_authority()).filter_map(warning).collect();
+        Ok(Trusted { certificates, warnings })
     }
 
     /// The first key with its chain, in whatever order the certificates stand.
@@ -72,7 +104,7 @@ impl Store {
         let key = items.iter().find_map(|item| match item {
             Item::Key(key) => Some(Some(key.clone())),
             Item::EncryptedKey(key) => Some(pbe::decrypt_key(key, password)),
-            Item::Certificate(_) => None,
+            Item::Certificate { .. } => None,
         });
         let key = key.ok_or_else(|| self.fault("there is no private key"))?.ok_or_else(|| {
             self.fault(
@@ -108,7 +140,7 @@ impl Store {
 
     fn parsed<'a>(&self, items: &'a [Item]) -> Result<Vec<Certificate<'a>>, String> {
         let certificates = items.iter().filter_map(|item| match item {
-            Item::Certificate(der) => Some(Certificate::parse(der)),
+            Item::Certificate { der, .. } => Some(Certificate::parse(der)),
             Item::Key(_) | Item::EncryptedKey(_) => None,
         });
         match certificates.collect::<Option<Vec<_>>>() {
@@ -137,7 +169,9 @@ fn decode(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static str
             Err("JKS is not read; convert it with: keytool -importkeystore -srckeystore FILE \
                  -destkeystore FILE.p12 -deststoretype pkcs12")
         }
-        _ if Certificate::parse(file).is_some() => Ok(vec![Item::Certificate(file.to_vec())]),
+        _ if Certificate::parse(file).is_some() => {
+            Ok(vec![Item::Certificate { der: file.to_vec(), is_trusted: true }])
+        }
         [SEQUENCE, 0x80..=0x84, ..] => pkcs12::read(file, password),
         // PEM is ASCII, so UTF-16 differs by its zeros only.
         _ => pem(&String::from_utf8_lossy(file).replace('\0', "")),
@@ -158,7 +192,7 @@ fn pem(text: &str) -> Result<Vec<Item>, &'static str> {
         let body: String = body.split_whitespace().collect();
         let der = BASE64_STANDARD.decode(body).map_err(|_| DAMAGED)?;
         items.push(match label {
-            "CERTIFICATE" => Item::Certificate(der),
+            "CERTIFICATE" => Item::Certificate { der, is_trusted: true },
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => Item::Key(der),
             "ENCRYPTED PRIVATE KEY" => Item::EncryptedKey(der),
             _ => continue,

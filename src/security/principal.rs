@@ -51,7 +51,7 @@ impl FromStr for MappingRules {
 
 fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
     let compile = |text: &str| {
-        Regex::new(text).map_err(|error| {
+        Regex::new(&with_ascii_classes(text)).map_err(|error| {
             format!("pattern {pattern:?}: {}", error.to_string().lines().last().unwrap_or_default())
         })
     };
@@ -63,6 +63,24 @@ fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
     };
     let replacement = from_java(replacement, pattern.captures_len());
     Ok(Rule::Replace { whole, pattern, replacement, case })
+}
+
+/// In Java `\w`, `\d` and `\s` match ASCII only, so a rule with them refuses other names.
+fn with_ascii_classes(pattern: &str) -> String {
+    let escape = Regex::new(r"\\.").expect("valid");
+    let translated = escape.replace_all(pattern, |found: &regex::Captures<'_>| {
+        let class = match &found[0] {
+            r"\w" => "[[:word:]]",
+            r"\W" => "[[:^word:]]",
+            r"\d" => "[[:digit:]]",
+            r"\D" => "[[:^digit:]]",
+            r"\s" => "[[:space:]]",
+            r"\S" => "[[:^space:]]",
+            other => other,
+        };
+        class.to_owned()
+    });
+    translated.into_owned()
 }
 
 /// In Java a backslash escapes, and `$` takes as many digits as name a group.
@@ -98,5 +116,12 @@ mod tests {
         }
         assert!(user("RULE:(?=C).*/x/").expect_err("Java's alone").contains("look-around"));
         assert!(user("RULE:a/b").is_err() && user("default").is_err());
+    }
+
+    #[test]
+    fn classes_are_ascii_as_in_java() {
+        let rules: MappingRules = r"RULE:CN=([\w.]+)\d\\w/$1/".parse().expect("valid");
+        let users = [r"CN=a.b1\w", r"CN=é1\w", r"CN=a٣\w"].map(|it| rules.user(it));
+        assert_eq!(users, [Some("a.b".to_owned()), None, None]);
     }
 }

@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
-use super::keystore::{Store, read_file};
+use super::keystore::{Store, Trusted, read_file};
 use super::principal::{ANONYMOUS, MappingRules};
-use super::trust::Trust;
+use super::trust::{Trust, Unfit};
 use super::x509::Certificate;
 use super::{quoted, unix_seconds};
 
@@ -81,7 +81,7 @@ impl TlsSettings {
             key_password: text("ssl.key.password"),
             trusted: store(
                 &["ssl.truststore.location", "ssl.ca.location"],
-                &["ssl.truststore.certificates"],
+                &["ssl.truststore.certificates", "ssl.ca.pem"],
                 "ssl.truststore.password",
             ),
             protocols: text("ssl.enabled.protocols"),
@@ -100,6 +100,11 @@ impl TlsSettings {
         self.client_auth.as_deref() == Some("required")
     }
 
+    /// Whether both take the clients' authorities from the same place.
+    pub fn has_trust_store_of(&self, other: &TlsSettings) -> bool {
+        self.client_auth.is_none() || self.trusted == other.trusted
+    }
+
     /// Reads the files of a client; without a trust store, the system's.
     ///
     /// # Errors
@@ -110,11 +115,13 @@ impl TlsSettings {
             let usual = || SYSTEM_STORES.map(PathBuf::from).into_iter().find(|it| it.exists());
             trusted.files.extend(std::env::var_os("SSL_CERT_FILE").map(Into::into).or_else(usual));
         }
-        let builder = ClientConfig::builder_with_provider(provider.clone())
+        let certificates = read_trusted(&trusted)?.certificates;
+        let trust = Arc::new(Trust::new(certificates, provider.clone(), self.checks_name));
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has a suite")
             .dangerous()
-            .with_custom_certificate_verifier(trust(&trusted, provider, self.checks_name)?);
+            .with_custom_certificate_verifier(trust);
         Ok(Arc::new(match self.keys.is_set() {
             true => builder
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.identity()?.0))),
@@ -133,11 +140,13 @@ impl TlsSettings {
             .with_safe_default_protocol_versions()
             .expect("the provider has a suite");
         let is_required = self.requires_certificate();
-        let builder = match self.client_auth {
+        let (builder, warnings) = match self.client_auth {
             Some(_) => {
-                builder.with_client_cert_verifier(trust(&self.trusted, provider, is_required)?)
+                let Trusted { certificates, warnings } = read_trusted(&self.trusted)?;
+                let trust = Arc::new(Trust::new(certificates, provider, is_required));
+                (builder.with_client_cert_verifier(trust), warnings)
             }
-            None => builder.with_no_client_auth(),
+            None => (builder.with_no_client_auth(), Vec::new()),
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         // Connections live long, and a resumed one would get in on a certificate that has expired.
@@ -146,7 +155,7 @@ impl TlsSettings {
         let rules = self.rules.as_deref().unwrap_or("DEFAULT").parse();
         let rules =
             rules.map_err(|why: String| SettingError::new("ssl.principal.mapping.rules", why))?;
-        Ok(Loaded { config: Arc::new(config), rules, expires })
+        Ok(Loaded { config: Arc::new(config), rules, expires, warnings })
     }
 
     /// The key with its chain, and when its certificate expires.
@@ -215,14 +224,9 @@ fn one_source(
     }
 }
 
-fn trust(
-    store: &Store,
-    provider: Arc<CryptoProvider>,
-    is_strict: bool,
-) -> Result<Arc<Trust>, SettingError> {
+fn read_trusted(store: &Store) -> Result<Trusted, SettingError> {
     let setting = one_source(store, ["ssl.truststore.location", "ssl.truststore.certificates"])?;
-    let certificates = store.certificates().map_err(|why| SettingError::new(setting, why))?;
-    Ok(Arc::new(Trust::new(certificates, provider, is_strict)))
+    store.trusted().map_err(|why| SettingError::new(setting, why))
 }
 
 /// A listener's TLS, whose certificates can be replaced while it serves.
@@ -242,6 +246,7 @@ struct Loaded {
     config: Arc<ServerConfig>,
     rules: MappingRules,
     expires: i64,
+    warnings: Vec<String>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -278,6 +283,11 @@ impl ServerTls {
     /// When the certificate expires, in seconds since the epoch.
     pub fn expires(&self) -> i64 {
         lock(&self.current).expires
+    }
+
+    /// About the authorities in the trust store that don't count, a line each.
+    pub fn warnings(&self) -> Vec<String> {
+        lock(&self.current).warnings.clone()
     }
 
     /// Does the handshake; `None` for a client that leaves without a byte, as health checks do.
@@ -340,8 +350,12 @@ pub fn explain(error: &io::Error) -> String {
     use AlertDescription::{BadCertificate, CertificateRequired, CertificateUnknown, UnknownCA};
     use CertificateError::{BadSignature, Other, UnknownIssuer};
     let cause = match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(Error::InvalidCertificate(Other(why))) if why.0.is::<Unfit>() => {
+            return why.0.to_string();
+        }
         Some(Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_))) => {
-            "is its issuer in ssl.truststore.location?"
+            "is its issuer in ssl.truststore.location? In PKCS12 it must be a trusted entry \
+             (keytool -importcert)"
         }
         Some(Error::NoCertificatesPresented) => "ssl.client.auth requires one",
         Some(Error::AlertReceived(CertificateRequired)) => "set ssl.keystore.location",

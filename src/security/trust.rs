@@ -1,6 +1,7 @@
 //! Which peers are believed. webpki decides, but for two kinds of certificates that it refuses and
 //! Kafka's guides make: one that stands in the trust store itself, and one of X.509 version 1
 //! (`openssl x509 -req` before 3.2), which is taken straight from a trusted authority.
+//! Java's checks of key usage, which webpki lacks, are added.
 
 use std::sync::Arc;
 
@@ -11,11 +12,22 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
 
-use super::x509::{ALTERNATIVE_NAMES, Certificate, NAME_CONSTRAINTS};
+use super::x509::{ALTERNATIVE_NAMES, Certificate, NAME_CONSTRAINTS, POLICY_CONSTRAINTS};
+
+/// Why a certificate is refused, with the remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unfit(&'static str);
+
+impl From<Unfit> for Error {
+    fn from(unfit: Unfit) -> Error {
+        CertificateError::Other(OtherError(Arc::new(unfit))).into()
+    }
+}
 
 #[derive(Debug)]
 pub struct Trust {
@@ -78,6 +90,30 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Error> {
     Certificate::parse(der).ok_or(CertificateError::BadEncoding.into())
 }
 
+/// Verifies a chain without the intermediates that Java could refuse and webpki would take.
+fn with_fit_intermediates<T>(
+    intermediates: &[CertificateDer<'_>],
+    verify: impl FnOnce(&[CertificateDer<'_>]) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let is_unfit = |it: Certificate<'_>| {
+        it.claims_authority() && (!it.is_authority() || it.extension(POLICY_CONSTRAINTS).is_some())
+    };
+    let fit = intermediates.iter().filter(|der| !Certificate::parse(der).is_some_and(is_unfit));
+    let fit = Vec::from_iter(fit.map(|der| CertificateDer::from(&der[..])));
+    verify(&fit).map_err(|error| match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer)
+            if fit.len() < intermediates.len() =>
+        {
+            Unfit(
+                "an intermediate authority lacks keyCertSign in its keyUsage, or has \
+                 policyConstraints, which are not evaluated; issue it anew",
+            )
+            .into()
+        }
+        other => other,
+    })
+}
+
 /// The proof that the peer has its certificate's key, which both traits ask for alike.
 macro_rules! handshake_signatures {
     () => {
@@ -129,11 +165,13 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.knows(&parse(peer)?, now)? {
+        let own = parse(peer)?;
+        if self.knows(&own, now)? {
             return Ok(ClientCertVerified::assertion());
         }
+        own.unfit_for_clients().map_or(Ok(()), |why| Err(Unfit(why)))?;
         let webpki = self.of_clients.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        webpki.verify_client_cert(peer, intermediates, now)
+        with_fit_intermediates(intermediates, |fit| webpki.verify_client_cert(peer, fit, now))
     }
 
     handshake_signatures!();

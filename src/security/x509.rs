@@ -2,11 +2,19 @@
 
 use rustls::pki_types::SignatureVerificationAlgorithm;
 
-use super::der::{BOOLEAN, Der, EXPLICIT, Element, INTEGER, OCTETS, SEQUENCE, SET};
+use super::der::{BITS, BOOLEAN, Der, EXPLICIT, Element, INTEGER, OCTETS, SEQUENCE, SET};
 
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+const KEY_USAGE: &str = "2.5.29.15";
+const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
 pub const ALTERNATIVE_NAMES: &str = "2.5.29.17";
 pub const NAME_CONSTRAINTS: &str = "2.5.29.30";
+pub const POLICY_CONSTRAINTS: &str = "2.5.29.36";
+
+/// Bits in the first byte of keyUsage, and of nsCertType.
+const DIGITAL_SIGNATURE: u8 = 0x80;
+const KEY_CERT_SIGN: u8 = 0x04;
+const SSL_CLIENT: u8 = 0x80;
 
 /// The attributes that RFC 2253 has a word for; all others are written as numbers.
 const KEYWORDS: &[(&str, &str)] = &[
@@ -90,10 +98,33 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether it may vouch for others. Version 1 can't say so; there only a root does.
+    /// Whether it may vouch for others.
     pub fn is_authority(&self) -> bool {
+        self.claims_authority() && self.allows(KEY_USAGE, KEY_CERT_SIGN)
+    }
+
+    /// Whether it says `CA:TRUE`. Version 1 can't say so; there only a root counts.
+    pub fn claims_authority(&self) -> bool {
         let flag = || self.extension(BASIC_CONSTRAINTS)?.inside(SEQUENCE)?.take(BOOLEAN);
         flag().is_some_and(|it| it != [0]) || (self.is_version_1 && self.subject == self.issuer)
+    }
+
+    /// Why Java refuses it as a client's, of the reasons that webpki doesn't look for.
+    pub fn unfit_for_clients(&self) -> Option<&'static str> {
+        if !self.allows(KEY_USAGE, DIGITAL_SIGNATURE) {
+            Some("the certificate's keyUsage lacks digitalSignature; issue one that has it")
+        } else if !self.allows(NETSCAPE_TYPE, SSL_CLIENT) {
+            Some("the certificate's nsCertType lacks client; issue one without nsCertType")
+        } else {
+            None
+        }
+    }
+
+    /// An extension of usage bits restricts only where it is present.
+    fn allows(&self, oid: &str, bit: u8) -> bool {
+        self.extension(oid).is_none_or(
+            |mut usage| matches!(usage.take(BITS), Some([_unused, first, ..]) if first & bit != 0),
+        )
     }
 
     /// Whether its key has made the signature, by one of these algorithms.

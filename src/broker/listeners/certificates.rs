@@ -27,10 +27,16 @@ pub fn of_http(config: &ServerConfig) -> Result<Option<Arc<ServerTls>>, ConfigFa
 /// # Errors
 /// There is no thread.
 pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
+    warnings(listener, tls).for_each(|it| tracing::warn!("{it}"));
     let (listener, tls) = (listener.to_owned(), Arc::downgrade(tls));
     let thread = thread::Builder::new().name("certificates".to_owned());
     let started = thread.spawn(move || look_after(&listener, &tls)).map(drop);
     started.map_err(|it| SettingError::new("ssl.keystore.location", format!("no thread: {it}")))
+}
+
+/// About the authorities in its trust store that don't count.
+pub fn warnings(listener: &str, tls: &ServerTls) -> impl Iterator<Item = String> {
+    tls.warnings().into_iter().map(move |it| format!("listener {listener}: {it}"))
 }
 
 fn look_after(listener: &str, tls: &Weak<ServerTls>) {

@@ -28,6 +28,7 @@ mod source;
 mod table;
 mod topic;
 mod topic_settings;
+mod unread;
 mod unsupported;
 mod value;
 
@@ -363,6 +364,9 @@ impl ServerConfig {
         }
         let mut config = ServerConfig::from_values(values);
         config.listeners = listeners::all(&written, &config);
+        environment::note_unread(sources, &written, &mut notes);
+        faults.extend(notes.unread_faults(&config));
+        faults.extend(security::ambiguities(&written, &config));
         faults.extend(config.contradictions());
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
@@ -708,3 +712,6 @@ fn not_a_setting(name: String, origin: Origin) -> ConfigFault {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod access_tests;

@@ -10,8 +10,9 @@ use super::server_settings::SERVER;
 use super::source::Origin;
 use super::topic_settings::TOPIC;
 use super::value::Kind;
-use super::{ServerConfig, Value};
-use super::{prefixed, table};
+use super::{ListenerConfig, ServerConfig, Value};
+use super::{listeners, prefixed, refusals, table};
+use crate::security::protocol::{Mechanism, SecurityProtocol};
 
 /// A setting that is taken at run time and kept, but changes nothing.
 #[derive(Clone, Copy, Debug)]
@@ -187,6 +188,54 @@ impl ServerConfig {
         };
         let names = names.map(String::as_str).filter(|name| !is_heeded(name));
         names.filter(|name| families.iter().any(|it| name.starts_with(it))).collect()
+    }
+
+    /// The first of the [`Self::unheeded`] settings without which more clients could get in: the
+    /// server's own value differs from it.
+    pub fn weakened<'a>(&self, stored: &'a BTreeMap<String, String>) -> Option<&'a str> {
+        let is_missed = |name: &&str| {
+            let value = stored[*name].trim();
+            let Some(parts) = prefixed::split(name) else {
+                let is_overridden = |it: &ListenerConfig| {
+                    stored.contains_key(&format!("listener.name.{}.{name}", it.name.to_lowercase()))
+                };
+                // On SASL_SSL, `ssl.client.auth` counts only with a prefix.
+                let is_meant = |it: &&ListenerConfig| {
+                    !is_overridden(it) && (*name != "ssl.client.auth" || !it.protocol.has_sasl)
+                };
+                let mut listeners = self.listeners.iter().filter(is_meant);
+                return listeners::is_stricter(name, value, &self.listeners)
+                    || listeners.any(|it| self.misses(it, (None, name), value));
+            };
+            let mut listeners = self.listeners.iter();
+            let listener = listeners.find(|it| it.name.to_lowercase() == parts.listener);
+            listener.is_some_and(|it| self.misses(it, (parts.mechanism, parts.base), value))
+        };
+        self.unheeded(stored.keys()).into_iter().find(is_missed)
+    }
+
+    fn misses(
+        &self,
+        listener: &ListenerConfig,
+        (mechanism, name): (Option<Mechanism>, &str),
+        value: &str,
+    ) -> bool {
+        let SecurityProtocol { has_tls, has_sasl } = listener.protocol;
+        let settings = self.of_listener(&listener.name);
+        let settings = mechanism.map_or(settings, |it| settings.of_mechanism(it));
+        let differs = table::server(name).is_some_and(|setting| {
+            setting.kind.check(value).ok().as_deref() != Some(settings.text(name).unwrap_or(""))
+        });
+        match name {
+            _ if refusals::remedy(name, value).is_some() => has_tls || has_sasl,
+            "ssl.client.auth" => {
+                has_tls && value == "required" && !settings.tls(has_sasl).requires_certificate()
+            }
+            // SCRAM's users are in the metadata log, whatever its module says.
+            "sasl.jaas.config" if matches!(mechanism, None | Some(Mechanism::Scram(_))) => false,
+            _ if name.starts_with("ssl.key") => false,
+            _ => differs && if name.starts_with("ssl.") { has_tls } else { has_sasl },
+        }
     }
 
     fn has_listener(&self, name: &str) -> bool {

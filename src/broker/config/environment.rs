@@ -1,72 +1,138 @@
 //! Settings in variables: our own, `URINGLOG_*`, and `KAFKA_*` as Kafka's container images name
 //! them.
 
+use std::ffi::OsStr;
+
 use super::server_settings::SERVER;
 use super::source::{Given, Origin};
-use super::{Notes, Sources, table};
+use super::unread::Protection;
+use super::{ConfigFault, Notes, Sources, listeners, refusals, security, table};
 
 const OWN: &str = "URINGLOG_";
 pub(super) const KAFKAS: &str = "KAFKA_";
+pub(super) const BITNAMIS: &str = "KAFKA_CFG_";
+const SWITCH: &str = "URINGLOG_KAFKA_ENV";
 
-/// Parts of the names of variables that are for a JVM, for an image's scripts, or that Kubernetes
-/// sets for a service called kafka.
+/// Variables that are for a JVM, for an image's scripts, or that Kubernetes sets for a service.
+/// `*` stands for anything.
 const NO_SETTINGS: &[&str] = &[
-    "_OPTS",
-    "_JMX_",
-    "_LOG4J_",
-    "_SERVICE_HOST",
-    "_SERVICE_PORT",
-    "_TCP",
-    "_HOME",
+    "*_OPTS",
+    "*_HOME",
+    "KAFKA_JMX_*",
+    "KAFKA_LOG4J_*",
+    "KAFKA_TOOLS_LOG4J_*",
+    "KAFKA_GC_*",
     "KAFKA_VERSION",
     "KAFKA_DEBUG",
     "KAFKA_ENABLE_KRAFT",
     "KAFKA_KRAFT_MODE",
-    "KAFKA_GC_",
+    "*_SERVICE_HOST",
+    "*_SERVICE_PORT",
+    "*_SERVICE_PORT_*",
+    "*_PORT_*_TCP",
+    "*_PORT_*_TCP_*",
+];
+
+/// Settings whose names hold a word of the operator's choice, which may fit any of those patterns.
+const FREE_NAMES: [&str; 2] = ["listener.name.", "config.providers."];
+
+/// Where Kafka's scripts and Java take system properties from.
+const JVM_VARIABLES: [&str; 6] = [
+    "KAFKA_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "EXTRA_ARGS",
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
 ];
 
 /// What the variables say, Kafka's first.
 pub(super) fn read(sources: &Sources, notes: &mut Notes) -> Vec<Given> {
-    let (mut given, mut unread) = (Vec::new(), None);
+    let mut given = Vec::new();
     for (variable, value) in &sources.environment {
         let origin = Origin::Variable(variable.clone());
-        let Some(value) = value.to_str().map(|value| value.trim().to_owned()) else {
-            if variable.starts_with(OWN) || variable.starts_with(KAFKAS) {
-                notes.warn(&origin, "not read: its value is not UTF-8".to_owned());
-            }
-            continue;
-        };
-        if let Some(name) = kafka_name(variable) {
-            if !sources.reads_kafka_variables {
-                let is_obeyed = table::server(&name).is_some() || name.ends_with("listeners");
-                unread = unread.or(is_obeyed.then_some(variable));
-            } else if NO_SETTINGS.iter().any(|it| variable.contains(it))
-                || value.starts_with("tcp://")
-            {
+        let text = value.to_string_lossy().trim().to_owned();
+        let setting = |name| Given { name, value: text.clone(), origin, is_kafkas: true };
+        let setting = match (kafka_name(variable), variable.strip_prefix(OWN)) {
+            (Some(_), _) if !sources.reads_kafka_variables => None,
+            (Some(name), _) if is_no_setting(variable, &name, &text) => {
+                let Given { origin, name, .. } = setting(name);
                 notes.ignored.push((origin, name, "it is no setting of a broker"));
-            } else {
-                given.push(Given { name, value, origin, is_kafkas: true });
+                None
             }
-        } else if variable.starts_with(OWN) && !value.is_empty() {
-            match nearest_own(variable) {
-                (0, name) => given.push(Given::new(name, value, origin)),
-                // Kubernetes sets it, too, to a URL.
-                _ if variable == "URINGLOG_PORT" && value.parse::<u16>().is_ok() => {
-                    notes.warn(&origin, "not read; set URINGLOG_LISTEN=HOST:PORT".to_owned());
-                }
-                (1 | 2, name) => {
-                    notes.warn(&origin, format!("not read; did you mean {}?", own(name)))
-                }
-                // Those of the client commands, of scripts, of Kubernetes.
-                _ => {}
+            (Some(name), _) => Some(setting(name)),
+            (None, Some(rest)) if !text.is_empty() => {
+                own_setting(variable, Given { is_kafkas: false, ..setting(dotted(rest)) }, notes)
             }
-        }
-    }
-    if let Some(variable) = unread {
-        let text = "Kafka's variables are read only with --kafka-env".to_owned();
-        notes.warn(&Origin::Variable(variable.clone()), text);
+            (None, _) => None,
+        };
+        given.extend(setting.filter(|it| is_text(it, value, notes)));
     }
     given
+}
+
+/// Takes note of what in the environment is meant for Kafka and not read, unless the same is
+/// `written` elsewhere.
+pub(super) fn note_unread(sources: &Sources, written: &[Given], notes: &mut Notes) {
+    let is_on = sources.reads_kafka_variables;
+    let is_declined = !is_on && sources.environment.contains_key(SWITCH);
+    let mut is_told = false;
+    for (variable, value) in &sources.environment {
+        let (origin, value) = (Origin::Variable(variable.clone()), value.to_string_lossy());
+        let (name, value) = (kafka_name(variable), value.trim());
+        if JVM_VARIABLES.contains(&variable.as_str()) && (is_on || (name.is_some() && !is_declined))
+        {
+            notes.jvm_options(&origin, value);
+        }
+        let Some(name) = name.filter(|it| !is_on && table::is_known(it)) else { continue };
+        let last = written.iter().rfind(|it| it.name == name);
+        let is_missed = !is_declined && last.is_none_or(|it| it.value != value);
+        let protection = Protection::of(&name, value).filter(|_| is_missed);
+        let text = "Kafka's variables are read only with --kafka-env";
+        let is_obeyed = table::server(&name).is_some() || name.ends_with("listeners");
+        let warning = (is_obeyed && !is_told).then(|| format!("{origin}: {text}"));
+        is_told |= is_obeyed;
+        let why = format!("{text}; pass it, or set {SWITCH}=false to serve without them");
+        notes.not_read(protection, ConfigFault::Refused { origin, name, why }, warning);
+    }
+}
+
+fn is_no_setting(variable: &str, name: &str, value: &str) -> bool {
+    let is_link = variable.ends_with("_PORT") && value.starts_with("tcp://");
+    !FREE_NAMES.iter().any(|it| name.starts_with(it))
+        && (is_link || NO_SETTINGS.iter().any(|it| refusals::matches(it, variable)))
+}
+
+/// The setting that one of our own variables stands for. `written` has its name in Kafka's way.
+fn own_setting(variable: &str, written: Given, notes: &mut Notes) -> Option<Given> {
+    let Given { name, value, origin, .. } = &written;
+    let (meant, hint) = match nearest_own(variable) {
+        (0, name) => return Some(Given { name: name.to_owned(), ..written }),
+        _ if name.starts_with("listener.name.") => return Some(written),
+        // Kubernetes sets it, too, to a URL.
+        _ if variable == "URINGLOG_PORT" && value.parse::<u16>().is_ok() => {
+            (name.as_str(), Some("set URINGLOG_LISTEN=HOST:PORT".to_owned()))
+        }
+        _ if is_no_setting(variable, name, value) => return None,
+        (1 | 2, name) => (name, Some(format!("did you mean {}?", own(name)))),
+        // Most are those of the client commands, or of scripts.
+        _ => (name.as_str(), None),
+    };
+    let warning = hint.as_ref().map(|hint| format!("{origin}: not read; {hint}"));
+    let fault = ConfigFault::Unknown { origin: origin.clone(), name: name.clone(), hint };
+    notes.not_read(Protection::of(meant, value), fault, warning);
+    None
+}
+
+/// Whether the variable's `value` is UTF-8; if not, that is noted.
+fn is_text(Given { name, origin, .. }: &Given, value: &OsStr, notes: &mut Notes) -> bool {
+    if value.to_str().is_none() {
+        let why = "its value is not UTF-8".to_owned();
+        let warning = Some(format!("{origin}: not read: {why}"));
+        let fault = ConfigFault::Refused { origin: origin.clone(), name: name.clone(), why };
+        notes.not_read(security::is_about_access(name).then_some(Protection::Any), fault, warning);
+    }
+    value.to_str().is_some()
 }
 
 /// `uringlog.shards` is `URINGLOG_SHARDS`, `num.partitions` is `URINGLOG_NUM_PARTITIONS`.
@@ -76,16 +142,18 @@ fn own(name: &str) -> String {
 
 /// The setting whose variable differs least from this one, and in how many characters.
 fn nearest_own(variable: &str) -> (usize, &'static str) {
-    let others = ["dir", "durability", "listeners", "advertised.listeners"];
+    let others = ["dir", "durability"].into_iter().chain(listeners::NAMES.iter().copied());
     let names = SERVER.iter().map(|setting| setting.name).chain(others);
     let variable = variable.to_uppercase();
     names.map(|name| (strsim::osa_distance(&variable, &own(name)), name)).min().expect("many")
 }
 
-/// Apache's and Confluent's images: `_` is a dot, `__` an underscore, `___` a dash. Bitnami's puts
-/// `CFG_` in front.
+/// Bitnami's image has a prefix of its own.
 fn kafka_name(variable: &str) -> Option<String> {
-    let name = variable.strip_prefix(KAFKAS)?;
-    let name = name.strip_prefix("CFG_").unwrap_or(name).to_lowercase();
-    Some(name.replace('_', ".").replace("...", "-").replace("..", "_"))
+    variable.strip_prefix(BITNAMIS).or(variable.strip_prefix(KAFKAS)).map(dotted)
+}
+
+/// As in Apache's and Confluent's images: `_` is a dot, `__` an underscore, `___` a dash.
+fn dotted(name: &str) -> String {
+    name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }

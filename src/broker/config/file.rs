@@ -29,7 +29,7 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
     for Property { line, pair, inner_names } in properties {
         let origin = Origin::File { path: path.into(), line };
         let text = match pair {
-            Some((name, _)) if swallows(&name, &inner_names) => {
+            Some((name, value)) if swallows(&name, &value, &inner_names) => {
                 "a backslash at a line's end makes the next setting part of this value; remove it"
             }
             Some((name, value)) if follows_secret && is_fragment(&name, &value) => {
@@ -80,9 +80,10 @@ pub fn read_password(path: &Path) -> Result<String, String> {
 }
 
 /// The setting that Java would take into the value may be the lock, or a password to be printed
-/// with it. Only a login module has options with such names.
-fn swallows(name: &str, inner_names: &[String]) -> bool {
-    !name.ends_with("jaas.config") && inner_names.iter().any(|it| table::is_known(it))
+/// with it. Only a login module has options with such names, before its semicolon.
+fn swallows(name: &str, value: &str, inner_names: &[String]) -> bool {
+    let is_module = name.ends_with("jaas.config") && value.trim_end().ends_with(';');
+    !is_module && inner_names.iter().any(|it| table::is_known(it))
 }
 
 fn is_fragment(name: &str, value: &str) -> bool {

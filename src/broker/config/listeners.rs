@@ -103,6 +103,35 @@ pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
     }
 }
 
+/// Whether a prefixed setting is meant for a listener of several words, and has dots between them.
+pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
+    let listeners = opened(given).into_iter().filter(|it| it.name.contains(['_', '-', '.']));
+    let mut dotted = listeners.map(|it| it.name.to_lowercase().replace(['_', '-'], "."));
+    dotted.any(|name| setting.to_lowercase().starts_with(&format!("listener.name.{name}.")))
+}
+
+/// Whether any listener has TLS or SASL.
+pub(super) fn have_security(given: &[Given]) -> bool {
+    opened(given).iter().any(|it| it.protocol != SecurityProtocol::default())
+}
+
+/// Whether this value of `listeners` would close one of them, or this protocol map protect one.
+pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig]) -> bool {
+    let entry = |listener: &ListenerConfig| {
+        let mut entries = items(value).filter_map(|it| it.split_once(':'));
+        entries.find(|it| it.0.trim().eq_ignore_ascii_case(&listener.name)).map(|it| it.1.trim())
+    };
+    let has_more = |listener: &ListenerConfig| {
+        let (own, wanted) = (listener.protocol, entry(listener).and_then(SecurityProtocol::named));
+        wanted.is_some_and(|it| (it.has_tls && !own.has_tls) || (it.has_sasl && !own.has_sasl))
+    };
+    match name {
+        LISTENERS => listeners.iter().any(|it| entry(it).is_none()),
+        PROTOCOLS => listeners.iter().any(has_more),
+        _ => false,
+    }
+}
+
 /// Where `listeners` stands, if its first leaves the host out: the host's name is advertised then.
 pub(super) fn without_host(given: &[Given]) -> Option<Origin> {
     let listener = list(given, LISTENERS).ok()?.into_iter().next()?;
@@ -139,6 +168,10 @@ impl Listener {
     fn fault(&self, text: String) -> Vec<ConfigFault> {
         vec![ConfigFault::Contradiction { origin: self.origin.clone(), text }]
     }
+}
+
+fn opened(given: &[Given]) -> Vec<Listener> {
+    pairs(given).unwrap_or_default().into_iter().filter_map(|(own, told)| own.or(told)).collect()
 }
 
 /// The controller's listener is skipped: nothing would come by it.

@@ -1,6 +1,7 @@
 //! What there is to say about a configuration beside its faults.
 
 use super::source::Origin;
+use super::unread::Unread;
 
 /// Settings that were given and have no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -9,6 +10,8 @@ pub struct Notes {
     pub ignored: Vec<(Origin, String, &'static str)>,
     /// What is probably not meant, a line each.
     pub warnings: Vec<String>,
+    /// Become faults or warnings when the listeners are known.
+    pub(super) unread: Vec<Unread>,
 }
 
 impl Notes {

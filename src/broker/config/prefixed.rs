@@ -14,24 +14,28 @@ pub const HTTP_LISTENER: &str = "HTTP";
 /// A name taken apart.
 pub(super) struct Prefixed<'a> {
     pub listener: &'a str,
-    has_mechanism: bool,
+    pub mechanism: Option<Mechanism>,
     pub base: &'a str,
 }
 
 pub(super) fn split(name: &str) -> Option<Prefixed<'_>> {
     let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    let inner = rest.split_once('.').filter(|(word, _)| Mechanism::named(word).is_some());
-    Some(Prefixed { listener, has_mechanism: inner.is_some(), base: inner.map_or(rest, |it| it.1) })
+    let inner = rest.split_once('.').and_then(|(word, base)| Some((Mechanism::named(word)?, base)));
+    Some(Prefixed {
+        listener,
+        mechanism: inner.map(|it| it.0),
+        base: inner.map_or(rest, |it| it.1),
+    })
 }
 
 impl Prefixed<'_> {
     /// The setting, if it may have this prefix.
     pub fn setting(&self) -> Option<&'static Setting> {
         let is_allowed = match self.base {
-            "sasl.jaas.config" => self.has_mechanism,
+            "sasl.jaas.config" => self.mechanism.is_some(),
             "connections.max.reauth.ms" => true,
-            "max.connections" | "max.connection.creation.rate" => !self.has_mechanism,
-            base if self.has_mechanism => base.starts_with("sasl.oauthbearer."),
+            "max.connections" | "max.connection.creation.rate" => self.mechanism.is_none(),
+            base if self.mechanism.is_some() => base.starts_with("sasl.oauthbearer."),
             base => base.starts_with("ssl.") || base.starts_with("sasl."),
         };
         table::server(self.base).filter(|_| is_allowed)

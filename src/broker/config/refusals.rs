@@ -12,6 +12,12 @@ pub(super) struct Rule {
     remedy: &'static str,
 }
 
+impl Rule {
+    pub fn is_about(&self, name: &str) -> bool {
+        matches(self.pattern, name)
+    }
+}
+
 pub(super) const fn always(pattern: &'static str, remedy: &'static str) -> Rule {
     unless(pattern, &[], remedy)
 }
@@ -66,7 +72,7 @@ const RULES: &[Rule] = &[
     always("client.quota.callback.class", PLUGIN),
     always("security.providers", PLUGIN),
     always("*interceptor.class*", PLUGIN),
-    unless("principal.builder.class", &["*.DefaultKafkaPrincipalBuilder"], PLUGIN),
+    unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
     // A variable of some container images.
@@ -90,10 +96,11 @@ pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
 
 /// The first rule about this name.
 pub(super) fn rule(name: &str) -> Option<&'static Rule> {
-    security::RULES.iter().chain(RULES).find(|rule| matches(rule.pattern, name))
+    security::RULES.iter().chain(RULES).find(|rule| rule.is_about(name))
 }
 
-fn matches(pattern: &str, text: &str) -> bool {
+/// In any case; `*` stands for anything.
+pub(super) fn matches(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
         return pattern.eq_ignore_ascii_case(text);
     };

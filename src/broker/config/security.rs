@@ -1,8 +1,15 @@
 //! Security settings that can't be obeyed, or that no listener uses. A server that passed over
 //! one of them in silence would be open where its operator thinks it locked.
 
-use super::refusals::{PLUGIN, Rule, always, unless};
-use super::{ListenerConfig, ServerConfig, prefixed};
+use super::environment::BITNAMIS;
+use super::refusals::{self, PLUGIN, Rule, always, unless};
+use super::source::{Given, Origin};
+use super::unread::{Protection, REVOCATION};
+use super::{ConfigFault, ListenerConfig, ServerConfig, listeners, prefixed};
+use crate::security::tls::SettingError;
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
 const USERS: &str = "add users with uringlog.first.user and uringlog user add";
 const ACLS: &str =
@@ -10,7 +17,8 @@ const ACLS: &str =
 
 /// The first rule that matches decides.
 pub(super) const RULES: &[Rule] = &[
-    unless("ssl.engine.factory.class", &["*.DefaultSslEngineFactory"], PLUGIN),
+    unless("ssl.engine.factory.class", &["org.apache.kafka.*.DefaultSslEngineFactory"], PLUGIN),
+    unless("ssl.trustmanager.algorithm", &["PKIX", "SunPKIX", "X509", "X.509", "SunX509"], PLUGIN),
     unless(
         "sasl.server.callback.handler.class",
         &["org.apache.kafka.*.OAuthBearerValidatorCallbackHandler"],
@@ -18,13 +26,13 @@ pub(super) const RULES: &[Rule] = &[
     ),
     unless(
         "sasl.oauthbearer.jwt.validator.class",
-        &["*.DefaultJwtValidator", "*.BrokerJwtValidator"],
+        &["org.apache.kafka.*.DefaultJwtValidator", "org.apache.kafka.*.BrokerJwtValidator"],
         PLUGIN,
     ),
     unless("security.protocol", &["PLAINTEXT"], "it is a client's; name the protocol in listeners"),
     unless("ssl.client.authentication", &["none"], "write ssl.client.auth"),
     always("authorizer.class", "write authorizer.class.name"),
-    always("ssl.crl.*", "revocation lists are not read; deny the principal by an ACL"),
+    always("ssl.crl.*", REVOCATION),
     always("delegation.token.*.key", "no delegation tokens are issued; remove it if none is used"),
     always("ldap.*", USERS),
     always("confluent.authorizer.*", ACLS),
@@ -43,6 +51,104 @@ pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let ends = [".password", ".secret", ".jaas.config", ".keystore.key", ".secret.key"];
     ends.iter().any(|end| name.ends_with(end))
+}
+
+/// Whether a setting of this name bears on who gets in, with which rights, or on encryption.
+pub(super) fn is_about_access(name: &str) -> bool {
+    let patterns =
+        ["*listener*", "ssl.*", "sasl.*", "super.users", "config.providers*", "*.builder.class"];
+    patterns.iter().any(|it| refusals::matches(it, name))
+        || RULES.iter().any(|it| it.is_about(name))
+        || Protection::of(name, "set").is_some()
+}
+
+/// Settings that Kafka or one of its images would read so that fewer clients get in.
+pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<ConfigFault> {
+    let mut faults = Vec::new();
+    for (at, setting) in written.iter().enumerate().filter(|it| it.1.is_kafkas) {
+        let (before, after) = (&written[..at], &written[at + 1..]);
+        if after.iter().all(|it| it.name != setting.name) {
+            let why = second_variable(setting, before)
+                .or_else(|| prefix_in_capitals(setting, written))
+                .or_else(|| emptied_listeners(setting, written));
+            let (origin, name) = (setting.origin.clone(), setting.name.clone());
+            faults.extend(why.map(|why| ConfigFault::Refused { origin, name, why }));
+        }
+    }
+    let with_tls = config.listeners.iter().filter(|it| it.protocol.has_tls);
+    faults.extend(with_tls.filter_map(|it| client_certificates(it, written, config)));
+    faults.extend(http_without_tls(config));
+    faults
+}
+
+/// Each image reads only one of `KAFKA_X` and `KAFKA_CFG_X`, and variables have no order.
+fn second_variable(setting: &Given, before: &[Given]) -> Option<String> {
+    let differs = |it: &&Given| it.name == setting.name && it.value != setting.value;
+    let other = before.iter().filter(differs).find(|it| it.origin.is_kafka_variable())?;
+    is_about_access(&setting.name).then(|| format!("{} says otherwise; keep one", other.origin))
+}
+
+/// Kafka passes over such a setting and goes by the common one, which may be the stricter.
+fn prefix_in_capitals(Given { name, value, .. }: &Given, written: &[Given]) -> Option<String> {
+    let parts = prefixed::split(name).filter(|_| name.contains(char::is_uppercase))?;
+    let common = written.iter().rfind(|it| it.name == parts.base)?;
+    let is_harmless = common.value == *value
+        || (parts.base == CLIENT_AUTH && value == "required")
+        || ["ssl.key", "max.", "sasl.jaas."].iter().any(|it| parts.base.starts_with(it))
+        || listeners::is_opened(written, parts.listener) != Some(true);
+    (!is_harmless).then(|| {
+        format!("Kafka would ignore it and obey {}; write the prefix in lower case", common.origin)
+    })
+}
+
+/// An empty variable, as a template leaves it, must not turn a file's listeners into the default.
+fn emptied_listeners(setting: &Given, written: &[Given]) -> Option<String> {
+    if !setting.value.is_empty() || !listeners::NAMES.contains(&setting.name.as_str()) {
+        return None;
+    }
+    let others = Vec::from_iter(written.iter().filter(|it| !it.value.is_empty()).cloned());
+    let is_replaced = others.iter().any(|it| it.name == setting.name);
+    (is_replaced && listeners::have_security(&others) && !listeners::have_security(written)).then(
+        || "it is empty, which would take TLS and SASL off the listeners; remove it".to_owned(),
+    )
+}
+
+fn client_certificates(
+    listener: &ListenerConfig,
+    written: &[Given],
+    config: &ServerConfig,
+) -> Option<ConfigFault> {
+    let settings = config.of_listener(&listener.name);
+    let is_bitnamis = |it: &&Given| {
+        listeners::NAMES.contains(&it.name.as_str())
+            && matches!(&it.origin, Origin::Variable(name) if name.starts_with(BITNAMIS))
+    };
+    if listener.protocol.has_sasl {
+        None
+    } else if settings.own(CLIENT_AUTH).is_none() && !config.given.contains_key(CLIENT_AUTH) {
+        let text = format!(
+            "Bitnami's image requires client certificates on {} by default, and Kafka does not; \
+             set {BITNAMIS}SSL_CLIENT_AUTH to required or none",
+            listener.name
+        );
+        let origin = written.iter().find(is_bitnamis)?.origin.clone();
+        Some(ConfigFault::Contradiction { origin, text })
+    } else {
+        let why = "it is empty, so Kafka would refuse every certificate; write DEFAULT";
+        let asks = settings.text(CLIENT_AUTH) != Some("none");
+        (asks && settings.text(MAPPING_RULES).is_none())
+            .then(|| settings.fault(SettingError::new(MAPPING_RULES, why)))
+    }
+}
+
+fn http_without_tls(config: &ServerConfig) -> Option<ConfigFault> {
+    let settings = config.of_listener(prefixed::HTTP_LISTENER);
+    let is_open = config.http.is_some()
+        && !config.has_https()
+        && config.listeners.iter().all(|it| it.name != prefixed::HTTP_LISTENER);
+    let why = "the HTTP port has no TLS; set uringlog.metrics.tls=true";
+    (is_open && settings.own(CLIENT_AUTH) == Some("required"))
+        .then(|| settings.fault(SettingError::new(CLIENT_AUTH, why)))
 }
 
 /// A warning for each setting that looks like a lock and locks nothing.

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use super::source::{Given, Origin};
+use super::unread::Protection;
 use super::value::Kind;
 use super::{
     ConfigFault, LISTEN, Notes, Providers, durability_setting, listeners, not_a_setting, prefixed,
@@ -15,6 +16,12 @@ use crate::security::PEM_AS_PATH;
 
 const OPEN_PLACEHOLDER: &str =
     "its placeholder names none of config.providers; write the value, or use the environment";
+
+const CUT_SHORT: &str = "a listener's name ends at the first dot; in a variable, write its `_` as \
+                         `__` and its `-` as `___`";
+
+/// Families that are ignored whole, and where a protection under a wrong name would land.
+const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
 
 /// What becomes of a setting.
 enum Verdict {
@@ -35,11 +42,21 @@ pub(super) fn sift(
     let given = last_ones(given, notes);
     let (mut obeyed, mut faults) = (Vec::new(), Vec::new());
     for setting in &given {
-        let Given { name, origin, .. } = setting;
+        let Given { name, value, origin, .. } = setting;
         match judge(setting, &given, providers) {
             Ok(Verdict::Obeyed(own)) => obeyed.push(own),
-            Ok(Verdict::Ignored(why)) => notes.ignored.push((origin.clone(), name.clone(), why)),
-            Ok(Verdict::Strange(fault)) => notes.warnings.push(format!("{fault} (ignored)")),
+            Ok(Verdict::Ignored(why)) => {
+                let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
+                if LOOSE_FAMILIES.iter().any(|it| base.starts_with(it)) {
+                    let fault = not_a_setting(name.clone(), origin.clone());
+                    notes.not_read(Protection::of(base, value), fault, None);
+                }
+                notes.ignored.push((origin.clone(), name.clone(), why));
+            }
+            Ok(Verdict::Strange(fault)) => {
+                let warning = Some(format!("{fault} (ignored)"));
+                notes.not_read(Protection::of(name, value), fault, warning);
+            }
             Ok(Verdict::ReadElsewhere) => {}
             Err(fault) => faults.push(fault),
         }
@@ -95,6 +112,9 @@ fn judge(
     let own = match prefixed::split(name) {
         None => table::own_name(name),
         Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting()) {
+            (None | Some(false), _) if listeners::is_cut_short(all, name) => {
+                return Err(refused(CUT_SHORT));
+            }
             (None, _) => return Err(refused("no listener has this name; see listeners")),
             (Some(false), _) => return Ok(Verdict::Ignored("that listener is not opened")),
             (Some(true), Some(_)) => prefixed::setting(name).map(|it| it.name),

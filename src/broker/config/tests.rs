@@ -247,6 +247,34 @@ fn a_lock_that_kafka_took_at_run_time_is_heeded_or_named() {
 }
 
 #[test]
+fn a_restriction_that_kafka_took_at_run_time_must_stand_in_the_configuration() {
+    let map = "listener.security.protocol.map=A:SSL,B:SASL_SSL";
+    let listeners = "listeners=A://localhost:1,B://localhost:2";
+    let config = set(&[listeners, map, "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512"]).expect("ok");
+    for (name, value, is_missed) in [
+        ("listener.name.a.ssl.client.auth", "required", true),
+        ("listener.name.b.ssl.client.auth", "required", true),
+        ("ssl.client.auth", "required", true),
+        ("listener.name.a.ssl.client.auth", "none", false),
+        ("listener.name.gone.ssl.client.auth", "required", false),
+        ("listener.name.a.ssl.enabled.protocols", "TLSv1.3", true),
+        ("listener.name.b.sasl.enabled.mechanisms", "SCRAM-SHA-512", true),
+        ("listener.name.b.sasl.enabled.mechanisms", "PLAIN, SCRAM-SHA-512", false),
+        ("listener.name.b.plain.sasl.jaas.config", "M required user_a=b;", true),
+        ("listener.name.b.scram-sha-512.sasl.jaas.config", "M required;", false),
+        ("listener.name.a.principal.builder.class", "my.Builder", true),
+        ("listeners", "B://:2", true),
+        ("listeners", "A://:1,B://:2,C://:3", false),
+        ("listener.security.protocol.map", "A:SASL_SSL,B:SASL_SSL", true),
+        ("listener.security.protocol.map", "A:SSL,B:SASL_SSL,C:SSL", false),
+        ("advertised.listeners", "A://other:1", false),
+    ] {
+        let stored = overrides(&[(name, value)]);
+        assert_eq!(config.weakened(&stored), is_missed.then_some(name), "{name}={value}");
+    }
+}
+
+#[test]
 fn every_way_to_write_a_share_is_read() {
     let shares = ["-0", "-0.0", "-1e-400", "0", "+.5", "5e-1", "1."];
     assert_eq!(shares.map(super::topic::millionths), [0, 0, 0, 0, 500_000, 500_000, 1_000_000]);

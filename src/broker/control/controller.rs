@@ -80,6 +80,9 @@ pub enum ControllerError {
     /// The metadata log can't be had.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
+    /// A restriction in the metadata log can't be obeyed.
+    #[error("{0}")]
+    Unprotected(String),
     /// A shard stopped before it had opened its partitions.
     #[error("a shard stopped while it opened its partitions")]
     ShardStopped,
@@ -117,6 +120,12 @@ impl Controller {
         let stale = named.filter(|it| log.image().topic(it).is_none()).collect();
         let mut controller =
             Controller { node, log, shards, inbox, deferred: VecDeque::new(), stale };
+        controller
+            .spawn_blocking(|shared, image| {
+                shared.listeners.check_stored(&shared.config, image.settings())
+            })
+            .await
+            .map_err(ControllerError::Unprotected)?;
         controller.raise_features().await?;
         if controller.log.has_losses() {
             controller.skip_producer_ids().await?;

@@ -34,8 +34,10 @@ pub struct Jwks {
 impl Jwks {
     /// As in Kafka, the `ssl.*` for the provider are options of the login module.
     pub(super) fn load(settings: ListenerSettings<'_>, jaas: &Jaas) -> Result<Jwks, SettingError> {
-        // Strimzi's, which narrow down whose tokens count.
-        if let Some(name) = jaas.options.keys().find(|it| it.starts_with("oauth.")) {
+        // Strimzi's options, and one of Kafka's, which narrow down whose tokens count.
+        let narrows =
+            |it: &str| it.starts_with("oauth.") || it == "unsecuredValidatorRequiredScope";
+        if let Some(name) = jaas.options.keys().find(|it| narrows(it)) {
             let why = format!("{name:?} would not be obeyed; use the settings sasl.oauthbearer.*");
             return Err(SettingError::new("sasl.jaas.config", why));
         }

@@ -89,6 +89,39 @@ impl Listeners {
         limits::rules(after, &Settings::default()).map(drop)
     }
 
+    /// Whether a start can obey the restrictions that were set at run time before it.
+    ///
+    /// # Errors
+    /// The first one without which more clients could get in, and the remedy.
+    pub fn check_stored(&self, config: &ServerConfig, settings: &Settings) -> Result<(), String> {
+        let (all, own) = settings.of_brokers(config.node_id);
+        let changed = config.changed(&all, &own);
+        let stored = all.into_iter().chain(own).collect();
+        // The offline commands open no listener.
+        if let Some(name) = config.weakened(&stored).filter(|_| !self.all.is_empty()) {
+            return Err(format!(
+                "{name:?} was set at run time, which this server can't follow, and the \
+                 configuration may let in more clients; give it the same value there, or delete \
+                 it with kafka-configs while Kafka serves this directory"
+            ));
+        }
+        for listener in self.all.iter().filter(|it| it.entrance.tls.is_some()) {
+            let [fixed, wanted] = [config, &changed]
+                .map(|it| it.of_listener(&listener.name).tls(!listener.mechanisms.is_empty()));
+            if !wanted.has_trust_store_of(&fixed) {
+                ServerTls::load(wanted).map_err(|error| {
+                    format!(
+                        "listener {}: {error}; its trust store was replaced at run time, so the \
+                         configuration's is not used instead: restore the file, or name the same \
+                         trust store in the configuration",
+                        listener.name
+                    )
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes what was set at run time. What can't be obeyed is told, and stays as it was.
     pub fn follow(&self, config: &ServerConfig, settings: &Settings) {
         let (all, own) = settings.of_brokers(config.node_id);

@@ -131,7 +131,7 @@ impl Overrides {
         Sources {
             file,
             environment: variables
-                .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
+                .map(|(name, value)| (name.to_string_lossy().into_owned(), value))
                 .collect(),
             reads_kafka_variables: self.kafka_env,
             set: self.set.clone(),

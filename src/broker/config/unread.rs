@@ -1,0 +1,173 @@
+//! Settings that are not read: unknown names, variables without `--kafka-env`, options of a JVM.
+//! One that asks for a protection stops the start if the server would be more open without it.
+
+use super::source::Origin;
+use super::value::items;
+use super::{ConfigFault, ListenerSettings, Notes, ServerConfig};
+use crate::security::protocol::{Mechanism, SecurityProtocol};
+
+/// What a setting tightens, which decides on which servers it matters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Protection {
+    /// It matters on every server.
+    Any,
+    Tls,
+    Sasl,
+    Tokens,
+    /// The options of OAUTHBEARER's login module, in a JAAS file.
+    TokenModule,
+    /// The JVM's authorities, which vouch for the provider of the JWKS.
+    ProviderTrust,
+    Authorizer,
+    DenyByDefault,
+}
+
+/// Parts of names, without their separators.
+const WORDS: &[(Protection, &[&str])] = &[
+    (Protection::Any, &["metricstls", "metricstoken"]),
+    (Protection::Tls, &["clientauth", "clientcert", "mappingrule", "ciphersuite"]),
+    (Protection::Tls, &["enabledprotocol", "crl", "ocsp", "revocation", "fips"]),
+    (Protection::Sasl, &["reauth"]),
+    (Protection::Tokens, &["issuer", "audience", "subclaim", "clockskew", "validation"]),
+    (Protection::Authorizer, &["authorizerclass", "authorizername", "authorizerenable"]),
+    (Protection::Authorizer, &["authorizationenable", "enableauthoriz", "aclenable", "enableacl"]),
+];
+
+/// The same where a name is about a listener. Without these a server doesn't start, so only one
+/// that should have replaced the common value can be missed.
+const LISTENER_WORDS: &[(Protection, &[&str])] =
+    &[(Protection::Tls, &["truststore"]), (Protection::Sasl, &["mechanisms", "jaas", "jwks"])];
+
+/// Beginnings of the JVM's system properties, with the remedy.
+const JVM_PROPERTIES: &[(&str, Protection, &str)] = &[
+    ("com.sun.net.ssl.checkRevocation=", Protection::Tls, REVOCATION),
+    ("jdk.tls.server.protocols=", Protection::Tls, "use ssl.enabled.protocols"),
+    ("jdk.tls.server.cipherSuites=", Protection::Tls, "use ssl.cipher.suites"),
+    ("jdk.tls.server.SignatureSchemes=", Protection::Tls, JAVAS_TLS),
+    ("jdk.tls.namedGroups=", Protection::Tls, JAVAS_TLS),
+    ("java.security.properties=", Protection::Tls, JAVAS_TLS),
+    (
+        "java.security.auth.login.config=",
+        Protection::TokenModule,
+        "copy the file's KafkaServer entry to listener.name.LISTENER.oauthbearer.sasl.jaas.config",
+    ),
+    (
+        "javax.net.ssl.trustStore=",
+        Protection::ProviderTrust,
+        "put ssl.truststore.location among the options of OAUTHBEARER's sasl.jaas.config",
+    ),
+];
+pub(super) const REVOCATION: &str = "revocation lists are not read; deny the principal by an ACL";
+const JAVAS_TLS: &str =
+    "remove it, and restrict TLS by ssl.enabled.protocols and ssl.cipher.suites";
+
+/// A setting that is not read and asks for a protection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Unread {
+    protection: Protection,
+    fault: ConfigFault,
+    /// What is said where it doesn't matter.
+    warning: Option<String>,
+}
+
+impl Notes {
+    /// Takes note of a setting that is not read. `fault` counts if the server lacks `protection`.
+    pub(super) fn not_read(
+        &mut self,
+        protection: Option<Protection>,
+        fault: ConfigFault,
+        warning: Option<String>,
+    ) {
+        match protection {
+            Some(protection) => self.unread.push(Unread { protection, fault, warning }),
+            None => self.warnings.extend(warning),
+        }
+    }
+
+    /// Takes note of the options in a variable for a JVM.
+    pub(super) fn jvm_options(&mut self, origin: &Origin, options: &str) {
+        for option in options.split_whitespace().map(|it| it.trim_matches(['"', '\''])) {
+            let Some(property) = option.strip_prefix("-D") else { continue };
+            let known = JVM_PROPERTIES.iter().find(|it| property.starts_with(it.0));
+            if let Some((start, protection, remedy)) = known.filter(|_| !option.ends_with("=false"))
+            {
+                let name = format!("-D{}", start.trim_end_matches('='));
+                let why = format!("there is no JVM to obey it; {remedy}");
+                let fault = ConfigFault::Refused { origin: origin.clone(), name, why };
+                self.not_read(Some(*protection), fault, None);
+            }
+        }
+    }
+
+    /// Those of the unread settings that matter on this server. The others become warnings.
+    pub(super) fn unread_faults(&mut self, config: &ServerConfig) -> Vec<ConfigFault> {
+        let (faults, harmless): (Vec<_>, Vec<_>) =
+            self.unread.drain(..).partition(|it| it.protection.matters(config));
+        self.warnings.extend(harmless.into_iter().filter_map(|it| it.warning));
+        faults.into_iter().map(|it| it.fault).collect()
+    }
+}
+
+impl Protection {
+    /// What a setting asks for, by the words in its name, however that is misspelt otherwise.
+    pub fn of(name: &str, value: &str) -> Option<Protection> {
+        let name = name.to_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "");
+        let value = value.to_lowercase();
+        if name.contains("alloweveryone") {
+            return (value != "true").then_some(Protection::DenyByDefault);
+        }
+        if ["", "none", "false", "no", "0"].contains(&value.as_str()) {
+            return None;
+        }
+        let is_of_listener = name.contains("listener") || name.contains("protocolmap");
+        if is_of_listener && items(&value).any(names_a_secure_protocol) {
+            return Some(Protection::Any);
+        }
+        let mut all = WORDS.iter().chain(LISTENER_WORDS.iter().filter(|_| is_of_listener));
+        all.find(|(_, words)| words.iter().any(|it| name.contains(it))).map(|it| it.0)
+    }
+
+    fn matters(self, config: &ServerConfig) -> bool {
+        let mut protocols = config.listeners.iter().map(|it| it.protocol);
+        let module = |it: ListenerSettings<'_>| it.own("sasl.jaas.config").map(str::to_owned);
+        match self {
+            Protection::Any => true,
+            Protection::Tls => config.has_https() || protocols.any(|it| it.has_tls),
+            Protection::Sasl => protocols.any(|it| it.has_sasl),
+            Protection::Tokens => with_tokens(config).next().is_some(),
+            Protection::TokenModule => with_tokens(config).any(|it| module(it).is_none()),
+            Protection::ProviderTrust => with_tokens(config).any(|it| {
+                let url = it.text("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
+                url.starts_with("https:")
+                    && !module(it).is_some_and(|it| it.contains("ssl.truststore."))
+            }),
+            Protection::Authorizer => config.authorizer.is_none(),
+            Protection::DenyByDefault => {
+                config.authorizer.as_ref().is_some_and(|it| it.allows_without_acl)
+            }
+        }
+    }
+}
+
+/// Of an entry of `listeners`, or of the protocol map. The stock map has `SSL:SSL` and its like,
+/// which ask for nothing.
+fn names_a_secure_protocol(entry: &str) -> bool {
+    let Some((name, rest)) = entry.split_once(':').map(|it| (it.0.trim(), it.1.trim())) else {
+        return false;
+    };
+    let protocol = if rest.starts_with("//") { name } else { rest };
+    name != rest
+        && name != "controller"
+        && SecurityProtocol::named(protocol).is_some_and(|it| it.has_tls || it.has_sasl)
+}
+
+/// The listeners that offer OAUTHBEARER, as that mechanism sees the settings.
+fn with_tokens(config: &ServerConfig) -> impl Iterator<Item = ListenerSettings<'_>> {
+    let offers = |it: &ListenerSettings<'_>| {
+        let mut names = items(it.text("sasl.enabled.mechanisms").unwrap_or_default());
+        names.any(|name| Mechanism::named(name) == Some(Mechanism::OAuthBearer))
+    };
+    let with_sasl = config.listeners.iter().filter(|it| it.protocol.has_sasl);
+    let settings = with_sasl.map(|it| config.of_listener(&it.name));
+    settings.filter(offers).map(|it| it.of_mechanism(Mechanism::OAuthBearer))
+}

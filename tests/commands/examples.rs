@@ -55,6 +55,37 @@ fn acls_print_what_they_show() {
     check_with(&Serving::with_authorizer(), "docs/acls.md", 2);
 }
 
+/// This page makes a certificate and starts a server of its own, here on a free port. Its clients
+/// are sent to that port.
+#[test]
+fn the_security_page_prints_what_it_shows() {
+    let page = "docs/security.md";
+    let text = read(page);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let here = directory.path().to_owned();
+    save_properties(&text, &here);
+    let admin = fs::read_to_string(here.join("admin.properties")).expect("the page has it");
+    fs::write(here.join("ada.properties"), admin.replace("admin", "ada")).expect("a file");
+
+    let mut all = examples(&text);
+    all.retain(|it| !it.commands.starts_with("kcat "));
+    let at = all.iter().position(|it| it.commands.starts_with("uringlog serve "));
+    let (before, rest) = all.split_at(at.expect("the page starts a server"));
+    let (start, after) = rest.split_first().expect("it was found");
+    compare(page, before, &run(shell(&here), &script(before, &here)));
+
+    let mut serve = Command::new(PROGRAM);
+    serve.args(start.commands.split_whitespace().skip(1)).args(["--listen", "localhost:0"]);
+    serve.current_dir(&here).env_clear();
+    let server = Serving::spawn(serve, directory);
+    let (_, port) = server.address.rsplit_once(':').expect("an address has a port");
+    let script = script(after, &here).replace("-b localhost ", &format!("-b localhost:{port} "));
+    let mut shell = shell(&here);
+    shell.env("URINGLOG_BOOTSTRAP", &server.address).env("URINGLOG_NEW_PASSWORD", "ada-secret");
+    assert!(7 <= after.len(), "only {} commands are run", after.len());
+    compare(page, after, &run(shell, &script).replace(&format!(":{port}"), ":9092"));
+}
+
 #[test]
 fn other_output_is_noticed() {
     assert!(agree("a [...].\nb\n", "b\na 17.\n"));
@@ -70,15 +101,38 @@ fn check(page: &str, compared_min: usize) {
 }
 
 fn check_with(server: &Serving, page: &str, compared_min: usize) {
-    let text = fs::read_to_string(Path::new(TOP).join(page)).expect("the page is there");
-    let examples = examples(&text);
+    let text = read(page);
+    let mut examples = examples(&text);
+    examples.retain(|it| can_run(it.commands));
     let compared = examples.iter().filter(|it| it.shown.is_some()).count();
     assert!(compared_min <= compared, "{page}: only {compared} outputs are compared");
-    let outputs = run(server, &examples);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut shell = shell(directory.path());
+    shell.env("URINGLOG_BOOTSTRAP", &server.address);
+    let printed = run(shell, &script(&examples, directory.path()));
+    compare(page, &examples, &printed.replace(&server.address, "127.0.0.1:9092"));
+}
+
+fn read(page: &str) -> String {
+    fs::read_to_string(Path::new(TOP).join(page)).expect("the page is there")
+}
+
+/// Writes each `properties` block to the file that the text before it names: "Save this as `NAME`".
+fn save_properties(text: &str, directory: &Path) {
+    for rest in text.split("Save this as `").skip(1) {
+        let (name, rest) = rest.split_once('`').expect("a name in code");
+        let (_, rest) = rest.split_once("```properties\n").expect("a block follows");
+        let (content, _) = rest.split_once("```").expect("the block ends");
+        fs::write(directory.join(name), content).expect("a file");
+    }
+}
+
+fn compare(page: &str, examples: &[Example<'_>], printed: &str) {
+    let outputs: Vec<_> = printed.split_terminator(END_OF_EXAMPLE).collect();
     assert_eq!(outputs.len(), examples.len(), "{page}: the shell ended early: {outputs:#?}");
     for (Example { commands, shown }, printed) in examples.iter().zip(outputs) {
         let Some(shown) = shown else { continue };
-        assert!(agree(shown, &printed), "{page}:\n{commands}shows\n{shown}but prints\n{printed}");
+        assert!(agree(shown, printed), "{page}:\n{commands}shows\n{shown}but prints\n{printed}");
     }
 }
 
@@ -88,7 +142,7 @@ fn examples(text: &str) -> Vec<Example<'_>> {
         commands,
         shown: rest.strip_prefix("\n```text\n").and_then(|it| it.split("```").next()),
     });
-    examples.filter(|it| can_run(it.commands)).collect()
+    examples.collect()
 }
 
 fn can_run(commands: &str) -> bool {
@@ -98,21 +152,27 @@ fn can_run(commands: &str) -> bool {
         && !joined.split([' ', '=', '\n']).any(|it| WORDS_NOT_RUN.contains(&it))
 }
 
-/// What each prints on both streams, with the default address in place of the server's.
-fn run(server: &Serving, examples: &[Example<'_>]) -> Vec<String> {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let here = directory.path();
+/// The examples as one script, which marks the end of each one's output.
+fn script(examples: &[Example<'_>], here: &Path) -> String {
     let mut script = "exec 2>&1\nuringlog() { \"$PROGRAM\" \"$@\"; }\n".to_owned();
     for example in examples {
         script += &without_zstd(example.commands, here).replace("/tmp/", "\"$HERE\"/");
         script += &format!("printf '{END_OF_EXAMPLE}'\n");
     }
+    script
+}
+
+fn shell(here: &Path) -> Command {
     let mut shell = Command::new("sh");
-    shell.args(["-c", &script]).current_dir(here).env_clear();
-    shell.env("PATH", env::var_os("PATH").unwrap_or_default());
-    shell.env("PROGRAM", PROGRAM).env("HERE", here).env("URINGLOG_BOOTSTRAP", &server.address);
-    let printed = said(shell, b"").fine().replace(&server.address, "127.0.0.1:9092");
-    printed.split_terminator(END_OF_EXAMPLE).map(str::to_owned).collect()
+    shell.current_dir(here).env_clear().env("PATH", env::var_os("PATH").unwrap_or_default());
+    shell.env("PROGRAM", PROGRAM).env("HERE", here);
+    shell
+}
+
+/// What the script prints on both streams.
+fn run(mut shell: Command, script: &str) -> String {
+    shell.args(["-c", script]);
+    said(shell, b"").fine()
 }
 
 /// Puts the archives that the commands name into their directory, decompressed: `tar --zstd` calls

@@ -50,11 +50,17 @@ impl Serving {
 
     fn with_options(options: &[&str]) -> Serving {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut child = Command::new(PROGRAM)
-            .args(["serve", "--listen", "127.0.0.1:0", "--shards", "1"])
-            .args(["--set", "journal.bytes=4194304", "--dir"])
-            .arg(directory.path())
-            .args(options)
+        let mut serve = Command::new(PROGRAM);
+        serve.args(["serve", "--listen", "127.0.0.1:0", "--dir"]).arg(directory.path());
+        serve.args(options);
+        Serving::spawn(serve, directory)
+    }
+
+    /// Starts a `serve` command, with one shard and a small journal. It keeps its data in
+    /// `directory`, which is removed after the server has ended.
+    pub fn spawn(mut serve: Command, directory: tempfile::TempDir) -> Serving {
+        let mut child = serve
+            .args(["--shards", "1", "--set", "journal.bytes=4194304"])
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()

@@ -20,7 +20,7 @@ use crate::shard::{JournalMode, NoJournal};
 pub use findings::{RingFeature, RingFindings};
 pub use mounts::{Mount, mount_of};
 
-/// Exit status when the ring engine can run.
+/// Exit status when the uring engine can run.
 pub const EXIT_RING: u8 = 0;
 /// Exit status when `auto` would fall back to plain files.
 pub const EXIT_FALLBACK: u8 = 3;
@@ -180,13 +180,13 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
     report_storage(&mut out, storage);
     out.line("buffered writes", &buffered_writes(&findings.buffered_writes));
     out.line(
-        "ring writes auto",
+        "write method",
         match storage.writes {
             Writes::Inline if storage.needs_flush => {
                 "inline: shards append by system call, threads write large journal records"
             }
-            Writes::Inline => "inline: shards append by system call, their rings do the rest",
-            Writes::Chains => "chains: appends go through the ring",
+            Writes::Inline => "inline: shards append by system call, io_uring does the rest",
+            Writes::Chains => "linked: appends go through io_uring",
         },
     );
     match verdict(findings) {
@@ -198,7 +198,7 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
 
 fn buffered_writes(found: &Result<Punting, String>) -> String {
     match found {
-        Ok(Punting::Never) => "done in place by the ring".to_owned(),
+        Ok(Punting::Never) => "done in place by io_uring".to_owned(),
         Ok(Punting::Sometimes) => {
             "handed to kernel workers when the file's time changes, else done in place".to_owned()
         }
@@ -271,7 +271,7 @@ fn open_files((soft, hard): (Option<u64>, Option<u64>)) -> String {
 fn report_ring(out: &mut Lines, findings: &RingFindings) {
     match &findings.refusal {
         Some(refusal) => out.line("io_uring", refusal),
-        None => out.line("io_uring", "the ring engine can run"),
+        None => out.line("io_uring", "the uring engine can run"),
     }
     for feature in &findings.features {
         let state = match (feature.works, feature.is_needed) {
@@ -451,7 +451,7 @@ open files        1024, serve raises it to 524288
 pipe size         up to 1.0 MiB
 pipe pages        16384 for all pipes of a user, enough for 4 shards
 io_uring sysctl   enabled
-io_uring          the ring engine can run
+io_uring          the uring engine can run
   splice          missing, not needed - EINVAL (22)
 directory         /srv/data doesn't exist yet, looking at /srv
 file system       ext4 on /dev/vdb at /srv (rw,noatime)
@@ -460,7 +460,7 @@ space             3.0 GiB free of 10.0 GiB
 fdatasync         median 2.00 ms, worst 30.00 ms of 3 after 4 KiB each
 commit journal    used: a direct write takes 170 us, an append with fdatasync 390 us
 buffered writes   handed to kernel workers on this file system
-ring writes auto  inline: shards append by system call, threads write large journal records
+write method      inline: shards append by system call, threads write large journal records
 engine auto       uring: everything that it needs works
 ";
         assert_eq!(report(&host(), &storage(), &findings), expected);

@@ -74,7 +74,7 @@ pub enum SnapshotError {
         computed: u32,
     },
     /// More entries than there are bytes, or fewer than none.
-    #[error("{count} producers are announced with {bytes} bytes behind the head")]
+    #[error("{count} producers are announced with {bytes} bytes after the header")]
     Count {
         /// As announced.
         count: i32,

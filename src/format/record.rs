@@ -56,7 +56,7 @@ pub enum RecordError {
     #[error("{0} bytes of a record are left over")]
     RecordSurplus(u64),
     /// Bytes behind the batch's last record.
-    #[error("{0} bytes are left behind the last record of the batch")]
+    #[error("{0} bytes are left after the last record of the batch")]
     BatchSurplus(u64),
     /// The bytes end before the announced number of records.
     #[error("the batch announces {announced} records and has {present}")]

@@ -201,7 +201,7 @@ impl Drop for Charge {
 }
 
 fn table_full() -> io::Error {
-    io::Error::other("the ring's table of buffers is full")
+    io::Error::other("io_uring's table of buffers is full")
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub struct Features {
 }
 
 impl Probe {
-    /// Whether the ring engine can run.
+    /// Whether the uring engine can run.
     pub fn is_usable(&self) -> bool {
         self.ring.is_ok()
     }

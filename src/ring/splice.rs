@@ -78,7 +78,7 @@ pub enum SendError {
     #[error("the socket is in blocking mode; set O_NONBLOCK when it is accepted")]
     Blocking,
     /// [`TRANSFERS_MAX`] are in flight.
-    #[error("more than {TRANSFERS_MAX} transfers are under way")]
+    #[error("more than {TRANSFERS_MAX} transfers are in flight")]
     TooMany,
     /// The ring was dropped.
     #[error("given up")]

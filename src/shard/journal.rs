@@ -62,7 +62,7 @@ impl Core {
         let path = path.display();
         match journal.state() {
             JournalState::Frozen(error) => {
-                tracing::error!("{path}: {error}; plans sync their own files until it works again");
+                tracing::error!("{path}: {error}; each append is synced until it works again");
             }
             JournalState::Serving => tracing::warn!("{path}: the journal is in use again"),
             JournalState::Closed => {}

@@ -153,8 +153,8 @@ pub fn start(
             let mib = options.bytes.0 >> 20;
             let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
             let line = format!(
-                "one journal write a turn, {mib} MiB per shard (a direct write takes {direct} us \
-                 here, an append with fdatasync {append} us)"
+                "small appends share one journal write, {mib} MiB per shard (a direct write takes \
+                 {direct} us here, an append with fdatasync {append} us)"
             );
             (files, line)
         }

@@ -163,9 +163,9 @@ stats! {
         bytes_in,
         #[doc = "Bytes of batches sent to consumers."]
         bytes_out,
-        #[doc = "Plans of appended batches."]
+        #[doc = "Writes of appended batches to a partition."]
         plans,
-        #[doc = "Turns that planned anything."]
+        #[doc = "Passes of the event loop that began a write."]
         turns,
         #[doc = "Segments deleted by retention."]
         segments_deleted,
@@ -213,7 +213,7 @@ stats! {
     levels {
         #[doc = "Partitions that have yet to be opened or recovered."]
         partitions_unopened,
-        #[doc = "Bytes behind the durable points: what a start after a kill would read."]
+        #[doc = "Bytes that a start after a kill would read."]
         recovery_tail_bytes,
         #[doc = "Age of the oldest acknowledged record that waits for its background sync."]
         unsynced_age_seconds,
@@ -225,17 +225,17 @@ stats! {
         cleaner_max_dirty_percent,
         #[doc = "How full the last round's map of keys was."]
         cleaner_map_percent,
-        #[doc = "Most slices of cleaning that began while appends waited for their turn."]
+        #[doc = "Most slices of cleaning that began while an append waited."]
         cleaner_turn_slices_max,
     }
     stages {
         #[doc = "From a whole Produce frame to its batches being appended."]
         parse,
-        #[doc = "From the first append of a turn to its plan's submission."]
+        #[doc = "From an append to the submission of its write."]
         wait_for_turn,
-        #[doc = "From submission to completion of a plan without a sync."]
+        #[doc = "From submission to completion of a write without a sync."]
         write,
-        #[doc = "From submission to completion of a plan that ends in a sync."]
+        #[doc = "From submission to completion of a write that ends in a sync."]
         sync,
         #[doc = "From the beginning of a cleaning round to its end."]
         clean,
@@ -250,10 +250,10 @@ impl ShardStats {
         let ring = self.ring.unwrap_or_default();
         let mut counts = self.counts.clone();
         counts.extend([
-            ("ring_chains", "Chains that went to the storage ring.", ring.chains),
+            ("ring_chains", "Groups of linked io_uring entries submitted.", ring.chains),
             ("ring_linked_sqes", "Entries that were linked to a successor.", ring.linked_sqes),
-            ("ring_sqes", "Entries of the storage ring.", ring.sqes),
-            ("ring_enters", "Calls of io_uring_enter on the storage ring.", ring.enters),
+            ("ring_sqes", "io_uring entries submitted for files.", ring.sqes),
+            ("ring_enters", "Calls of io_uring_enter for files.", ring.enters),
             ("ring_splices", "Entries that moved bytes by splice.", ring.splices),
             ("ring_syncs", "Syncs of files and directories.", ring.syncs),
             (
@@ -262,12 +262,8 @@ impl ShardStats {
                 ring.short_writes,
             ),
             ("ring_punts", "Entries seen to be handed to a kernel worker.", ring.punts),
-            (
-                "ring_inline_plans",
-                "Plans written by system call, not as a chain.",
-                ring.inline_plans,
-            ),
-            ("ring_waited", "Plans that waited for a free slot.", ring.waited),
+            ("ring_inline_plans", "Writes by system call instead of io_uring.", ring.inline_plans),
+            ("ring_waited", "Operations that waited for a free slot.", ring.waited),
             ("ring_inline_sends", "Cached ranges sent by system call.", ring.inline_sends),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
@@ -294,7 +290,7 @@ impl ShardStats {
             ("journal_bytes", "Bytes that it has for records.", bytes(|it| it.capacity.0)),
             (
                 "journal_serving",
-                "1 while it takes plans, 0 where there is none or it can't be written.",
+                "1 while it takes appends, 0 where there is none or it can't be written.",
                 bytes(|it| u64::from(it.is_serving)),
             ),
         ];
@@ -305,7 +301,7 @@ impl ShardStats {
     /// With what the shard has sent to the others.
     pub(crate) fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
         self.counts.extend([
-            ("handovers", "Errands and outcomes sent to other shards.", channel.messages.get()),
+            ("handovers", "Requests and results sent to other shards.", channel.messages.get()),
             ("handover_messages", "Messages that they left in.", channel.bundles.get()),
             ("handover_wakeups", "Messages that had to wake their shard.", channel.wakeups.get()),
         ]);
@@ -321,11 +317,11 @@ impl ShardStats {
 fn journal_counts(journal: JournalCounters) -> [(&'static str, &'static str, u64); 7] {
     [
         ("journal_records", "Records of the commit journal.", journal.records),
-        ("journal_plans", "Plans that a record made durable.", journal.plans),
+        ("journal_plans", "Writes that a record made durable.", journal.plans),
         ("journal_copied_bytes", "Bytes copied into records.", journal.copied),
         ("journal_written_bytes", "Bytes of records, padding included.", journal.written),
-        ("journal_full", "Plans that synced their own file: it was full.", journal.full),
-        ("journal_large", "Plans that synced their own file: too large.", journal.large),
+        ("journal_full", "Writes that synced their own file: it was full.", journal.full),
+        ("journal_large", "Writes that synced their own file: too large.", journal.large),
         ("journal_settles", "Syncs asked for to have space again.", journal.segment_syncs),
     ]
 }

@@ -35,7 +35,7 @@ fn where_io_uring_works_the_ring_is_taken() {
     let (status, report) = doctor(Command::new(BINARY), &absent);
     assert_eq!(status, Some(0), "{report}");
     assert!(line(&report, "engine auto").starts_with("uring"), "{report}");
-    assert_eq!(line(&report, "io_uring  "), "the ring engine can run");
+    assert_eq!(line(&report, "io_uring  "), "the uring engine can run");
     for name in ["kernel", "locked memory", "open files", "pipe size", "pipe pages"] {
         assert!(!line(&report, name).is_empty(), "{report}");
     }

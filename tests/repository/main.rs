@@ -7,3 +7,4 @@ mod readme;
 mod results;
 mod scripts;
 mod tidy;
+mod words;

@@ -352,7 +352,7 @@ fn segments_that_overlap_are_named_and_not_cut() {
         ),
     ];
     for (change, undo) in cases {
-        assert_offline(&change, &undo, "has offsets of the segment behind it");
+        assert_offline(&change, &undo, "has offsets of the next segment");
     }
 }
 

@@ -210,14 +210,14 @@ const BROKER: &[Setting] = &[
         "log.flush.interval.messages",
         Kind::LONG_POSITIVE,
         Some("1"),
-        "Records between two syncs. 1 is the device tier: an acknowledged record is on the device. \
-         Kafka: 9223372036854775807, the page-cache tier. `--durability` sets it.",
+        "Records between two syncs. 1 is device mode: an acknowledged record is on the device. \
+         Kafka: 9223372036854775807, page-cache mode. `--durability` sets it.",
     ),
     of(
         "log.flush.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         None,
-        "Time after which records are synced, in the page-cache tier.",
+        "Time after which records are synced, in page-cache mode.",
     ),
     of(
         "log.flush.scheduler.interval.ms",
@@ -404,9 +404,9 @@ const BROKER: &[Setting] = &[
         "journal.enable",
         Kind::OneOf(&["auto", "true", "false"]),
         Some("auto"),
-        "Whether small plans of a turn are made durable by one write to the shard's commit journal \
-         instead of an fdatasync of each file. auto: unless a probe at the start finds a direct \
-         write slower than a sync; true: wherever the file system permits it.",
+        "Whether small appends are made durable together, by one write to the shard's commit \
+         journal, instead of an fdatasync of each file. auto: unless a probe at the start finds a \
+         direct write slower than a sync; true: wherever the file system permits it.",
     ),
     of(
         "journal.bytes",
@@ -419,22 +419,22 @@ const BROKER: &[Setting] = &[
         "journal.plan.bytes.max",
         Kind::Long(4096, 1 << 20),
         Some("131072"),
-        "A partition's batches of one turn go to the journal up to this size; more of them sync \
-         their own file, since a journal writes everything twice.",
+        "Largest write to one partition that goes through the journal. A larger one syncs its own \
+         file, since the journal writes everything twice.",
     ),
     of(
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "A partition is synced in the background so long after it grew, and a start after a crash \
-         reads only what came since. 0 turns background syncs off.",
+        "A partition is synced in the background this long after it grew, and a start after a \
+         crash reads only what came since. 0 turns background syncs off.",
     ),
     of(
         "uringlog.sync.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("67108864"),
         "When a shard's partitions have together grown by this much, those with 256 KiB or more \
-         get a durable point without waiting for the interval.",
+         are synced without waiting for the interval.",
     ),
     of(
         "uringlog.sync.per.second",
@@ -447,9 +447,9 @@ const BROKER: &[Setting] = &[
         "uringlog.unsynced.bytes.max",
         Kind::LONG_NOT_NEGATIVE,
         Some("1073741824"),
-        "Page-cache tier: how far a shard's partitions with 256 KiB or more to sync may together \
-         be ahead of the device. From half of it on their producers are slowed. 0, or no \
-         background syncs: only the kernel limits them.",
+        "Page-cache mode: most unsynced bytes of a shard, in partitions that have 256 KiB or more. \
+         Their producers are slowed from half of it on. 0, or no background syncs: only the kernel \
+         limits them.",
     ),
     of(
         "uringlog.reserve.bytes",
@@ -534,10 +534,10 @@ const BROKER: &[Setting] = &[
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
         "Who writes appends that need no sync, and those of 256 KiB or more: the shard's thread \
-         (inline) or its ring (chains). auto: inline on local file systems that hand ring writes \
-         to kernel workers, as ext4 and XFS do. With chains a shard goes on answering while the \
-         kernel holds writers back, and its ring writes all journal records and splices all \
-         large answers.",
+         (`inline`) or io_uring (`chains`). auto: inline on local file systems that hand \
+         io_uring's writes to kernel workers, as ext4 and XFS do. With `chains` a shard goes on \
+         answering while the kernel holds writers back, and io_uring writes all journal records \
+         and splices all large answers.",
     ),
     of(
         "uringlog.plain.syncs",
@@ -556,13 +556,13 @@ const BROKER: &[Setting] = &[
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
         Some("32"),
-        "Kernel workers of a shard's ring for work on files; each sync in the ring holds one.",
+        "A shard's io_uring workers for files; each sync in flight there holds one.",
     ),
     of(
         "uringlog.workers.unbounded.max",
         Kind::Int(1, 1024),
         Some("4"),
-        "Kernel workers of a shard's ring for splices.",
+        "A shard's io_uring workers for splices.",
     ),
     of(
         "uringlog.partitions.max",

@@ -80,13 +80,13 @@ pub const TOPIC: &[TopicSetting] = &[
         "flush.messages",
         Kind::LONG_POSITIVE,
         &[syn("log.flush.interval.messages")],
-        "Records between two syncs. 1 is the device tier: an acknowledged record is on the device.",
+        "Records between two syncs. 1 is device mode: an acknowledged record is on the device.",
     ),
     topic(
         "flush.ms",
         Kind::LONG_NOT_NEGATIVE,
         &[syn("log.flush.interval.ms"), syn("log.flush.scheduler.interval.ms")],
-        "Time after which records are synced, in the page-cache tier.",
+        "Time after which records are synced, in page-cache mode.",
     ),
     topic(
         "index.interval.bytes",

@@ -35,8 +35,8 @@ impl Doubt {
             write(root, JOURNAL_LOST);
         } else if has_lost_cache {
             tracing::warn!(
-                "the machine went down under the last server: partitions of the page-cache tier \
-                 may lack their newest records, and get a new leader epoch"
+                "the machine went down under the last server: partitions in page-cache mode may \
+                 lack their newest records, and get a new leader epoch"
             );
         }
         let (mut report, kind) = (LossReport::load(root), LossKind::Journal);

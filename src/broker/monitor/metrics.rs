@@ -148,7 +148,7 @@ fn of_groups(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usize) -> usi
     let series = labelled(listed, |group| group_label(group));
     let family = ("uringlog_group_members", "Members of the group.");
     out.family(family, &series, |it| Some(it.progress.members));
-    let family = ("uringlog_group_lag_records", "Readable records behind its committed offsets.");
+    let family = ("uringlog_group_lag_records", "Readable records after its committed offsets.");
     out.family(family, &series, |it| it.records);
     let help = "Partitions whose lag is unknown: read and never committed, or not readable.";
     out.family(("uringlog_group_lag_unknown_partitions", help), &series, |it| Some(it.unknown));

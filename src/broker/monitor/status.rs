@@ -22,13 +22,13 @@ const ROWS_DEFAULT: usize = 20;
 const DELETIONS_MAX: usize = 5;
 const TOPICS_OF_GROUP_MAX: usize = 3;
 
-/// The stages that a request passes, in words for who hasn't read the manual.
-const STAGES: [(&str, &str); 5] = [
-    ("parse", "checking a producer's request"),
-    ("wait_for_turn", "waiting to be written"),
-    ("write", "writing to the page cache only"),
-    ("sync", "writing until it is safe on disk"),
-    ("answer", "sending the answer"),
+/// The stages that a request passes: the metric's name, a label for people, and its meaning.
+const STAGES: [(&str, &str, &str); 5] = [
+    ("parse", "parse", "checking a producer's request"),
+    ("wait_for_turn", "queue", "waiting to be written"),
+    ("write", "write", "writing to the page cache only"),
+    ("sync", "sync", "writing until it is safe on disk"),
+    ("answer", "answer", "sending the answer"),
 ];
 
 /// Which rows are wanted.
@@ -154,11 +154,12 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
     problems
 }
 
-fn stage(window: &Window, (name, meaning): (&str, &str)) -> Option<Value> {
+fn stage(window: &Window, (name, label, meaning): (&str, &str, &str)) -> Option<Value> {
     let (within, all) = window.latencies(name)?;
     let at = |of: &Histogram<u64>, part| (!of.is_empty()).then(|| of.value_at_quantile(part));
     Some(json!({
         "name": name,
+        "label": label,
         "meaning": meaning,
         "per_second": window.rate(0, within.len()),
         "p50_us": at(&within, 0.5),

@@ -42,7 +42,7 @@ pub struct BenchProduce {
     #[arg(long, value_name = "N", default_value_t = 262_144,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(BATCH_BYTES_MAX)))]
     pub batch_bytes: u32,
-    /// Batches that may be under way at once, all partitions together.
+    /// Batches that may be in flight at once, all partitions together.
     #[arg(long, value_name = "N", default_value_t = 5,
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub in_flight: u16,

@@ -20,7 +20,7 @@ use crate::units::PartitionId;
 /// Where to find a server.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Bootstrap {
-    /// Address of a broker; the port is 9092 unless given. Several, with commas, are tried in turn.
+    /// Address of a broker; the port is 9092 unless given. A list with commas is tried in order.
     #[arg(long, short = 'b', value_name = "HOST:PORT", env = "URINGLOG_BOOTSTRAP",
           visible_alias = "bootstrap-server",
           aliases = ["bootstrap-servers", "broker-list", "brokers"],
@@ -359,7 +359,7 @@ pub struct Consume {
     pub partition: Option<PartitionId>,
     /// Where to begin: earliest, latest, an offset, or a time: @ and milliseconds since the epoch,
     /// 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00), 15m (ago). With --group:
-    /// where partitions begin that the group has committed nothing of.
+    /// applies only to partitions in which the group has no committed offset.
     #[arg(long, short, visible_short_alias = 'o', alias = "offset", value_name = "WHERE",
           default_value = "earliest", value_parser = parse_from)]
     pub from: From,
@@ -422,7 +422,7 @@ pub enum IsolationChoice {
     /// All records.
     #[value(alias = "read_uncommitted")]
     ReadUncommitted,
-    /// Records of transactions only once they are committed.
+    /// No aborted records; stops at a partition's first open transaction.
     #[value(alias = "read_committed")]
     ReadCommitted,
 }

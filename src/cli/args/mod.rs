@@ -143,7 +143,7 @@ pub enum Command {
     /// Exit status: 0 when nothing is lost, 1 when something is, 2 when a partition or the whole
     /// directory could not be repaired.
     Repair(Repair),
-    /// Read a file in a layout that texts show for Kafka's, and that it is not.
+    /// Print a flat file of records, the layout that some articles mistake for Kafka's.
     DecodeFlat(DecodeFlat),
 }
 

@@ -28,7 +28,7 @@ pub struct Serve {
     /// Address that clients are told [default: that of --listen].
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<HostPort>,
-    /// Number of shards: threads behind the one port [default: one per CPU, at most 8].
+    /// Number of shards: threads that share the partitions [default: one per CPU, at most 8].
     #[arg(long, value_name = "N", value_parser = shards())]
     pub shards: Option<usize>,
     /// What runs the file operations [default: auto].

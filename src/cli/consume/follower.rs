@@ -130,7 +130,7 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
     for batch in Batches::new(&fetched.records) {
         let (header, _) = batch.map_err(|error| {
             let (partition, at) = (cursor.partition, cursor.next);
-            ClientError::Argument(format!("partition {partition} behind offset {at}: {error}"))
+            ClientError::Argument(format!("partition {partition} after offset {at}: {error}"))
         })?;
         let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
         cursor.next = cursor.next.max(last.saturating_add(1));

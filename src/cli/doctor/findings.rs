@@ -45,13 +45,13 @@ fn features(found: &Features) -> Vec<RingFeature> {
         set_up(found.flags),
         links(found.links),
         RingFeature {
-            name: "all in chains".to_owned(),
+            name: "linked opens".to_owned(),
             works: found.all_in_chains,
             is_needed: false,
             detail: if found.all_in_chains {
-                "plans open, cut and close files inside their chains".to_owned()
+                "files are opened, truncated and closed by linked operations".to_owned()
             } else {
-                "files are opened, cut and closed by system calls between chains".to_owned()
+                "files are opened, truncated and closed by system calls".to_owned()
             },
         },
         RingFeature {
@@ -94,13 +94,13 @@ fn links(found: Links) -> RingFeature {
         operations.iter().filter(|(_, breaks)| !breaks).map(|(name, _)| *name).collect();
     let rest = match last.as_slice() {
         [] => String::new(),
-        names => format!("; only at the end of a chain: {}", names.join(", ")),
+        names => format!("; never followed by a link: {}", names.join(", ")),
     };
     RingFeature {
         name: "linked writes".to_owned(),
         works: found.open && found.short,
         is_needed: true,
-        detail: format!("a short or failed write ends its chain{rest}"),
+        detail: format!("a short or failed write cancels what is linked to it{rest}"),
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
             socket_reads_wait: true,
         };
         let lines = check(all, [true; 4]);
-        assert!(lines[1].detail.ends_with("only at the end of a chain: truncate, sync"));
+        assert!(lines[1].detail.ends_with("never followed by a link: truncate, sync"));
         let few = Features {
             flags: SetupFlags::Clamp,
             all_in_chains: false,

@@ -22,7 +22,7 @@ pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
     let table =
         |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, (rows, output));
     let stages: [Field<'_>; _] = [
-        (left("STAGE"), "name", &|it, _| text(it).into()),
+        (left("STAGE"), "name", &|name, row| text(row.get("label").unwrap_or(name)).into()),
         (right("PER-S"), "per_second", &|it, _| count(it).into()),
         (right("P50"), "p50_us", &|it, _| latency(it).into()),
         (right("P99"), "p99_us", &|it, _| latency(it).into()),

@@ -61,7 +61,7 @@ pub fn retention(
     if let Some(future) = expired.blocked_by {
         writeln!(
             out,
-            "  held back: segment {} has a record of {}, {} ahead of now; it and all behind it \
+            "  held back: segment {} has a record of {}, {} ahead of now; it and all later ones \
              stay until then and retention.ms more",
             future.segment,
             time::utc(future.timestamp.0),
@@ -201,7 +201,7 @@ pub fn roll(
             let due = first.saturating_add(limit);
             writeln!(
                 out,
-                "  - has a record newer than {} (segment.ms behind the first batch's {}, which is \
+                "  - has a record newer than {} (segment.ms after the first batch's {}, which is \
                  {}), or",
                 time::utc(due),
                 time::utc(first),

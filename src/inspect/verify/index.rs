@@ -160,7 +160,7 @@ impl Indexes {
             while let Some(entry) = offsets.take(|_| true) {
                 let at = u64_of((offsets.next - 1) * OFFSET_ENTRY_BYTES);
                 offsets.found.damage(at, format!(
-                    "the entry points to {}, behind the last batch; the log has {log_bytes} bytes",
+                    "the entry points to {}, after the last batch; the log has {log_bytes} bytes",
                     entry.position
                 ));
             }
@@ -170,7 +170,7 @@ impl Indexes {
             while let Some(entry) = times.take(|_| true) {
                 let at = u64_of((times.next - 1) * TIME_ENTRY_BYTES);
                 let offset = self.base + i64::from(entry.relative_offset);
-                times.found.damage(at, format!("offset {offset} is behind the last batch"));
+                times.found.damage(at, format!("offset {offset} is after the last batch"));
             }
             findings.extend(times.found.into_findings());
         }
@@ -221,7 +221,7 @@ fn checked(
         found.damage(
             u64_of(used),
             format!(
-                "{} bytes of zeros behind the last entry of a sealed segment's index: Kafka takes \
+                "{} bytes of zeros after the last entry of a sealed segment's index: Kafka takes \
              them for entries",
                 tail.len()
             ),

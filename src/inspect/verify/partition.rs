@@ -265,7 +265,7 @@ impl Partition {
             };
             let used = producer_snapshot::file_bytes(entries.len());
             if used != bytes.len() {
-                let what = format!("{} bytes behind its producers", bytes.len() - used);
+                let what = format!("{} bytes after its producers", bytes.len() - used);
                 findings.push(Finding::damage(path, Some(u64_of(used)), what));
             }
             if end < *offset && self.is_log() {

@@ -52,7 +52,7 @@ impl Examination<'_, '_> {
             && self.overlaps(broken, window)?
             && !self.is_repeated(from, window, seen)?
         {
-            let why = "has offsets of the segment behind it, which an older backup may have left";
+            let why = "has offsets of the next segment, which an older backup may have left";
             return Err(OpenError::Unusable { name, why });
         }
         if !self.files.are_writable(std::slice::from_ref(&name))? {

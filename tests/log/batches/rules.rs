@@ -41,7 +41,7 @@ fn headers_that_lie_are_refused_in_order() {
     check("announces 3 records and has 2", |header| {
         (header.record_count, header.last_offset_delta) = (3, 2);
     });
-    check("left behind the last record", |header| {
+    check("left after the last record", |header| {
         (header.record_count, header.last_offset_delta) = (1, 0);
     });
     // The first fault decides.

@@ -113,7 +113,7 @@ function groupRow(group) {
 
 function stageRow(stage) {
   const figures = [stage.p50_us, stage.p99_us, stage.p99_since_start_us];
-  return row(cell(stage.name, note(stage.meaning)), ...figures.map((us) => figure(latency(us))));
+  return row(cell(stage.label, note(stage.meaning)), ...figures.map((us) => figure(latency(us))));
 }
 
 function segmentLine(partition, now) {

@@ -1,16 +1,15 @@
 //! uringlog: Apache Kafka's partition log and wire protocol on io_uring, for one Linux host.
 //!
-//! As a library it is the log without the network. One thread runs an [`Engine`] on a data
-//! directory laid out as Kafka's; a [`Partition`] of it takes record batches, acknowledges them
-//! when they are as safe as its [`Durability`] promises, and gives them back, at once or as they
-//! come:
+//! The library is the log without the network. One thread runs an [`Engine`] on a data directory
+//! that has Kafka's layout. A [`Partition`] appends record batches and acknowledges each one once
+//! it meets the partition's [`Durability`]. Readers fetch stored batches or wait for new ones:
 //!
 //! ```
 //! use uringlog::{Durability, Engine, PartitionSpec, RecordsIter, TopicName};
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let directory = std::env::temp_dir().join(format!("flights-{}", std::process::id()));
-//!     // On io_uring where it runs, on plain files where not; closed at the end.
+//!     // The engine uses io_uring if the kernel allows it, and plain system calls otherwise.
 //!     Engine::run(&directory, async |engine| {
 //!         let spec = PartitionSpec::new(TopicName::new("flights")?, Durability::Device);
 //!         let partition = engine.open_or_create(spec).await?;
@@ -28,16 +27,16 @@
 //! }
 //! ```
 //!
-//! `examples/embed.rs` does the same with many batches on their way at once. The
-//! server is built on this face and adds the protocol.
+//! `examples/embed.rs` does the same with many batches in flight. The server is built on this API
+//! and adds the protocol.
 //!
-//! # What to rely on
+//! # What is stable
 //!
-//! The types and functions on this page, [`runtime`], [`ring::probe`] and `client` are the
-//! interface. Modules marked *Internal* are public for the tests and benchmarks, and change without
-//! notice.
+//! The stable interface is the types and functions on this page, [`runtime`], [`ring::probe`] and
+//! `client`. The other modules are public only so that the tests and benchmarks can use them, and
+//! may change in any release.
 //!
-//! The default feature `server` brings the broker, the client and the command line.
+//! The default feature `server` adds the broker, the client and the command line.
 //! `default-features = false` leaves them and their dependencies out.
 
 #![cfg_attr(
@@ -45,7 +44,7 @@
     expect(dead_code, unused_imports, reason = "the server uses them")
 )]
 
-// The layers, ground floor first; each uses only those before it (a test enforces it).
+// The layers, lowest first. Each uses only those before it, which the `tidy` test enforces.
 
 pub mod units;
 

@@ -1,6 +1,8 @@
 //! Newtypes for every kind of number that the log counts in, so that they can't be mixed up.
 //!
 //! Integer conversions live here and nowhere else: the rest of the crate never writes `as`.
+//!
+//! Only what the crate root re-exports from here is a stable interface.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

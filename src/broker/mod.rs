@@ -1,9 +1,10 @@
-//! *Internal.*
-//! Topics, partitions and the protocol's APIs on top of the shards.
+//! The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 //!
-//! Every shard has a [`node`]: its partitions and the image that clients are shown. Shard 0 has the
-//! [`control::controller`] besides, through which all changes go. [`start`] starts and stops all
-//! of it. The modules stand in the order in which they build on each other.
+//! Every shard has a [`broker_shard`]: its partitions and the image that clients are shown. Shard 0
+//! has the [`control::controller`] besides, through which all changes go. [`start`] starts and
+//! stops all of it. The modules stand in the order in which they build on each other.
+//!
+//! This module is not a stable interface.
 
 pub mod config;
 
@@ -15,13 +16,13 @@ pub mod clients;
 
 pub mod listeners;
 
-pub mod mail;
+pub mod commands;
 
 pub mod peers;
 
-pub mod node;
+pub mod broker_shard;
 
-pub mod homes;
+pub mod routing;
 
 mod throttle;
 
@@ -60,4 +61,4 @@ pub use metadata::{alterations, errors, image, log_levels, placement, settings};
 #[doc(hidden)]
 pub use monitor::{http, metrics};
 #[doc(hidden)]
-pub use start::{chores, recover, server};
+pub use start::{background_tasks as chores, recover, server};

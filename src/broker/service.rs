@@ -13,9 +13,9 @@ use tokio::sync::oneshot;
 
 use crate::broker::api;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::sessions::Session;
 use crate::broker::login;
-use crate::broker::node::Node;
 use crate::net::{Answer, ConnectionInfo, Reply, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
@@ -25,7 +25,7 @@ use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard::REQUEST_ELEMENTS_MAX;
 use crate::wire::versions::{self, api as key};
 
-impl Service for Node {
+impl Service for BrokerShard {
     fn is_pipelined(&self, frame: &[u8]) -> bool {
         matches!(frame::peek(frame), Some((key::PRODUCE, _)))
     }
@@ -49,21 +49,25 @@ impl Service for Node {
             }
             key::FETCH => match FetchRequest::decode(body, header.version) {
                 Ok(request) => {
-                    let node = self.clone();
+                    let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(api::fetch::answer(node, (header, connection), request)))
+                    Reply::Later(Box::pin(api::fetch::answer(
+                        broker,
+                        (header, connection),
+                        request,
+                    )))
                 }
                 Err(error) => close(Some(&header), &error),
             },
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
-                let (node, connection) = (self.clone(), connection.clone());
-                Reply::Later(Box::pin(answer_large(node, (header, connection), body)))
+                let (broker, connection) = (self.clone(), connection.clone());
+                Reply::Later(Box::pin(answer_large(broker, (header, connection), body)))
             }
             _ => match control::decode(&header, body) {
                 Ok(request) => {
-                    let node = self.clone();
+                    let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(answer(node, (header, connection), request)))
+                    Reply::Later(Box::pin(answer(broker, (header, connection), request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
@@ -75,15 +79,16 @@ impl Service for Node {
         Box::new((id, self.sessions.borrow_mut().remove(id)))
     }
 
-    fn unpack(&self, connection: &ConnectionInfo, luggage: Box<dyn Any + Send>) {
-        let packed = luggage.downcast::<(i32, Option<Session>)>().expect("a node has packed it");
+    fn unpack(&self, connection: &ConnectionInfo, service_state: Box<dyn Any + Send>) {
+        let packed =
+            service_state.downcast::<(i32, Option<Session>)>().expect("a shard has packed it");
         if let (id, Some(session)) = *packed {
             connection.session().set(id);
             self.sessions.borrow_mut().adopt(id, session, self.uptime_ms());
         }
     }
 
-    fn turned_away(&self, peer: SocketAddr, reason: &str) {
+    fn rejected(&self, peer: SocketAddr, reason: &str) {
         self.complain(|| format!("{peer}: connection closed: {reason}"));
     }
 }
@@ -118,18 +123,18 @@ fn sent(frame: Result<Bytes, WireError>) -> Answer {
 /// more array elements than others may have. What is decoded and not answered is bounded by that;
 /// the frames themselves are by the shard's budget.
 async fn answer_large(
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     (header, connection): (RequestHeader, ConnectionInfo),
     body: BytesMut,
 ) -> Answer {
-    let turn = node.large_requests.acquire().await.expect("the semaphore is never closed");
+    let turn = broker.large_requests.acquire().await.expect("the semaphore is never closed");
     let (header, decoded) = decode_aside(header, body).await;
     let (request, elements) = match decoded {
         Ok(decoded) => decoded,
         Err(error) => return closing(Some(&header), &error),
     };
     let kept = (elements > REQUEST_ELEMENTS_MAX).then_some(turn);
-    let answer = answer(node.clone(), (header, connection), request).await;
+    let answer = answer(broker.clone(), (header, connection), request).await;
     drop(kept);
     answer
 }
@@ -161,61 +166,62 @@ async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
 }
 
 async fn answer(
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     (header, connection): (RequestHeader, ConnectionInfo),
     request: Request,
 ) -> Answer {
     let version = header.version;
-    let node = &node;
-    let caller = Caller::new(node, &connection, header.api_key);
-    if let Some(refusal) = api::admission::refusal(node, caller, &header, &request).await {
+    let broker = &broker;
+    let caller = Caller::new(broker, &connection, header.api_key);
+    if let Some(refusal) = api::admission::refusal(broker, caller, &header, &request).await {
         return sent(refusal);
     }
     sent(match request {
         Request::ApiVersions(request) => {
-            let image = node.image();
+            let image = broker.image();
             control::encode(&header, api::api_versions::answer(&image, &request, version))
         }
         Request::Metadata(request) => {
-            control::encode(&header, api::metadata::answer(node, caller, request, version).await)
+            control::encode(&header, api::metadata::answer(broker, caller, request, version).await)
         }
         Request::ListOffsets(request) => control::encode(
             &header,
-            api::list_offsets::answer(node, caller, request, version).await,
+            api::list_offsets::answer(broker, caller, request, version).await,
         ),
         Request::OffsetForLeaderEpoch(request) => control::encode(
             &header,
-            api::offset_for_leader_epoch::answer(node, caller, request).await,
+            api::offset_for_leader_epoch::answer(broker, caller, request).await,
         ),
         Request::CreateTopics(request) => {
-            control::encode(&header, api::create_topics::answer(node, caller, request).await)
+            control::encode(&header, api::create_topics::answer(broker, caller, request).await)
         }
         Request::DeleteTopics(request) => control::encode(
             &header,
-            api::delete_topics::answer(node, caller, request, version).await,
+            api::delete_topics::answer(broker, caller, request, version).await,
         ),
         Request::DescribeConfigs(request) => {
-            let answer = api::describe_configs::answer(node, caller, request).await;
+            let answer = api::describe_configs::answer(broker, caller, request).await;
             answer.and_then(|answer| control::encode(&header, answer))
         }
-        Request::DescribeCluster(request) => {
-            control::encode(&header, api::describe_cluster::answer(&node.shared, caller, &request))
-        }
+        Request::DescribeCluster(request) => control::encode(
+            &header,
+            api::describe_cluster::answer(&broker.shared, caller, &request),
+        ),
         Request::FindCoordinator(request) => control::encode(
             &header,
-            api::find_coordinator::answer(node, caller, request, version).await,
+            api::find_coordinator::answer(broker, caller, request, version).await,
         ),
         Request::InitProducerId(request) => {
-            control::encode(&header, api::init_producer_id::answer(node, request, version).await)
+            control::encode(&header, api::init_producer_id::answer(broker, request, version).await)
         }
-        Request::Admin(request) => api::admin::answer(node, caller, &header, request).await,
-        Request::Transactions(request) => transactions(node, caller, &header, request).await,
-        request => answer_group(node, caller, &header, request).await,
+        Request::Admin(request) => api::admin::answer(broker, caller, &header, request).await,
+        Request::Transactions(request) => transactions(broker, caller, &header, request).await,
+        request => answer_group(broker, caller, &header, request).await,
     })
 }
 
 async fn transactions(
-    node: &Rc<Node>,
+    broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     header: &RequestHeader,
     request: TransactionRequest,
@@ -223,38 +229,39 @@ async fn transactions(
     let version = header.version;
     match request {
         TransactionRequest::AddPartitions(request) => {
-            let answer = api::add_partitions_to_txn::answer(node, caller, request, version).await;
+            let answer = api::add_partitions_to_txn::answer(broker, caller, request, version).await;
             control::encode(header, answer)
         }
         TransactionRequest::AddOffsets(request) => {
-            let answer = api::add_offsets_to_txn::answer(node, request, version).await;
+            let answer = api::add_offsets_to_txn::answer(broker, request, version).await;
             control::encode(header, answer)
         }
         TransactionRequest::End(request) => {
-            control::encode(header, api::end_txn::answer(node, request, version).await)
+            control::encode(header, api::end_txn::answer(broker, request, version).await)
         }
         TransactionRequest::OffsetCommit(request) => {
-            let answer = api::txn_offset_commit::answer(node, caller, request, version).await;
+            let answer = api::txn_offset_commit::answer(broker, caller, request, version).await;
             control::encode(header, answer)
         }
         TransactionRequest::WriteMarkers(request) => {
-            control::encode(header, api::write_txn_markers::answer(node, request).await)
+            control::encode(header, api::write_txn_markers::answer(broker, request).await)
         }
-        TransactionRequest::Describe(request) => {
-            control::encode(header, api::describe_transactions::answer(node, caller, request).await)
-        }
+        TransactionRequest::Describe(request) => control::encode(
+            header,
+            api::describe_transactions::answer(broker, caller, request).await,
+        ),
         TransactionRequest::List(request) => {
-            control::encode(header, api::list_transactions::answer(node, caller, request).await)
+            control::encode(header, api::list_transactions::answer(broker, caller, request).await)
         }
         TransactionRequest::DescribeProducers(request) => {
-            control::encode(header, api::describe_producers::answer(node, caller, request).await)
+            control::encode(header, api::describe_producers::answer(broker, caller, request).await)
         }
     }
 }
 
 /// The APIs of groups.
 async fn answer_group(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     header: &RequestHeader,
     request: Request,
@@ -263,47 +270,48 @@ async fn answer_group(
     match request {
         Request::OffsetCommit(request) => control::encode(
             header,
-            api::offset_commit::answer(node, caller, request, version).await,
+            api::offset_commit::answer(broker, caller, request, version).await,
         ),
-        Request::OffsetFetch(request) => {
-            control::encode(header, api::offset_fetch::answer(node, caller, request, version).await)
-        }
+        Request::OffsetFetch(request) => control::encode(
+            header,
+            api::offset_fetch::answer(broker, caller, request, version).await,
+        ),
         Request::JoinGroup(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
-            let answer = api::join_group::answer(node, request, (version, client)).await;
+            let answer = api::join_group::answer(broker, request, (version, client)).await;
             control::encode(header, answer)
         }
         Request::Heartbeat(request) => {
-            control::encode(header, api::heartbeat::answer(node, request).await)
+            control::encode(header, api::heartbeat::answer(broker, request).await)
         }
         Request::LeaveGroup(request) => {
-            control::encode(header, api::leave_group::answer(node, request, version).await)
+            control::encode(header, api::leave_group::answer(broker, request, version).await)
         }
         Request::SyncGroup(request) => {
-            control::encode(header, api::sync_group::answer(node, request, version).await)
+            control::encode(header, api::sync_group::answer(broker, request, version).await)
         }
         Request::DescribeGroups(request) => control::encode(
             header,
-            api::describe_groups::answer(node, caller, request, version).await,
+            api::describe_groups::answer(broker, caller, request, version).await,
         ),
         Request::ListGroups(request) => {
-            control::encode(header, api::list_groups::answer(node, caller, request).await)
+            control::encode(header, api::list_groups::answer(broker, caller, request).await)
         }
         Request::DeleteGroups(request) => {
-            control::encode(header, api::delete_groups::answer(node, caller, request).await)
+            control::encode(header, api::delete_groups::answer(broker, caller, request).await)
         }
         Request::OffsetDelete(request) => {
-            control::encode(header, api::offset_delete::answer(node, caller, request).await)
+            control::encode(header, api::offset_delete::answer(broker, caller, request).await)
         }
         Request::ConsumerGroupHeartbeat(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
             let context = (version, client);
-            let answer = api::consumer_group_heartbeat::answer(node, request, context).await;
+            let answer = api::consumer_group_heartbeat::answer(broker, request, context).await;
             control::encode(header, answer)
         }
         Request::ConsumerGroupDescribe(request) => control::encode(
             header,
-            api::consumer_group_describe::answer(node, caller, request).await,
+            api::consumer_group_describe::answer(broker, caller, request).await,
         ),
         _ => unreachable!("the other requests are answered above"),
     }

@@ -3,12 +3,12 @@
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, Limit, Meters, PRODUCER_BYTE_RATE};
-use crate::broker::node::Node;
 use crate::net::ConnectionInfo;
 use crate::wire::frame::RequestHeader;
 
-impl Node {
+impl BrokerShard {
     /// Milliseconds since the broker started, for what is only compared.
     pub(crate) fn uptime_ms(&self) -> u64 {
         u64::try_from(self.shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)

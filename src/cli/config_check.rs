@@ -19,7 +19,7 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
     try_listeners(&mut review);
     if review.faults.is_empty() {
-        review.notes.warnings.extend(serve::doors::warnings(&review.config));
+        review.notes.warnings.extend(serve::listeners::warnings(&review.config));
     }
     let output = Output::of_process(options.json, ColourChoice::Auto);
     let text = if output.json { format!("{:#}\n", json(&review)) } else { text(&review, output) };
@@ -39,7 +39,7 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
     {
         let listeners = Listeners::load(config);
         for listener in listeners.iter().flat_map(|it| &it.all) {
-            let tls = listener.entrance.tls.iter();
+            let tls = listener.policy.tls.iter();
             notes.warnings.extend(tls.flat_map(|it| certificates::warnings(&listener.name, it)));
         }
         faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
@@ -66,7 +66,7 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
         lines.push(format!(
             "ok: would serve {} on {}",
             directory.display(),
-            serve::doors::summary(config)
+            serve::listeners::summary(config)
         ));
     }
     let table = if rows.is_empty() { String::new() } else { table.render(output.colour, None) };

@@ -1,5 +1,6 @@
-//! *Internal.*
-//! The command line: each command is a function over plain options.
+//! The command line. Each command is a function of plain options.
+//!
+//! This module is not a stable interface.
 
 use std::process::ExitCode;
 

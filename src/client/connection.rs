@@ -40,7 +40,7 @@ const BY_NAME_MAX: i16 = 12;
 pub struct ConnectionOptions {
     /// As the client calls itself in every request.
     pub client_id: String,
-    /// Requests that may be under way at once; more wait in [`Connection::send`].
+    /// Requests that may be in flight at once; more wait in [`Connection::send`].
     pub in_flight_max: usize,
     /// How long the connection and its first request may take.
     pub connect_timeout: Duration,
@@ -224,7 +224,7 @@ impl Connection {
         Ok(RequestHeader { api_key, version, correlation_id, client_id })
     }
 
-    /// Sends a frame once fewer than the allowed number of requests are under way, without waiting
+    /// Sends a frame once fewer than the allowed number of requests are in flight, without waiting
     /// for its answer. Frames leave in the order of these calls.
     ///
     /// # Errors

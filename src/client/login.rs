@@ -41,7 +41,7 @@ pub(super) async fn demand(connection: &Connection) -> Result<Option<ClientError
     }))
 }
 
-type Turn = OwnedMutexGuard<Session>;
+type SessionGuard = OwnedMutexGuard<Session>;
 
 impl Session {
     /// Logs in; `None` when that holds for ever.
@@ -55,7 +55,7 @@ impl Session {
     }
 
     /// The turn to send a request, in a session that isn't about to end.
-    pub async fn turn(session: Arc<Mutex<Session>>) -> Result<Turn, ClientError> {
+    pub async fn turn(session: Arc<Mutex<Session>>) -> Result<SessionGuard, ClientError> {
         let turn = session.lock_owned().await;
         if turn.renew_at.is_none_or(|at| Instant::now() < at) {
             return Ok(turn);
@@ -65,7 +65,7 @@ impl Session {
     }
 
     /// In a task, so that a caller who gives up leaves no login half done.
-    fn renew(mut turn: Turn) -> JoinHandle<Result<Turn, ClientError>> {
+    fn renew(mut turn: SessionGuard) -> JoinHandle<Result<SessionGuard, ClientError>> {
         tokio::spawn(async move { turn.log_in().await.map(|()| turn) })
     }
 

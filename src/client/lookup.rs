@@ -46,12 +46,16 @@ impl Client {
         asker: Asker,
     ) -> Result<Vec<Lookup>, ClientError> {
         let what = "looking for offsets".to_owned();
-        let settled = |lookup: Lookup| match lookup {
+        let resolved = |lookup: Lookup| match lookup {
             (_, Err(error)) if error.is_retriable() => Err(error),
             lookup => Ok(lookup),
         };
         let all = move || async move {
-            self.try_lookup_offsets(wanted, target, asker).await?.into_iter().map(settled).collect()
+            self.try_lookup_offsets(wanted, target, asker)
+                .await?
+                .into_iter()
+                .map(resolved)
+                .collect()
         };
         self.retried(what, all).await
     }

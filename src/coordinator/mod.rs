@@ -1,10 +1,12 @@
-//! *Internal.*
-//! What Kafka's coordinators decide, as pure state machines: an event and the time go in, records
-//! for an internal topic and answers come out. Who appends those records, who waits for them and
-//! who owns the clock is `broker::coordinators`.
+//! Kafka's group and transaction coordinators as pure state machines.
+//!
+//! An event and the time go in; records for an internal topic and answers come out.
+//! `broker::coordinators` appends those records, waits for them and owns the clock.
 //!
 //! There is one state machine for each partition of an internal topic, a [`Coordinator`]. It knows
 //! nothing but what its records say, so that reading the partition from its start brings it back.
+//!
+//! This module is not a stable interface.
 
 mod hash;
 mod machine;

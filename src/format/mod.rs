@@ -1,5 +1,7 @@
-//! *Internal.*
-//! Bytes: what Kafka's files and record batches look like. No I/O, no clock.
+//! Kafka's on-disk formats: record batches, indexes, checkpoint files and the records of internal
+//! topics. The layer encodes and decodes bytes, and has no I/O and no clock.
+//!
+//! This module is not a stable interface.
 
 pub mod batch;
 pub mod codec;

@@ -1,5 +1,7 @@
-//! *Internal.*
-//! The tools that work on a log directory's files, ours or Kafka's, without a server.
+//! The offline tools `dump`, `verify`, `explain` and `repair`. They work on the files of a log
+//! directory, ours or Kafka's, and need no server.
+//!
+//! This module is not a stable interface.
 
 pub(crate) mod words;
 

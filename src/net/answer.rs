@@ -46,7 +46,7 @@ pub(crate) fn is_bytes(parts: &AnswerParts) -> bool {
 /// The pieces of one answer, in order.
 pub type AnswerParts = SmallVec<[AnswerPart; 4]>;
 
-/// What is still under way of a request that was answered.
+/// What is still in flight of a request that was answered.
 pub type Rest = Pin<Box<dyn Future<Output = ()>>>;
 
 /// What becomes of a request.
@@ -84,14 +84,14 @@ pub enum Reply {
     Later(Pin<Box<dyn Future<Output = Answer>>>),
     /// The request has not taken effect: its connection hands nothing more on until it has, and
     /// this has become another reply.
-    Unsettled(Pin<Box<dyn Future<Output = Reply>>>),
+    Blocking(Pin<Box<dyn Future<Output = Reply>>>),
 }
 
 impl Reply {
     /// The same reply, as an answer if that is due by now.
     pub(crate) fn by_now(self) -> Reply {
         match self {
-            Reply::Ready(_) | Reply::Unsettled(_) => self,
+            Reply::Ready(_) | Reply::Blocking(_) => self,
             Reply::Later(mut answer) => {
                 // Whoever waits for it later registers itself.
                 let mut context = Context::from_waker(Waker::noop());
@@ -104,8 +104,8 @@ impl Reply {
     }
 
     /// The reply of a request that has taken effect.
-    pub(crate) async fn settled(mut self) -> Reply {
-        while let Reply::Unsettled(reply) = self {
+    pub(crate) async fn unblocked(mut self) -> Reply {
+        while let Reply::Blocking(reply) = self {
             self = reply.await;
         }
         self
@@ -113,10 +113,10 @@ impl Reply {
 
     /// The answer, as soon as it is there.
     pub(crate) async fn answer(self) -> Answer {
-        match self.settled().await {
+        match self.unblocked().await {
             Reply::Ready(answer) => answer,
             Reply::Later(answer) => answer.await,
-            Reply::Unsettled(_) => unreachable!("it was settled"),
+            Reply::Blocking(_) => unreachable!("it was settled"),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Pipelined requests (Produce) are handed on as fast as they parse, or group commit would die;
 //! their answers are sent in the order of the requests. Every other request is a barrier: it is
 //! handed on when all answers before it have left, and the next one when its own has, as Kafka's
-//! muted channels do. Between two frames, when nothing is under way, it may move to another shard.
+//! muted channels do. Between two frames, when nothing is in flight, it may move to another shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,10 +19,10 @@ use crate::net::LOGGER;
 use crate::net::accept::Arrival;
 use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
 use crate::net::budget::Held;
-use crate::net::entrance::Admission;
 use crate::net::frames::{FrameError, FrameReader};
 use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
+use crate::net::listener_policy::Admission;
 use crate::net::server::{Server, Service};
 use crate::net::transport::Transport;
 use crate::shard::runtime;
@@ -171,7 +171,7 @@ impl Connection {
 
     fn sent(&self) {
         self.unsent.set(self.unsent.get() - 1);
-        self.transport.nap.answer_left(self.unsent.get());
+        self.transport.coalescing.answer_left(self.unsent.get());
         self.departed.notify_one();
     }
 
@@ -205,20 +205,21 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
     while connection.info.admission() != Admission::Refused {
         connection.info.unmuted().await;
         if let Some((shard, stream)) = better_shard(&server, &connection).await {
-            let (peer, luggage) = (connection.info.peer, server.service.pack(&connection.info));
+            let (peer, service_state) =
+                (connection.info.peer, server.service.pack(&connection.info));
             connection.has_moved.set(true);
             server.forget(&connection);
             server.engine.core.stats.connections_moved.add(1);
-            server.dealer.deal(
+            server.dispatcher.dispatch(
                 shard,
                 Arrival {
                     stream,
                     peer,
                     head: reader.into_head(),
                     tls: connection.transport.depart(),
-                    guest: connection.info.state.guest.borrow_mut().depart(),
+                    peer_state: connection.info.state.peer_state.borrow_mut().depart(),
                     permit: connection.permit.take().expect("it has not ended"),
-                    luggage: Some(luggage),
+                    service_state: Some(service_state),
                 },
             );
             break;
@@ -227,7 +228,7 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
             Ok(Some(frame)) => frame,
             Ok(None) => break,
             Err(error) => {
-                server.turn_away(connection.info.peer, &error);
+                server.reject(connection.info.peer, &error);
                 server.engine.core.stats.connections_refused.add(1);
                 connection.give_up();
                 break;
@@ -255,9 +256,9 @@ async fn next_frame<S: Service>(
     let Some(length) = reader.length(&progress).await? else { return Ok(None) };
     let mut budget = &server.budget;
     if let Admission::Pending(_) = connection.info.admission() {
-        let entrance = connection.info.entrance();
-        if let Some(limit) = entrance.login_bytes_max.filter(|it| *it < byte_count(length)) {
-            tokio::time::sleep(entrance.refusal_delay).await;
+        let policy = connection.info.policy();
+        if let Some(limit) = policy.login_bytes_max.filter(|it| *it < byte_count(length)) {
+            tokio::time::sleep(policy.refusal_delay).await;
             return Err(FrameError::BeforeLogin { length, limit: limit.0 });
         }
         budget = if length <= USUAL_TOKEN_BYTES { budget } else { &server.login_budget };
@@ -272,11 +273,12 @@ async fn better_shard<S>(
     server: &Server<S>,
     connection: &Connection,
 ) -> Option<(usize, TcpStream)> {
-    let pull = &connection.info.state.pull;
-    let shard = pull.get().shard().filter(|it| server.options.follows && *it != server.shard)?;
-    pull.take();
+    let affinity = &connection.info.state.affinity;
+    let shard =
+        affinity.get().shard().filter(|it| server.options.follows && *it != server.shard)?;
+    affinity.take();
     let is_idle = connection.below(1).await && connection.early.get() == 0;
-    if !is_idle || !server.dealer.is_alive(shard) {
+    if !is_idle || !server.dispatcher.is_alive(shard) {
         return None;
     }
     Some((shard, connection.transport.socket.descriptor().try_clone().ok()?.into()))
@@ -298,13 +300,13 @@ async fn take<S: Service>(
     if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
         return false;
     }
-    connection.transport.nap.request_taken(frame.len());
+    connection.transport.coalescing.request_taken(frame.len());
     let started = Instant::now();
     let reply = server.service.call(frame, &connection.info);
     if pipelined {
         stats.parse.record(started.elapsed());
     }
-    connection.push(reply.settled().await, held);
+    connection.push(reply.unblocked().await, held);
     pipelined || connection.below(1).await
 }
 
@@ -332,7 +334,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
             Answer::Early(parts, rest) => (send(&server, &connection, parts).await, Some(rest)),
             Answer::Nothing => (true, None),
             Answer::Close(reason) => {
-                server.service.turned_away(connection.info.peer, &reason);
+                server.service.rejected(connection.info.peer, &reason);
                 server.engine.core.stats.connections_refused.add(1);
                 (false, None)
             }
@@ -362,7 +364,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
     unheard(queue).await;
 }
 
-/// Nobody hears the answers of a broken connection, but what its requests asked for is under way
+/// Nobody hears the answers of a broken connection, but what its requests asked for is in flight
 /// and counts until it is over.
 async fn unheard(queue: VecDeque<Pending>) {
     for Pending { reply, held } in queue {

@@ -6,21 +6,21 @@ use std::io;
 use tokio::sync::mpsc;
 
 use crate::net::LOGGER;
-use crate::net::accept::{Arrival, Dealer};
-use crate::net::entrance::Guest;
+use crate::net::accept::{Arrival, Dispatcher};
+use crate::net::listener_policy::PeerState;
 use crate::net::transport::TlsSession;
 use crate::security::quoted;
 
-/// A new connection, and the shard that its door wants for it. Bounded by `max.connections`.
+/// A new connection, and the shard that its socket wants for it. Bounded by `max.connections`.
 pub(super) type Handshakes = mpsc::UnboundedSender<(Arrival, Option<usize>)>;
 
 /// The thread ends with the sender.
-pub(super) fn start(dealer: Dealer) -> io::Result<Handshakes> {
+pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let work = async move {
         while let Some((arrival, shard)) = receiver.recv().await {
-            tokio::spawn(greet(dealer.clone(), arrival, shard));
+            tokio::spawn(greet(dispatcher.clone(), arrival, shard));
         }
     };
     std::thread::Builder::new()
@@ -29,36 +29,37 @@ pub(super) fn start(dealer: Dealer) -> io::Result<Handshakes> {
     Ok(sender)
 }
 
-async fn greet(dealer: Dealer, arrival: Arrival, shard: Option<usize>) {
-    let (peer, entrance) = (arrival.peer, arrival.guest.entrance.clone());
+async fn greet(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
+    let (peer, policy) = (arrival.peer, arrival.peer_state.policy.clone());
     let late = |_| Err(io::Error::other("it took longer than uringlog.login.timeout.ms"));
-    match tokio::time::timeout(entrance.timeout, shake(arrival)).await.unwrap_or_else(late) {
-        Ok(Some(arrival)) => dealer.deal(dealer.choose(shard), arrival),
+    match tokio::time::timeout(policy.timeout, shake(arrival)).await.unwrap_or_else(late) {
+        Ok(Some(arrival)) => dispatcher.dispatch(dispatcher.choose(shard), arrival),
         Ok(None) => {}
         Err(error) => {
-            entrance.failed_handshakes.count();
-            dealer.refuse(format_args!("{peer}: TLS handshake failed: {error}"));
+            policy.failed_handshakes.count();
+            dispatcher.refuse(format_args!("{peer}: TLS handshake failed: {error}"));
         }
     }
 }
 
 async fn shake(arrival: Arrival) -> io::Result<Option<Arrival>> {
-    let entrance = arrival.guest.entrance.clone();
-    let tls = entrance.tls.as_ref().expect("others need no handshake");
+    let policy = arrival.peer_state.policy.clone();
+    let tls = policy.tls.as_ref().expect("others need no handshake");
     arrival.stream.set_nonblocking(true)?;
     arrival.stream.set_nodelay(true)?;
     let stream = tokio::net::TcpStream::from_std(arrival.stream)?;
     let Some(stream) = tls.accept(stream).await.map_err(io::Error::other)? else { return Ok(None) };
-    let ((stream, session), mut guest) = (stream.into_inner(), Guest::new(entrance.clone()));
+    let ((stream, session), mut peer_state) = (stream.into_inner(), PeerState::new(policy.clone()));
     // With SASL the user counts, never the certificate.
-    if entrance.login_bytes_max.is_none() {
-        guest.principal = tls.principal(&session).map_err(io::Error::other)?.into();
-        tracing::info!(target: LOGGER, "{} is {} by TLS", arrival.peer, quoted(&guest.principal));
+    if policy.login_bytes_max.is_none() {
+        peer_state.principal = tls.principal(&session).map_err(io::Error::other)?.into();
+        let principal = &peer_state.principal;
+        tracing::info!(target: LOGGER, "{} is {} by TLS", arrival.peer, quoted(principal));
     }
     Ok(Some(Arrival {
         stream: stream.into_std()?,
         tls: Some(TlsSession::new(session)),
-        guest,
+        peer_state,
         ..arrival
     }))
 }

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::net::entrance::{Admission, Entrance, Guest};
-use crate::net::pull::Pull;
+use crate::net::listener_policy::{Admission, ListenerPolicy, PeerState};
+use crate::net::shard_affinity::ShardAffinity;
 
 /// Who is connected.
 #[derive(Clone)]
@@ -23,52 +23,52 @@ pub struct ConnectionInfo {
 /// What requests leave behind for the next ones.
 pub(super) struct State {
     muted_until: Cell<Option<Instant>>,
-    pub pull: Cell<Pull>,
+    pub affinity: Cell<ShardAffinity>,
     session: Cell<i32>,
-    pub guest: RefCell<Guest>,
+    pub peer_state: RefCell<PeerState>,
 }
 
 impl ConnectionInfo {
-    pub(super) fn new(peer: SocketAddr, id: u64, guest: Guest) -> ConnectionInfo {
-        let (muted_until, pull, session) = Default::default();
-        let state = State { muted_until, pull, session, guest: guest.into() };
+    pub(super) fn new(peer: SocketAddr, id: u64, peer_state: PeerState) -> ConnectionInfo {
+        let (muted_until, affinity, session) = Default::default();
+        let state = State { muted_until, affinity, session, peer_state: peer_state.into() };
         ConnectionInfo { peer, id, state: Rc::new(state) }
     }
 
     /// Who the client is, as Kafka writes it: `User:ANONYMOUS` until it has proved a name.
     pub fn principal(&self) -> Arc<str> {
-        self.state.guest.borrow().principal.clone()
+        self.state.peer_state.borrow().principal.clone()
     }
 
     /// The client has proved who it is. That is before its first request with an effect, and holds
     /// for the life of the connection.
     pub fn set_principal(&self, principal: Arc<str>) {
-        self.state.guest.borrow_mut().principal = principal;
+        self.state.peer_state.borrow_mut().principal = principal;
     }
 
     /// The listener that it came by.
-    pub fn entrance(&self) -> Arc<Entrance> {
-        self.state.guest.borrow().entrance.clone()
+    pub fn policy(&self) -> Arc<ListenerPolicy> {
+        self.state.peer_state.borrow().policy.clone()
     }
 
     /// Whether its requests are served.
     pub fn admission(&self) -> Admission {
-        self.state.guest.borrow().admission
+        self.state.peer_state.borrow().admission
     }
 
     /// A login has begun, succeeded or failed.
     pub fn admit(&self, admission: Admission) {
-        self.state.guest.borrow_mut().admission = admission;
+        self.state.peer_state.borrow_mut().admission = admission;
     }
 
     /// The service's state of the login; nothing else here may be called while it is held.
     pub fn login<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
-        RefMut::map(self.state.guest.borrow_mut(), |guest| kept(&mut guest.login))
+        RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| kept(&mut peer_state.login))
     }
 
     /// What the service remembers of its requests; held as [`ConnectionInfo::login`] is.
     pub fn notes<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
-        RefMut::map(self.state.guest.borrow_mut(), |guest| kept(&mut guest.notes))
+        RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| kept(&mut peer_state.notes))
     }
 
     /// No further request is read from this connection before then (KIP-219): its client has used
@@ -82,7 +82,7 @@ impl ConnectionInfo {
     pub fn wants(&self, mut shards: impl Iterator<Item = usize>) {
         if let Some(first) = shards.next() {
             let only = shards.all(|shard| shard == first).then_some(first);
-            self.state.pull.update(|pull| pull.after(only));
+            self.state.affinity.update(|affinity| affinity.after(only));
         }
     }
 

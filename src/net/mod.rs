@@ -1,19 +1,20 @@
-//! *Internal.*
-//! A shard's network side: connections, frames in, answers out. It knows no Kafka API: [`serve`]
-//! is what the broker adds a protocol to.
+//! The network layer of a shard: it accepts connections, reads frames and sends answers in order.
+//! It knows no Kafka API; the broker passes its protocol to [`serve`] as a [`Service`].
+//!
+//! This module is not a stable interface.
 
-mod entrance;
+mod listener_policy;
 
 mod limits;
 
-mod nap;
 mod transport;
+mod wakeup_coalescing;
 
 mod accept;
 
 mod handshake;
 
-mod pull;
+mod shard_affinity;
 
 mod budget;
 
@@ -29,11 +30,11 @@ mod connection;
 
 mod server;
 
-pub use accept::{Acceptor, Arrivals, Dealer, Door};
+pub use accept::{Acceptor, Arrivals, Dispatcher, ListenSocket};
 pub use answer::{Answer, AnswerPart, AnswerParts, Reply, Rest};
-pub use entrance::{Admission, Counter, Entrance};
 pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, LimitRules, Scope};
+pub use listener_policy::{Admission, Counter, ListenerPolicy};
 pub use server::{NetworkOptions, Service, serve};
 
 /// Operators know connections under the logger of their shards.

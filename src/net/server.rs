@@ -12,13 +12,13 @@ use bytes::BytesMut;
 use tokio::sync::Notify;
 
 use crate::net::LOGGER;
-use crate::net::accept::{Arrival, Arrivals, Dealer};
+use crate::net::accept::{Arrival, Arrivals, Dispatcher};
 use crate::net::answer::Reply;
 use crate::net::budget::Budget;
 use crate::net::connection::{self, Connection};
-use crate::net::entrance::Admission;
 use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
+use crate::net::listener_policy::Admission;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
@@ -31,7 +31,7 @@ pub trait Service: 'static {
     fn is_pipelined(&self, frame: &[u8]) -> bool;
 
     /// Takes a request in. A pipelined one has taken effect (its batches are appended) when this
-    /// returns, or when a [`Reply::Unsettled`] is over; the answer may come later.
+    /// returns, or when a [`Reply::Blocking`] is over; the answer may come later.
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply;
 
     /// A connection moves to another shard: what the service there has to know of it.
@@ -40,10 +40,10 @@ pub trait Service: 'static {
     }
 
     /// A connection has come from another shard, with what [`Service::pack`] gave there.
-    fn unpack(&self, _connection: &ConnectionInfo, _luggage: Box<dyn Any + Send>) {}
+    fn unpack(&self, _connection: &ConnectionInfo, _service_state: Box<dyn Any + Send>) {}
 
     /// A connection ends because of what its client has sent: says so where an operator looks.
-    fn turned_away(&self, peer: SocketAddr, reason: &str) {
+    fn rejected(&self, peer: SocketAddr, reason: &str) {
         tracing::warn!(target: LOGGER, %peer, reason, "connection closed");
     }
 }
@@ -57,7 +57,7 @@ pub struct NetworkOptions {
     pub frames_bytes_max: ByteCount,
     /// Whether a connection moves to the shard that has nearly all that it asks for.
     pub follows: bool,
-    /// Answers of one connection that may be under way together; beyond that it isn't read. At
+    /// Answers of one connection that may be in flight together; beyond that it isn't read. At
     /// least 1.
     pub pipeline_max: usize,
     /// `connections.max.idle.ms`.
@@ -91,7 +91,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Server<S> {
     pub engine: Engine,
     pub shard: usize,
-    pub dealer: Dealer,
+    pub dispatcher: Dispatcher,
     pub service: Rc<S>,
     pub options: NetworkOptions,
     pub budget: Budget,
@@ -102,15 +102,15 @@ pub(crate) struct Server<S> {
     stopping: Cell<bool>,
 }
 
-/// Serves the connections that are dealt to this shard until `stop` is told, then lets due answers
-/// leave and closes the rest.
+/// Serves the connections that are dispatched to this shard until `stop` is told, then lets due
+/// answers leave and closes the rest.
 pub async fn serve<S: Service>(
     engine: &Engine,
-    Arrivals { shard, dealer, mut receiver }: Arrivals,
+    Arrivals { shard, dispatcher, mut receiver }: Arrivals,
     service: Rc<S>,
     (options, stop): (NetworkOptions, Rc<Notify>),
 ) {
-    let server = Server::new(engine.clone(), (shard, dealer), service, options);
+    let server = Server::new(engine.clone(), (shard, dispatcher), service, options);
     let admitting = server.clone();
     runtime::spawn(async move {
         while let Some(arrival) = receiver.recv().await.filter(|_| !admitting.stopping.get()) {
@@ -131,12 +131,12 @@ pub async fn serve<S: Service>(
 
 impl<S: Service> Server<S> {
     /// Only what the client has done wrong is worth a line that everyone sees.
-    pub(super) fn turn_away(&self, peer: SocketAddr, error: &FrameError) {
+    pub(super) fn reject(&self, peer: SocketAddr, error: &FrameError) {
         match error {
             FrameError::Length { .. }
             | FrameError::BeforeLogin { .. }
             | FrameError::Tls
-            | FrameError::NoMemory(_) => self.service.turned_away(peer, &error.to_string()),
+            | FrameError::NoMemory(_) => self.service.rejected(peer, &error.to_string()),
             FrameError::Cut { .. } | FrameError::Socket(_) => {
                 tracing::info!(target: LOGGER, %peer, %error, "connection closed");
             }
@@ -145,14 +145,14 @@ impl<S: Service> Server<S> {
 
     fn new(
         engine: Engine,
-        (shard, dealer): (usize, Dealer),
+        (shard, dispatcher): (usize, Dispatcher),
         service: Rc<S>,
         options: NetworkOptions,
     ) -> Rc<Server<S>> {
         Rc::new(Server {
             engine,
             shard,
-            dealer,
+            dispatcher,
             service,
             options,
             budget: Budget::new(options.frames_bytes_max),
@@ -164,19 +164,19 @@ impl<S: Service> Server<S> {
     }
 
     fn admit(self: &Rc<Self>, arrival: Arrival) {
-        let Arrival { stream, peer, head, tls, guest, permit, luggage } = arrival;
+        let Arrival { stream, peer, head, tls, peer_state, permit, service_state } = arrival;
         let socket = match Socket::from_std(stream) {
             Ok(socket) => socket,
             Err(error) => {
-                self.service.turned_away(peer, &error.to_string());
-                return self.dealer.left(self.shard);
+                self.service.rejected(peer, &error.to_string());
+                return self.dispatcher.left(self.shard);
             }
         };
         let id = self.next_id.replace(self.next_id.get() + 1);
-        let info = ConnectionInfo::new(peer, id, guest);
+        let info = ConnectionInfo::new(peer, id, peer_state);
         let connection = Rc::new(Connection::new(info, Transport::new(socket, tls), permit));
-        match luggage {
-            Some(luggage) => self.service.unpack(&connection.info, luggage),
+        match service_state {
+            Some(service_state) => self.service.unpack(&connection.info, service_state),
             None => self.engine.core.stats.connections_opened.add(1),
         }
         self.connections.borrow_mut().insert(id, connection.clone());
@@ -186,7 +186,7 @@ impl<S: Service> Server<S> {
     /// The connection is over, or another shard's.
     pub fn forget(&self, connection: &Connection) {
         self.connections.borrow_mut().remove(&connection.info.id);
-        self.dealer.left(self.shard);
+        self.dispatcher.left(self.shard);
     }
 
     fn all(&self) -> Vec<Rc<Connection>> {
@@ -203,7 +203,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
     let idle = Duration::from_millis(server.options.idle_ms);
     while !server.stopping.get() {
         tokio::time::sleep(LOOK_EVERY).await;
-        let refused = server.dealer.refused.swap(0, Ordering::Relaxed);
+        let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
         server.engine.core.stats.connections_refused.add(refused);
         let spent = server.options.frames_bytes_max <= server.budget.used();
         for connection in server.all() {
@@ -214,7 +214,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
             let peer = connection.info.peer;
             let admission = connection.info.admission();
             if matches!(admission, Admission::Pending(end) if end < Instant::now()) {
-                server.service.turned_away(peer, "no login within uringlog.login.timeout.ms");
+                server.service.rejected(peer, "no login within uringlog.login.timeout.ms");
                 connection.shut_down();
             } else if idle < still || stalled {
                 tracing::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
@@ -236,9 +236,9 @@ mod tests {
     use tokio::sync::oneshot;
 
     /// Answers every request at once, although it isn't over before the sender has spoken.
-    struct Hasty(RefCell<Option<oneshot::Receiver<()>>>);
+    struct AnswersEarly(RefCell<Option<oneshot::Receiver<()>>>);
 
-    impl Service for Hasty {
+    impl Service for AnswersEarly {
         fn is_pipelined(&self, _frame: &[u8]) -> bool {
             true
         }
@@ -251,12 +251,15 @@ mod tests {
         }
     }
 
-    fn server(directory: &std::path::Path, over: oneshot::Receiver<()>) -> Rc<Server<Hasty>> {
+    fn server(
+        directory: &std::path::Path,
+        over: oneshot::Receiver<()>,
+    ) -> Rc<Server<AnswersEarly>> {
         let options = EngineOptions::new(directory, EngineKind::PlainFile);
         let engine = Engine::start(options).expect("plain files need nothing");
-        let (dealer, _) = Dealer::new(&[Watchdog::default()]);
-        let service = Rc::new(Hasty(RefCell::new(Some(over))));
-        Server::new(engine, (0, dealer), service, NetworkOptions::default())
+        let (dispatcher, _) = Dispatcher::new(&[Watchdog::default()]);
+        let service = Rc::new(AnswersEarly(RefCell::new(Some(over))));
+        Server::new(engine, (0, dispatcher), service, NetworkOptions::default())
     }
 
     /// During a stall of the disk, clients that try again after each timeout must not fill the

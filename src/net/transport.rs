@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rustix::net::SendFlags;
 use rustls::ServerConnection;
 
-use crate::net::nap::Nap;
+use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 
 /// What is received at a time: little for a connection that may be idle, more for one that streams.
@@ -19,13 +19,13 @@ const SEND_BYTES_MAX: usize = 256 << 10;
 
 /// How often in a row bytes are taken without waiting before other connections get their turn. The
 /// ring's receives complete once a turn; taking frames by them alone gives a plan one batch,
-/// whatever a client has under way, and group commit dies (28 us of CPU a batch instead of 12).
+/// whatever a client has in flight, and group commit dies (28 us of CPU a batch instead of 12).
 const RECEIVES_NOW_MAX: u32 = 64;
 
 /// One task receives by it, and one sends.
 pub struct Transport {
     pub socket: Socket,
-    pub nap: Nap,
+    pub coalescing: WakeupCoalescing,
     is_encrypted: bool,
     /// `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
@@ -44,8 +44,8 @@ pub struct TlsSession {
 
 impl Transport {
     pub fn new(socket: Socket, tls: Option<Box<TlsSession>>) -> Transport {
-        let (nap, is_encrypted) = (Nap::default(), tls.is_some());
-        Transport { socket, nap, is_encrypted, tls: tls.into(), receives_now: 0.into() }
+        let (coalescing, is_encrypted) = (WakeupCoalescing::default(), tls.is_some());
+        Transport { socket, coalescing, is_encrypted, tls: tls.into(), receives_now: 0.into() }
     }
 
     /// If so, nothing may be spliced into the socket.
@@ -126,15 +126,15 @@ impl Transport {
 
     /// Right after the socket was found empty.
     async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        if self.nap.is_due() {
-            let napped = self.nap.take(&self.socket).await;
-            let received = napped.and_then(|()| self.socket.receive_now(&mut buffer));
+        if self.coalescing.is_due() {
+            let coalesced = self.coalescing.take(&self.socket).await;
+            let received = coalesced.and_then(|()| self.socket.receive_now(&mut buffer));
             if let Some(received) = received.transpose() {
                 return (received, buffer);
             }
         }
         let received = self.socket.receive_more(buffer).await;
-        self.nap.woken();
+        self.coalescing.woken();
         received
     }
 }

@@ -1,7 +1,8 @@
-//! *Internal.*
 //! Certificates, passwords and tokens, as broker and client both need them. The cryptography is
 //! that of rustls and ring; here are the formats around it. An error is a sentence for an operator
 //! and never holds a secret.
+//!
+//! This module is not a stable interface.
 
 #[doc(hidden)]
 pub mod der;

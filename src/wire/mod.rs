@@ -1,10 +1,11 @@
-//! *Internal.*
-//! Kafka's wire protocol: bytes off a socket to requests, answers to bytes. No I/O, no clock.
+//! Kafka's wire protocol: decodes requests and encodes answers, without I/O and without a clock.
 //!
 //! A frame is a 4-byte size, a request header and a body ([`frame`]). Produce and Fetch, which
 //! carry the records, are taken apart and put together here by hand: a batch stays where it
 //! arrived, and an answer has holes where record bytes go straight from file to socket. Everything
 //! else is `kafka-protocol`'s, behind a [`guard`] that checks lengths before anything is allocated.
+//!
+//! This module is not a stable interface.
 
 pub mod error;
 

@@ -8,9 +8,9 @@ use kafka_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest
 use kafka_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::{Kind, find, internal_topic};
 use crate::broker::metadata::errors::of_transaction;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -21,21 +21,21 @@ const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: AddOffsetsToTxnRequest,
     version: i16,
 ) -> AddOffsetsToTxnResponse {
-    node.served().await;
-    let code = match add(node, &request).await {
+    broker.served().await;
+    let code = match add(broker, &request).await {
         Ok(()) => ErrorCode::None,
         Err(code) => fenced_as(code, version >= FENCED_FROM),
     };
     AddOffsetsToTxnResponse::default().with_error_code(code.to_wire())
 }
 
-async fn add(node: &Node, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+async fn add(broker: &BrokerShard, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     // The group may have committed nothing yet.
-    let topic = internal_topic::get_or_make(node, Kind::Groups).await.map_err(|it| it.code)?;
+    let topic = internal_topic::get_or_make(broker, Kind::Groups).await.map_err(|it| it.code)?;
     let partition = find::partition_of(&topic, request.group_id.0.as_str());
     let partition = TopicPartition { topic: topic.name.clone(), partition };
     let id: TransactionalId = request.transactional_id.0.as_str().into();
@@ -45,7 +45,7 @@ async fn add(node: &Node, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorC
         partitions: [partition].into(),
         version: TransactionVersion::Zero,
     };
-    match node.coordinators.transactions.ask(node, &id, asked).await? {
+    match broker.coordinators.transactions.ask(broker, &id, asked).await? {
         Answer::Added => Ok(()),
         Answer::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

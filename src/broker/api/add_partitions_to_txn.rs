@@ -19,8 +19,8 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 use crate::broker::api::shown;
 use crate::broker::api::transactions::{existing, fenced_as, producer};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::of_transaction;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -36,24 +36,24 @@ const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: AddPartitionsToTxnRequest,
     version: i16,
 ) -> AddPartitionsToTxnResponse {
-    node.served().await;
+    broker.served().await;
     if version < MANY_FROM {
         let only = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(request.v3_and_below_transactional_id)
             .with_producer_id(request.v3_and_below_producer_id)
             .with_producer_epoch(request.v3_and_below_producer_epoch)
             .with_topics(request.v3_and_below_topics);
-        let results = add(node, caller, &only, version).await;
+        let results = add(broker, caller, &only, version).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
     let mut results = Vec::with_capacity(request.transactions.len());
     for transaction in request.transactions {
-        let topics = add(node, caller, &transaction, version).await;
+        let topics = add(broker, caller, &transaction, version).await;
         let result = AddPartitionsToTxnResult::default()
             .with_transactional_id(transaction.transactional_id)
             .with_topic_results(topics);
@@ -63,7 +63,7 @@ pub async fn answer(
 }
 
 async fn add(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     transaction: &AddPartitionsToTxnTransaction,
     version: i16,
@@ -77,7 +77,7 @@ async fn add(
         .collect();
     let writable = |topic: &str, number| match denied.contains(shown(topic)) {
         true => Err(ErrorCode::TopicAuthorizationFailed),
-        false => writable(node, topic, number),
+        false => writable(broker, topic, number),
     };
     let (mut partitions, mut is_whole) = (BTreeSet::new(), true);
     for topic in &transaction.topics {
@@ -94,9 +94,9 @@ async fn add(
             refused.unwrap_or(ErrorCode::OperationNotAttempted)
         });
     }
-    let outcome = ask(node, transaction, (version, partitions)).await;
+    let outcome = ask(broker, transaction, (version, partitions)).await;
     results(&transaction.topics, |topic, number| match &outcome {
-        Ok(found) => match existing(node, topic, number) {
+        Ok(found) => match existing(broker, topic, number) {
             Some(partition) if found.contains(&partition) => ErrorCode::None,
             _ => ErrorCode::TransactionAbortable,
         },
@@ -105,16 +105,16 @@ async fn add(
 }
 
 /// A partition that clients may write to.
-fn writable(node: &Node, topic: &str, number: i32) -> Result<TopicPartition, ErrorCode> {
+fn writable(broker: &BrokerShard, topic: &str, number: i32) -> Result<TopicPartition, ErrorCode> {
     if TopicName::new(topic).is_ok_and(|name| name.is_internal()) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    existing(node, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)
+    existing(broker, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Those that are in the transaction now.
 async fn ask(
-    node: &Node,
+    broker: &BrokerShard,
     transaction: &AddPartitionsToTxnTransaction,
     (version, partitions): (i16, BTreeSet<TopicPartition>),
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
@@ -130,7 +130,7 @@ async fn ask(
         let partitions = partitions.clone();
         Request::AddPartitions { id: id.clone(), producer, partitions, version }
     };
-    match node.coordinators.transactions.ask(node, &id, request).await? {
+    match broker.coordinators.transactions.ask(broker, &id, request).await? {
         Answer::Added => Ok(partitions),
         Answer::Verified(verified) => Ok(verified),
         Answer::Refused(refused) => Err(of_transaction(&refused)),

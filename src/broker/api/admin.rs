@@ -11,7 +11,7 @@ use crate::broker::api::{
     sasl_authenticate, sasl_handshake, unregister_broker, update_features,
 };
 use crate::broker::authorization::Caller;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::wire::admin::{self, AdminRequest as Admin};
 use crate::wire::control;
 use crate::wire::error::WireError;
@@ -22,21 +22,21 @@ use crate::wire::frame::RequestHeader;
 /// # Errors
 /// As [`control::encode`].
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     header: &RequestHeader,
     request: Admin,
 ) -> Result<Bytes, WireError> {
     let version = header.version;
-    /// An answer that takes the node and these.
+    /// An answer that takes the shard and these.
     macro_rules! by {
         ($api:ident, $($argument:expr),+) => {
-            control::encode(header, $api::answer(node, $($argument),+).await)
+            control::encode(header, $api::answer(broker, $($argument),+).await)
         };
     }
     match request {
         Admin::DescribeLogDirs(request) => {
-            admin::encode_log_dirs(header, describe_log_dirs::answer(node, request).await)
+            admin::encode_log_dirs(header, describe_log_dirs::answer(broker, request).await)
         }
         Admin::DeleteRecords(request) => by!(delete_records, caller, request),
         Admin::AlterConfigs(request) => by!(alter_configs, caller, request),
@@ -68,21 +68,21 @@ pub async fn answer(
         Admin::SaslHandshake(_) => control::encode(header, sasl_handshake::answer()),
         Admin::SaslAuthenticate(_) => control::encode(header, sasl_authenticate::answer()),
         Admin::DescribeAcls(request) => {
-            control::encode(header, describe_acls::answer(node, caller, request))
+            control::encode(header, describe_acls::answer(broker, caller, request))
         }
         Admin::CreateAcls(request) => by!(create_acls, caller, request),
         Admin::DeleteAcls(request) => by!(delete_acls, caller, request),
         Admin::ListConfigResources(request) => {
-            control::encode(header, list_config_resources::answer(node, request, version).await)
+            control::encode(header, list_config_resources::answer(broker, request, version).await)
         }
         Admin::ListPartitionReassignments(_) => {
             control::encode(header, list_partition_reassignments::answer())
         }
         Admin::UpdateFeatures(request) => {
-            control::encode(header, update_features::answer(node, request, version).await)
+            control::encode(header, update_features::answer(broker, request, version).await)
         }
         Admin::UnregisterBroker(request) => {
-            control::encode(header, unregister_broker::answer(&node.shared, &request))
+            control::encode(header, unregister_broker::answer(&broker.shared, &request))
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::broker::api::denied::Deny;
 use crate::broker::api::{add_partitions_to_txn, sync_group};
 use crate::broker::authorization::Caller;
 use crate::broker::authorization::Resource::{Cluster, Group, Topic, TransactionalId};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::acl::Operation::{
     Alter, AlterConfigs, ClusterAction, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     Write,
@@ -32,7 +32,7 @@ const BY_ENTRY: Denial<'_> = None;
 
 /// The answer to a request that its sender may not make.
 pub async fn refusal(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     header: &RequestHeader,
     request: &Request,
@@ -40,7 +40,7 @@ pub async fn refusal(
     if !caller.is_checked() || matches!(request, Request::ApiVersions(_)) {
         return None;
     }
-    node.served().await;
+    broker.served().await;
     let (request, code) = denial(caller, request, header.version)?;
     Some(request.deny(header, code.to_wire()))
 }

@@ -14,12 +14,12 @@ use kafka_protocol::messages::alter_client_quotas_response::{
 };
 
 use crate::broker::api::text;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, part};
-use crate::broker::mail::Decide;
+use crate::broker::commands::Decide;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::settings::QUOTAS_MAX;
-use crate::broker::node::Node;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::{QuotaEntity, QuotaRecord, QuotaValue};
 use crate::wire::error::ErrorCode;
@@ -28,8 +28,11 @@ use crate::wire::error::ErrorCode;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
-    node.served().await;
+pub async fn answer(
+    broker: &BrokerShard,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    broker.served().await;
     let mut seen: BTreeSet<QuotaEntity> = BTreeSet::new();
     let mut changes: Vec<Decide> = Vec::new();
     let mut checked = Vec::with_capacity(request.entries.len());
@@ -45,7 +48,7 @@ pub async fn answer(node: &Node, request: AlterClientQuotasRequest) -> AlterClie
             changes.push(Box::new(move |image: &Image| decide(image, &change)));
         }));
     }
-    let mut outcomes = node.change(changes, request.validate_only).await.into_iter();
+    let mut outcomes = broker.change(changes, request.validate_only).await.into_iter();
     let entries = request.entries.iter().zip(checked).map(|(entry, checked)| {
         let outcome = checked.and_then(|()| outcomes.next().expect("every change is answered"));
         let parts = entry.entity.iter().map(|part| {

@@ -16,28 +16,28 @@ use kafka_protocol::messages::alter_configs_response::{
 use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::Decide;
 use crate::broker::config::ServerConfig;
-use crate::broker::mail::Decide;
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::Settings;
-use crate::broker::node::{Node, Shared};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    node.served().await;
+    broker.served().await;
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.into_iter().map(alteration).collect();
-    let outcomes = alter(node, caller, (names, wanted), request.validate_only).await;
+    let outcomes = alter(broker, caller, (names, wanted), request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -83,7 +83,7 @@ type Wanted = (Vec<(i8, String)>, Vec<Result<Alteration, Refusal>>);
 /// Has the configs of these resources changed, or only looks whether they could be; every resource
 /// is answered.
 pub(super) async fn alter(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     (names, wanted): Wanted,
     is_trial: bool,
@@ -92,7 +92,7 @@ pub(super) async fn alter(
     let mut decided = Vec::with_capacity(names.len());
     let mut seen = HashSet::new();
     let twice: HashSet<_> = names.iter().filter(|name| !seen.insert(*name)).collect();
-    let current = Current { settings: node.image().settings().clone(), config: node.config() };
+    let current = Current { settings: broker.image().settings().clone(), config: broker.config() };
     for (name, wanted) in names.iter().zip(wanted) {
         let found = if twice.contains(name) {
             let message = "Each resource must appear at most once.";
@@ -100,25 +100,25 @@ pub(super) async fn alter(
         } else {
             wanted.and_then(|alteration| {
                 authorize(caller, Operation::AlterConfigs, (name.0, &name.1))?;
-                find(node, name, (alteration, is_trial))
+                find(broker, name, (alteration, is_trial))
             })
         };
         let found = match found {
             Ok(Some(change @ (ConfigResource::Broker(_), _))) => {
-                try_listeners(node, &change).await.map(|()| Some(change))
+                try_listeners(broker, &change).await.map(|()| Some(change))
             }
             other => other,
         };
         decided.push(found.map(|change| {
             let change = change.map(|(resource, alteration)| {
-                decide((node.shared.clone(), current.clone()), resource, alteration)
+                decide((broker.shared.clone(), current.clone()), resource, alteration)
             });
             let is_open = change.is_some();
             changes.extend(change);
             is_open
         }));
     }
-    let mut outcomes = node.change(changes, is_trial).await.into_iter();
+    let mut outcomes = broker.change(changes, is_trial).await.into_iter();
     let outcome = |decided: Result<bool, Refusal>| match decided? {
         true => outcomes.next().expect("every change is answered"),
         false => Ok(()),
@@ -129,25 +129,25 @@ pub(super) async fn alter(
 /// What is to be changed in the metadata log. Levels of loggers are changed here and now, since
 /// they are this process's; as in Kafka not all of them at once.
 fn find(
-    node: &Node,
+    broker: &BrokerShard,
     (kind, name): &(i8, String),
     (alteration, is_trial): (Alteration, bool),
 ) -> Result<Option<(ConfigResource, Alteration)>, Refusal> {
     if let (kind::BROKER_LOGGER, Alteration::Some(levels)) = (*kind, &alteration) {
-        log_levels(node, name)?.alter(levels, is_trial)?;
+        log_levels(broker, name)?.alter(levels, is_trial)?;
         return Ok(None);
     }
-    let resource = alterations::resource(*kind, name, node.shared.node)?;
+    let resource = alterations::resource(*kind, name, broker.shared.node)?;
     Ok(Some((resource, alteration)))
 }
 
 /// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
 /// too: setting the same path again is Kafka's way to have them reloaded.
 async fn try_listeners(
-    node: &Node,
+    broker: &BrokerShard,
     (resource, alteration): &(ConfigResource, Alteration),
 ) -> Result<(), Refusal> {
-    let (shared, image, before) = (node.shared.clone(), node.image(), node.config());
+    let (shared, image, before) = (broker.shared.clone(), broker.image(), broker.config());
     let records = alterations::decide(&image, &before, (resource, alteration.clone()))?;
     let check = move || {
         let mut settings = Settings::clone(image.settings());

@@ -10,26 +10,26 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 };
 
 use crate::broker::api::{shown, text};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::control::topics;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    node.served().await;
-    let image = node.image();
+    broker.served().await;
+    let image = broker.image();
     // As Kafka's: only who asks for nothing gets an empty text.
     let message = request.topics.is_empty().then(|| text(""));
     let responses = request.topics.into_iter().map(|wanted| {
         let topic = image.topic(wanted.name.as_str());
         let partitions = wanted.partitions.iter().map(|partition| {
             let outcome = match topic {
-                Some(topic) => check(node, topic, partition),
+                Some(topic) => check(broker, topic, partition),
                 None => {
                     let name = shown(wanted.name.as_str());
                     Err(unknown(format!("Unable to find a topic named {name}.")))
@@ -57,7 +57,11 @@ fn unknown(message: String) -> Refusal {
     Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
 }
 
-fn check(node: &Node, topic: &Topic, wanted: &ReassignablePartition) -> Result<(), Refusal> {
+fn check(
+    broker: &BrokerShard,
+    topic: &Topic,
+    wanted: &ReassignablePartition,
+) -> Result<(), Refusal> {
     let index = wanted.partition_index;
     if !topic.has(index) {
         return Err(unknown(format!("Unable to find partition {}:{index}.", topic.name)));
@@ -67,5 +71,5 @@ fn check(node: &Node, topic: &Topic, wanted: &ReassignablePartition) -> Result<(
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, message));
     };
     let replicas: Vec<i32> = replicas.iter().map(|id| id.0).collect();
-    topics::check_replicas(&replicas, &[node.shared.node.0])
+    topics::check_replicas(&replicas, &[broker.shared.node.0])
 }

@@ -8,26 +8,28 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    node.served().await;
-    let own = std::path::absolute(&node.shared.directory);
+    broker.served().await;
+    let own = std::path::absolute(&broker.shared.directory);
     let mut results = Vec::new();
     for wanted in request.dirs {
         let path = Path::new(wanted.path.as_str());
-        let is_own = own.as_ref().is_ok_and(|own| own == path) || path == node.shared.directory;
+        let is_own = own.as_ref().is_ok_and(|own| own == path) || path == broker.shared.directory;
         for topic in wanted.topics {
-            let found = node.topic(&TopicKey::Name(topic.name.0.clone()));
+            let found = broker.topic(&TopicKey::Name(topic.name.0.clone()));
             let partitions = topic.partitions.iter().map(|index| {
                 let error = match is_own {
-                    true => node.home(found.as_deref(), *index).err().unwrap_or(ErrorCode::None),
+                    true => {
+                        broker.location(found.as_deref(), *index).err().unwrap_or(ErrorCode::None)
+                    }
                     false => ErrorCode::LogDirNotFound,
                 };
                 AlterReplicaLogDirPartitionResult::default()

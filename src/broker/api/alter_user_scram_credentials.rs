@@ -14,11 +14,11 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::{
 
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
-use crate::broker::mail::Decide;
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::commands::Decide;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::settings::CREDENTIALS_MAX;
-use crate::broker::node::Node;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
 use crate::security::protocol::Mechanism;
@@ -30,11 +30,11 @@ const BYTES_MAX: usize = scram::USER_BYTES_MAX;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    node.served().await;
+    broker.served().await;
     let mut wanted: BTreeMap<String, Result<Change, Refusal>> = BTreeMap::new();
     let deletions = request.deletions.iter().map(|it| {
         let change = check_name(&it.name, it.mechanism).map(|_| Change::Delete(it.mechanism));
@@ -57,7 +57,7 @@ pub async fn answer(
         });
         users.push((user, change));
     }
-    let mut outcomes = node.change(changes, false).await.into_iter();
+    let mut outcomes = broker.change(changes, false).await.into_iter();
     let results = users.into_iter().map(|(user, change)| {
         let outcome = change.and_then(|deed| {
             let outcome = outcomes.next().expect("every change is answered");

@@ -14,8 +14,8 @@ use uuid::Uuid;
 use crate::broker::api::groups::ask_named;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Node;
 use crate::coordinator::group::answer::{self, DescribedConsumer, DescribedConsumerGroup};
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -28,7 +28,7 @@ const CONSUMER: i8 = 1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
@@ -42,40 +42,45 @@ pub async fn answer(
             groups.push(described.with_error_code(code.to_wire()));
             continue;
         }
-        groups.push(match ask_named(node, &name, Request::ConsumerDescribe(name.clone())).await {
-            Ok(Answer::ConsumerDescribe(Some(found))) if !is_visible(node, caller, &found) => {
-                let message = "The group has topics that the client may not describe.";
-                described
-                    .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
-                    .with_error_message(Some(text(message)))
-            }
-            Ok(Answer::ConsumerDescribe(Some(found))) => {
-                let asked = request.include_authorized_operations;
-                describe(described, found, &node.image())
-                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
-            }
-            Ok(Answer::ConsumerDescribe(None)) => {
-                let is_there = ask_named(node, &name, Request::Describe(name.clone())).await;
-                let message = match is_there {
-                    Ok(Answer::Describe(Some(_))) => {
-                        format!("Group {name} is not a consumer group.")
-                    }
-                    _ => format!("Group {name} not found."),
-                };
-                described
-                    .with_error_code(ErrorCode::GroupIdNotFound.to_wire())
-                    .with_error_message(Some(text(&message)))
-            }
-            Ok(_) => unreachable!("a description is answered as one"),
-            Err(code) => described.with_error_code(code.to_wire()),
-        });
+        groups.push(
+            match ask_named(broker, &name, Request::ConsumerDescribe(name.clone())).await {
+                Ok(Answer::ConsumerDescribe(Some(found)))
+                    if !is_visible(broker, caller, &found) =>
+                {
+                    let message = "The group has topics that the client may not describe.";
+                    described
+                        .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
+                        .with_error_message(Some(text(message)))
+                }
+                Ok(Answer::ConsumerDescribe(Some(found))) => {
+                    let asked = request.include_authorized_operations;
+                    describe(described, found, &broker.image()).with_authorized_operations(
+                        caller.operations(asked, Resource::Group(&name)),
+                    )
+                }
+                Ok(Answer::ConsumerDescribe(None)) => {
+                    let is_there = ask_named(broker, &name, Request::Describe(name.clone())).await;
+                    let message = match is_there {
+                        Ok(Answer::Describe(Some(_))) => {
+                            format!("Group {name} is not a consumer group.")
+                        }
+                        _ => format!("Group {name} not found."),
+                    };
+                    described
+                        .with_error_code(ErrorCode::GroupIdNotFound.to_wire())
+                        .with_error_message(Some(text(&message)))
+                }
+                Ok(_) => unreachable!("a description is answered as one"),
+                Err(code) => described.with_error_code(code.to_wire()),
+            },
+        );
     }
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
 /// Whether the caller may know of all topics that members have or are to have.
-fn is_visible(node: &Node, caller: Caller<'_>, group: &DescribedConsumerGroup) -> bool {
-    let image = node.image();
+fn is_visible(broker: &BrokerShard, caller: Caller<'_>, group: &DescribedConsumerGroup) -> bool {
+    let image = broker.image();
     let assigned = group.members.iter().flat_map(|it| it.assignment.iter().chain(&it.target));
     let mut topics = assigned.filter_map(|(id, _)| image.topic_by_id(*id));
     topics.all(|it| caller.check(Operation::Describe, Resource::Topic(it.name.as_str())).is_ok())

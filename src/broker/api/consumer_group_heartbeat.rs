@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::broker::api::groups::{ask, code, kept};
 use crate::broker::api::text;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::{Answer, Request};
@@ -22,13 +22,13 @@ const IDS_FROM: i16 = 1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: ConsumerGroupHeartbeatRequest,
     (version, client): (i16, Client),
 ) -> ConsumerGroupHeartbeatResponse {
     let beat = beat(request, version, client);
     let group = beat.group.clone();
-    match ask(node, &group, Request::ConsumerHeartbeat(beat)).await {
+    match ask(broker, &group, Request::ConsumerHeartbeat(beat)).await {
         Ok(Answer::ConsumerHeartbeat(Ok(beat))) => describe(beat),
         Ok(Answer::ConsumerHeartbeat(Err(error))) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(code(error).to_wire())

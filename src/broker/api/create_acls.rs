@@ -13,9 +13,9 @@ use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAc
 use crate::broker::api::describe_acls::NO_AUTHORIZER;
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::format::acl::{Acl, CLUSTER_NAME, ResourceType};
 use crate::format::kraft::MetadataRecord;
 use crate::units::TopicId;
@@ -36,7 +36,7 @@ const TEXT_BYTES_MAX: usize = 32_767;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
@@ -45,7 +45,7 @@ pub async fn answer(
     }
     let checked: Vec<_> = request.creations.iter().map(check).collect();
     let wanted = checked.iter().flatten().cloned().collect();
-    let created = node.change_and_tell(|image| decide(image.acls(), wanted)).await;
+    let created = broker.change_and_tell(|image| decide(image.acls(), wanted)).await;
     created.iter().flatten().for_each(|acl| caller.log_change("created", acl));
     let results = checked.iter().map(|checked| match checked.as_ref().and(created.as_ref()) {
         Ok(_) => AclCreationResult::default(),

@@ -19,11 +19,11 @@ use kafka_protocol::messages::create_partitions_response::{
 
 use crate::broker::api::text;
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::Decide;
 use crate::broker::control::topics::{self, TOPIC_PARTITIONS_MAX};
-use crate::broker::mail::Decide;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::{Node, Shared};
 use crate::format::acl::Operation;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::units::{PartitionId, u64_of};
@@ -31,11 +31,11 @@ use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    node.served().await;
+    broker.served().await;
     let mut seen = HashSet::new();
     let names = request.topics.iter().map(|topic| topic.name.clone());
     let twice: HashSet<_> = names.filter(|name| !seen.insert(name.clone())).collect();
@@ -48,10 +48,10 @@ pub async fn answer(
             continue;
         }
         results.push(topic.name.clone());
-        let shared = node.shared.clone();
+        let shared = broker.shared.clone();
         changes.push(Box::new(move |image: &Image| decide(image, &shared, &topic)));
     }
-    let outcomes = node.change(changes, request.validate_only).await;
+    let outcomes = broker.change(changes, request.validate_only).await;
     let repeated = || Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
     let refused = twice.into_iter().map(|name| (name, Err(repeated()))).chain(denied);
     let results = refused.chain(results.into_iter().zip(outcomes)).map(|(name, outcome)| {
@@ -89,8 +89,8 @@ fn decide(
     topics::check_total(image, u64::from(count - before), &shared.config)?;
     let record = |number| {
         let partition = PartitionId(number);
-        let (node, directory) = (shared.node, shared.directory_id);
-        MetadataRecord::Partition(PartitionRecord::single(topic.id, partition, node, directory))
+        let (id, directory) = (shared.node, shared.directory_id);
+        MetadataRecord::Partition(PartitionRecord::single(topic.id, partition, id, directory))
     };
     Ok((before..count).map(record).collect())
 }

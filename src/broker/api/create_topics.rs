@@ -18,12 +18,12 @@ use uuid::Uuid;
 
 use crate::broker::api::text;
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::commands::NewTopic;
 use crate::broker::config;
 use crate::broker::control::topics;
-use crate::broker::mail::NewTopic;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Overrides;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -32,11 +32,11 @@ const REPLICATION_FACTOR: i16 = 1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    node.served().await;
+    broker.served().await;
     let twice = topics::duplicates(&request.topics);
     let once = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
     let may_create = |topic: &&CreatableTopic| {
@@ -46,7 +46,7 @@ pub async fn answer(
     };
     let allowed: Vec<_> = once.filter(may_create).collect();
     let names: HashSet<_> = allowed.iter().map(|topic| &topic.name).collect();
-    let config = node.config();
+    let config = broker.config();
     let fits = topics::check_request(allowed.into_iter(), config.partitions_default);
     let mut more = 0;
     let check = |topic: &CreatableTopic| {
@@ -58,23 +58,23 @@ pub async fn answer(
             return Err(Refusal::denied(ErrorCode::TopicAuthorizationFailed));
         }
         fits.clone()?;
-        let new = topics::check(topic, &config, node.shared.node)?;
-        topics::admit(&new, &node.image(), &node.shared.config)?;
+        let new = topics::check(topic, &config, broker.shared.node)?;
+        topics::admit(&new, &broker.image(), &broker.shared.config)?;
         // Those before it in the request count, whether they are made or only looked at.
         let total = more + u64::from(new.partitions);
-        topics::check_total(&node.image(), total, &node.shared.config)?;
+        topics::check_total(&broker.image(), total, &broker.shared.config)?;
         more = total;
         Ok(new)
     };
     let checked: Vec<Result<NewTopic, Refusal>> = request.topics.iter().map(check).collect();
-    let made = if request.validate_only { validated(checked) } else { make(node, checked).await };
+    let made = if request.validate_only { validated(checked) } else { make(broker, checked).await };
     let mut told = HashSet::new();
     let answers = request.topics.iter().zip(made);
     let once = answers.filter(|(wanted, _)| told.insert(wanted.name.as_str()));
     let results = once.map(|(wanted, made)| {
         let result = CreatableTopicResult::default().with_name(wanted.name.clone());
         match made {
-            Ok(made) => describe(node, caller, result, &made),
+            Ok(made) => describe(broker, caller, result, &made),
             Err(refusal) => refuse(result, &refusal),
         }
     });
@@ -98,12 +98,15 @@ fn validated(checked: Vec<Result<NewTopic, Refusal>>) -> Vec<Result<Made, Refusa
 }
 
 /// Has the topics made that passed the checks; the refusals stay in their places.
-async fn make(node: &Node, checked: Vec<Result<NewTopic, Refusal>>) -> Vec<Result<Made, Refusal>> {
+async fn make(
+    broker: &BrokerShard,
+    checked: Vec<Result<NewTopic, Refusal>>,
+) -> Vec<Result<Made, Refusal>> {
     let topics: Vec<NewTopic> = checked.iter().filter_map(|it| it.as_ref().ok().cloned()).collect();
     let mut outcomes = if topics.is_empty() {
         Vec::new().into_iter()
     } else {
-        node.create_topics(topics).await.into_iter()
+        broker.create_topics(topics).await.into_iter()
     };
     let outcome = |checked: Result<NewTopic, Refusal>| {
         checked?;
@@ -115,7 +118,7 @@ async fn make(node: &Node, checked: Vec<Result<NewTopic, Refusal>>) -> Vec<Resul
 }
 
 fn describe(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     result: CreatableTopicResult,
     made: &Made,
@@ -124,7 +127,7 @@ fn describe(
     if !caller.may(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
         return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.to_wire());
     }
-    let configs = config::describe_topic(&node.config(), &made.overrides);
+    let configs = config::describe_topic(&broker.config(), &made.overrides);
     let configs = configs.into_iter().map(|entry| {
         CreatableTopicConfigs::default()
             .with_name(text(entry.name))

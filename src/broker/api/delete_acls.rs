@@ -16,9 +16,9 @@ use crate::broker::api::describe_acls::NO_AUTHORIZER;
 use crate::broker::api::groups::kept;
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::acls::{Acls, Entry};
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::format::acl::{Acl, AclFilter, unless_any};
 use crate::format::kraft::MetadataRecord;
 use crate::wire::error::ErrorCode;
@@ -34,7 +34,7 @@ type Matches = Vec<Result<Vec<Entry>, Refusal>>;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
@@ -42,7 +42,7 @@ pub async fn answer(
         return refuse(&request, ErrorCode::SecurityDisabled.to_wire(), NO_AUTHORIZER);
     }
     let filters = request.filters.iter().cloned().map(filter).collect();
-    let matches = match node.change_and_tell(|image| decide(image.acls(), filters)).await {
+    let matches = match broker.change_and_tell(|image| decide(image.acls(), filters)).await {
         Ok(matches) => matches,
         Err(refusal) => return refuse(&request, refusal.code.to_wire(), &refusal.message),
     };

@@ -7,13 +7,13 @@ use kafka_protocol::messages::delete_groups_response::{
 
 use crate::broker::api::groups::{ask, wire};
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
@@ -22,7 +22,7 @@ pub async fn answer(
         let name = group.0.to_string();
         let answer = async {
             caller.check(Operation::Delete, Resource::Group(&name))?;
-            ask(node, &name, Request::Delete(name.clone())).await
+            ask(broker, &name, Request::Delete(name.clone())).await
         };
         let error = match answer.await {
             Ok(Answer::Delete(outcome)) => wire(outcome),

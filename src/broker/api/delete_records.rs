@@ -12,7 +12,7 @@ use kafka_protocol::messages::delete_records_response::{
 };
 
 use crate::broker::authorization::Caller;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::acl::Operation;
 use crate::log::Cursors;
 use crate::shard::Partition;
@@ -25,11 +25,11 @@ const HIGH_WATERMARK: i64 = -1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    node.served().await;
+    broker.served().await;
     let wanted = request.topics.iter().flat_map(|wanted| {
         let topic = match caller.topic(Operation::Delete, &TopicKey::Name(wanted.name.0.clone())) {
             Ok(topic) if topic.name.is_internal() => Err(ErrorCode::InvalidTopicException),
@@ -38,12 +38,12 @@ pub async fn answer(
         wanted
             .partitions
             .iter()
-            .map(move |it| (node.home(topic.as_deref(), it.partition_index), it.offset))
+            .map(move |it| (broker.location(topic.as_deref(), it.partition_index), it.offset))
     });
-    let starts = node.visit(wanted, async |_, partition, to| advance(&partition, to)).await;
+    let starts = broker.visit(wanted, async |_, partition, to| advance(&partition, to)).await;
     let starts = Vec::from_iter(starts);
     let has_deleted = starts.iter().flatten().any(|start| Offset(0) < *start);
-    let kept = if has_deleted { keep_starts(node).await } else { Ok(()) };
+    let kept = if has_deleted { keep_starts(broker).await } else { Ok(()) };
     let mut starts = starts.into_iter().map(|start| start.and_then(|it| kept.map(|()| it)));
     let topics = request.topics.into_iter().map(|wanted| {
         let partitions = wanted.partitions.iter().zip(&mut starts).map(|(it, outcome)| {
@@ -60,11 +60,11 @@ pub async fn answer(
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-async fn keep_starts(node: &Node) -> Result<(), ErrorCode> {
-    match node.checkpoint().await {
+async fn keep_starts(broker: &BrokerShard) -> Result<(), ErrorCode> {
+    match broker.checkpoint().await {
         // Deleting records is how a full disk is freed.
         Err(refusal) if refusal.code == ErrorCode::KafkaStorageError => {
-            node.complain(|| {
+            broker.complain(|| {
                 format!("a crash may bring deleted records back: {}", refusal.message)
             });
             Ok(())

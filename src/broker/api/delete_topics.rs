@@ -15,9 +15,9 @@ use uuid::Uuid;
 
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -27,14 +27,14 @@ const STATES_FROM: i16 = 6;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DeleteTopicsRequest,
     version: i16,
 ) -> DeleteTopicsResponse {
-    node.served().await;
+    broker.served().await;
     let mut wanted = wanted(request, version);
-    let image = node.image();
+    let image = broker.image();
     let times = times(wanted.iter().map(key_of));
     let mut found = Vec::from_iter(wanted.iter_mut().map(|state| match times[&key_of(state)] {
         1 => deletable(&image, caller, state),
@@ -43,7 +43,7 @@ pub async fn answer(
     }));
     refuse_repeated(&mut found);
     let ids = found.iter().filter_map(|found| found.as_ref().ok()).map(|topic| topic.id);
-    let mut outcomes = node.delete_topics(ids.collect()).await.into_iter();
+    let mut outcomes = broker.delete_topics(ids.collect()).await.into_iter();
     let results = wanted.into_iter().zip(found).map(|(state, found)| {
         let (result, outcome) = match found {
             Ok(topic) => {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_acls_response::{
 use crate::broker::api::groups::kept;
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::acl::{Acl, AclFilter, UnknownCode, unless_any};
 use crate::wire::error::ErrorCode;
 
@@ -18,7 +18,7 @@ pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a request.
 pub fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
@@ -29,7 +29,7 @@ pub fn answer(
         Ok(filter) => filter,
         Err(unknown) => return refuse(ErrorCode::InvalidRequest, &unknown.to_string()),
     };
-    let acls = node.acls();
+    let acls = broker.acls();
     let candidates = acls.candidates(&filter).map(|entry| &entry.1);
     let mut found: Vec<&Acl> = candidates.filter(|acl| filter.matches(acl)).collect();
     found.sort_unstable();

@@ -13,10 +13,10 @@ use kafka_protocol::messages::describe_client_quotas_response::{
 };
 
 use crate::broker::api::text;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::part;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::settings::Quotas;
-use crate::broker::node::Node;
 use crate::format::kraft_users::QuotaEntity;
 use crate::wire::error::ErrorCode;
 
@@ -26,10 +26,10 @@ const SPECIFIED: i8 = 2;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    node.served().await;
+    broker.served().await;
     let filter = match filter(&request.components) {
         Ok(filter) => filter,
         Err(refusal) => {
@@ -39,7 +39,7 @@ pub async fn answer(
                 .with_entries(None);
         }
     };
-    let image = node.image();
+    let image = broker.image();
     let quotas = image.settings().quotas().iter();
     let matching = quotas.filter(|(entity, _)| matches(entity, &filter, request.strict));
     let entries = matching.map(|(entity, quotas)| describe(entity, quotas)).collect();

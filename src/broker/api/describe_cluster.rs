@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_cluster_response::{
 
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Shared;
+use crate::broker::broker_shard::Shared;
 use crate::wire::error::ErrorCode;
 
 const BROKERS: i8 = 1;

@@ -19,11 +19,11 @@ use kafka_protocol::messages::describe_configs_response::{
 
 use crate::broker::api::text;
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::config::{self, ConfigSource, Described, Synonym};
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -41,11 +41,11 @@ pub const DESCRIBED_CONFIGS_MAX: usize = 1_000_000;
 /// # Errors
 /// [`WireError::TooMany`] beyond [`DESCRIBED_CONFIGS_MAX`].
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, WireError> {
-    node.served().await;
+    broker.served().await;
     let mut seen = HashSet::with_capacity(request.resources.len());
     let mut left = DESCRIBED_CONFIGS_MAX;
     let mut results = Vec::new();
@@ -57,7 +57,7 @@ pub async fn answer(
             .with_error_message(Some(text("")))
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        results.push(match entries(node, caller, resource) {
+        results.push(match entries(broker, caller, resource) {
             Ok(entries) => {
                 let wanted = entries.iter().filter(|entry| is_wanted(resource, entry.name));
                 let configs: Vec<_> = wanted.map(|entry| describe(entry, &request)).collect();
@@ -100,14 +100,14 @@ pub(super) fn authorize(
 }
 
 fn entries(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
     authorize(caller, Operation::DescribeConfigs, (resource.resource_type, name))?;
-    let image = node.image();
+    let image = broker.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
     match resource.resource_type {
         kind::TOPIC => {
@@ -117,16 +117,19 @@ fn entries(
             let topic = image.topic(name);
             let unknown = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "");
             let topic = topic.ok_or_else(unknown)?;
-            let entries = config::describe_topic(&node.config(), &topic.overrides);
+            let entries = config::describe_topic(&broker.config(), &topic.overrides);
             Ok(entries.into_iter().map(as_kafka_cuts).collect())
         }
         kind::BROKER if name.is_empty() => {
             Ok(config::describe_common(&set(ConfigResource::Broker(String::new()))))
         }
         kind::BROKER => {
-            alterations::resource(kind::BROKER, name, node.shared.node)?;
-            let mut entries = config::describe_server(&node.config());
-            entries.extend(config::describe_listeners(&node.shared.config, &node.shared.endpoints));
+            alterations::resource(kind::BROKER, name, broker.shared.node)?;
+            let mut entries = config::describe_server(&broker.config());
+            entries.extend(config::describe_listeners(
+                &broker.shared.config,
+                &broker.shared.endpoints,
+            ));
             Ok(entries)
         }
         kind::CLIENT_METRICS if name.is_empty() => {
@@ -138,13 +141,13 @@ fn entries(
         kind::GROUP if name.is_empty() => Err(invalid("Group name must not be empty".to_owned())),
         kind::GROUP => {
             let own = set(ConfigResource::Group(name.to_owned()));
-            Ok(config::describe_group(&node.config(), &own))
+            Ok(config::describe_group(&broker.config(), &own))
         }
         kind::BROKER_LOGGER if name.is_empty() => {
             Err(invalid("Broker id must not be empty".to_owned()))
         }
         kind::BROKER_LOGGER => {
-            let levels = log_levels(node, name)?.all().into_iter();
+            let levels = log_levels(broker, name)?.all().into_iter();
             Ok(levels.map(|(logger, level)| config::describe_logger(logger, level)).collect())
         }
         other => Err(invalid(format!("resources of type {other} have no configs here"))),
@@ -155,16 +158,19 @@ fn entries(
 ///
 /// # Errors
 /// INVALID_REQUEST: it is another broker's name or none; levels are the embedding program's.
-pub(super) fn log_levels<'a>(node: &'a Node, name: &str) -> Result<&'a LogLevels, Refusal> {
+pub(super) fn log_levels<'a>(
+    broker: &'a BrokerShard,
+    name: &str,
+) -> Result<&'a LogLevels, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let id: i32 = name
         .parse()
         .map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
-    if id != node.shared.node.0 {
-        let expected = node.shared.node.0;
+    if id != broker.shared.node.0 {
+        let expected = broker.shared.node.0;
         return Err(invalid(format!("Unexpected node id. Expected {expected}, but received {id}")));
     }
-    let levels = node.shared.log_levels.as_deref();
+    let levels = broker.shared.log_levels.as_deref();
     levels.ok_or_else(|| invalid("this server's program sets what it logs".to_owned()))
 }
 

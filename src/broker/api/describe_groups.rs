@@ -13,7 +13,7 @@ use kafka_protocol::messages::describe_groups_response::{
 use crate::broker::api::groups::ask_named;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::answer;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -27,7 +27,7 @@ const DEAD: &str = "Dead";
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeGroupsRequest,
     version: i16,
@@ -42,7 +42,7 @@ pub async fn answer(
             groups.push(described.with_error_code(code.to_wire()));
             continue;
         }
-        groups.push(match ask_named(node, &name, Request::Describe(name.clone())).await {
+        groups.push(match ask_named(broker, &name, Request::Describe(name.clone())).await {
             Ok(Answer::Describe(Some(found))) => {
                 let asked = request.include_authorized_operations;
                 describe(described, found)

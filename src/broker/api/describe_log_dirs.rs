@@ -13,8 +13,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 
 use crate::broker::api::{text, topic_name};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -22,8 +22,11 @@ use crate::wire::error::ErrorCode;
 type Wanted = Option<HashMap<StrBytes, HashSet<i32>>>;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
-    node.served().await;
+pub async fn answer(
+    broker: &BrokerShard,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    broker.served().await;
     let wanted: Wanted = request.topics.map(|topics| {
         let mut wanted: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
         for topic in topics {
@@ -31,30 +34,30 @@ pub async fn answer(node: &Node, request: DescribeLogDirsRequest) -> DescribeLog
         }
         wanted
     });
-    let topics = describe(node, &wanted).await;
-    let directory = std::path::absolute(&node.shared.directory);
-    let directory = directory.unwrap_or_else(|_| node.shared.directory.clone());
+    let topics = describe(broker, &wanted).await;
+    let directory = std::path::absolute(&broker.shared.directory);
+    let directory = directory.unwrap_or_else(|_| broker.shared.directory.clone());
     let result = DescribeLogDirsResult::default()
         .with_log_dir(text(&directory.display().to_string()))
         .with_topics(topics);
     let result = match space(&directory) {
         Ok((total, usable)) => result.with_total_bytes(total).with_usable_bytes(usable),
         Err(error) => {
-            node.complain(|| format!("{}: {error}", directory.display()));
+            broker.complain(|| format!("{}: {error}", directory.display()));
             result.with_error_code(ErrorCode::KafkaStorageError.to_wire())
         }
     };
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
-/// Partitions that aren't open, or whose shard is away, are left out.
-async fn describe(node: &Node, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
-    let image = node.image();
+/// Partitions that aren't open, or whose shard is unresponsive, are left out.
+async fn describe(broker: &BrokerShard, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
+    let image = broker.image();
     let asked: Vec<_> = image.topics().map(|topic| (&**topic, numbers(topic, wanted))).collect();
-    let homes = asked.iter().flat_map(|(topic, numbers)| {
-        numbers.iter().map(|number| (node.home(Ok(topic), *number), ()))
+    let locations = asked.iter().flat_map(|(topic, numbers)| {
+        numbers.iter().map(|number| (broker.location(Ok(topic), *number), ()))
     });
-    let mut sizes = node.visit(homes, async |_, partition, ()| Ok(partition.size())).await;
+    let mut sizes = broker.visit(locations, async |_, partition, ()| Ok(partition.size())).await;
     let topics = asked.into_iter().map(|(topic, numbers)| {
         let partitions = numbers.into_iter().zip(&mut sizes).filter_map(|(number, size)| {
             let partition = DescribeLogDirsPartition::default().with_partition_index(number);

@@ -10,7 +10,7 @@ use kafka_protocol::messages::describe_producers_response::{
 
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::format::producer_snapshot::ProducerEntry;
@@ -20,11 +20,11 @@ use crate::wire::topics::TopicKey;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    node.served().await;
+    broker.served().await;
     let mut seen: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
     for wanted in &mut request.topics {
         let seen = seen.entry(wanted.name.0.clone()).or_default();
@@ -34,9 +34,9 @@ pub async fn answer(
         let name = TopicName::new(&wanted.name).map_err(|_| ErrorCode::InvalidTopicException);
         let topic = name
             .and_then(|_| caller.topic(Operation::Read, &TopicKey::Name(wanted.name.0.clone())));
-        wanted.partition_indexes.iter().map(move |it| (node.home(topic.as_deref(), *it), ()))
+        wanted.partition_indexes.iter().map(move |it| (broker.location(topic.as_deref(), *it), ()))
     });
-    let mut found = node.visit(wanted, async |_, partition, ()| Ok(partition.producers())).await;
+    let mut found = broker.visit(wanted, async |_, partition, ()| Ok(partition.producers())).await;
     let topics = request.topics.into_iter().map(|wanted| {
         let message = TopicName::new(&wanted.name).err().map(|error| text(&error.to_string()));
         let partitions = wanted.partition_indexes.iter().zip(&mut found).map(|(number, found)| {

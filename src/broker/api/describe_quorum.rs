@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use uuid::Uuid;
 
 use crate::broker::api::{broker_id, text};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::names::CLUSTER_METADATA;
 use crate::net::ConnectionInfo;
 use crate::shard::now;
@@ -20,11 +20,11 @@ const LEADER_EPOCH: i32 = 1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     connection: &ConnectionInfo,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    node.served().await;
+    broker.served().await;
     let is_ours = |name: &str, index: i32| name == CLUSTER_METADATA && index == 0;
     let all_ours = request.topics.len() == 1
         && request.topics.iter().all(|topic| {
@@ -35,7 +35,7 @@ pub async fn answer(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let data = PartitionData::default().with_partition_index(partition.partition_index);
-            if all_ours { describe(node, data) } else { refuse(data) }
+            if all_ours { describe(broker, data) } else { refuse(data) }
         });
         let partitions = partitions.collect();
         TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
@@ -43,7 +43,7 @@ pub async fn answer(
     let topics = topics.collect();
     let answer =
         DescribeQuorumResponse::default().with_error_message(Some(text(""))).with_topics(topics);
-    if all_ours { answer.with_nodes(voters(node, connection)) } else { answer }
+    if all_ours { answer.with_nodes(voters(broker, connection)) } else { answer }
 }
 
 fn refuse(data: PartitionData) -> PartitionData {
@@ -51,25 +51,25 @@ fn refuse(data: PartitionData) -> PartitionData {
     data.with_error_code(error.to_wire()).with_error_message(None)
 }
 
-fn describe(node: &Node, data: PartitionData) -> PartitionData {
-    let end = node.image().log_end.to_wire();
+fn describe(broker: &BrokerShard, data: PartitionData) -> PartitionData {
+    let end = broker.image().log_end.to_wire();
     let voter = ReplicaState::default()
-        .with_replica_id(broker_id(node.shared.node))
-        .with_replica_directory_id(Uuid::from_bytes(node.shared.directory_id.0))
+        .with_replica_id(broker_id(broker.shared.node))
+        .with_replica_directory_id(Uuid::from_bytes(broker.shared.directory_id.0))
         .with_log_end_offset(end)
         .with_last_fetch_timestamp(now().0)
         .with_last_caught_up_timestamp(now().0);
     data.with_error_message(Some(text("")))
-        .with_leader_id(broker_id(node.shared.node))
+        .with_leader_id(broker_id(broker.shared.node))
         .with_leader_epoch(LEADER_EPOCH)
         .with_high_watermark(end)
         .with_current_voters(vec![voter])
 }
 
-fn voters(node: &Node, connection: &ConnectionInfo) -> Vec<VoterNode> {
-    let endpoint = node.shared.endpoint(connection);
+fn voters(broker: &BrokerShard, connection: &ConnectionInfo) -> Vec<VoterNode> {
+    let endpoint = broker.shared.endpoint(connection);
     let listener = Listener::default()
-        .with_name(text(&node.shared.listeners.all[connection.entrance().number].name))
+        .with_name(text(&broker.shared.listeners.all[connection.policy().number].name))
         .with_host(text(&endpoint.host))
         .with_port(endpoint.port);
     vec![VoterNode::default().with_node_id(broker_id(endpoint.id)).with_listeners(vec![listener])]

@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::units::{PartitionId, u64_of, usize_of};
@@ -28,12 +28,12 @@ const PARTITIONS_MAX: i32 = 2_000;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    node.served().await;
-    let image = node.image();
+    broker.served().await;
+    let image = broker.image();
     let limit = request.response_partition_limit.clamp(1, PARTITIONS_MAX);
     let limit = u32::try_from(limit).expect("it is positive");
     let wants_all = request.topics.is_empty();
@@ -62,7 +62,7 @@ pub async fn answer(
         .partition(|name| caller.check(Operation::Describe, Resource::Topic(name)).is_ok());
     let page = page(&image, (&wanted, wants_all), cursor, limit);
     let topics = page.topics.iter().map(|(name, found)| {
-        describe(node, name, found.as_ref())
+        describe(broker, name, found.as_ref())
             .with_topic_authorized_operations(caller.operations(true, Resource::Topic(name)))
     });
     let topics = topics.chain(refuse(&denied, ErrorCode::TopicAuthorizationFailed)).collect();
@@ -129,7 +129,7 @@ fn page(
 }
 
 fn describe(
-    node: &Node,
+    broker: &BrokerShard,
     name: &str,
     found: Option<&(std::sync::Arc<Topic>, std::ops::Range<u32>)>,
 ) -> DescribeTopicPartitionsResponseTopic {
@@ -144,7 +144,7 @@ fn describe(
     };
     let mut partitions = Vec::with_capacity(usize_of(u64_of(range.len())));
     for number in range.clone() {
-        let leader = broker_id(node.shared.node);
+        let leader = broker_id(broker.shared.node);
         let epoch = topic.leader_epoch(PartitionId(number)).expect("a partition of the topic");
         partitions.push(
             DescribeTopicPartitionsResponsePartition::default()

@@ -9,22 +9,22 @@ use kafka_protocol::messages::describe_transactions_response::{
 
 use crate::broker::api::{once, text, topic_name};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::of_transaction;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, Request, Transaction};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    node.served().await;
+    broker.served().await;
     let mut states = Vec::new();
     for id in once(request.transactional_ids) {
-        let mut state = match describe(node, caller, &id).await {
+        let mut state = match describe(broker, caller, &id).await {
             Ok(transaction) => state(&transaction),
             Err(code) => TransactionState::default().with_error_code(code.to_wire()),
         };
@@ -35,7 +35,7 @@ pub async fn answer(
 }
 
 async fn describe(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     id: &TransactionalId,
 ) -> Result<Box<Transaction>, ErrorCode> {
@@ -44,7 +44,7 @@ async fn describe(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    match node.coordinators.transactions.ask(node, id, Request::Describe(id.into())).await? {
+    match broker.coordinators.transactions.ask(broker, id, Request::Describe(id.into())).await? {
         Answer::Described(transaction) => Ok(transaction),
         Answer::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

@@ -9,16 +9,16 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    node.served().await;
-    let image = node.image();
+    broker.served().await;
+    let image = broker.image();
     let credentials = image.settings().credentials();
     // How often each user is named.
     let mut users: BTreeMap<String, u32> = BTreeMap::new();

@@ -7,22 +7,22 @@ use kafka_protocol::messages::elect_leaders_response::{
 };
 
 use crate::broker::api::{shown, text};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Node;
 use crate::wire::error::ErrorCode;
 
 /// Preferred and unclean elections.
 const TYPES: [i8; 2] = [0, 1];
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    node.served().await;
+pub async fn answer(broker: &BrokerShard, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    broker.served().await;
     if !TYPES.contains(&request.election_type) {
         let error = ErrorCode::InvalidRequest.to_wire();
         return ElectLeadersResponse::default().with_error_code(error);
     }
-    let image = node.image();
+    let image = broker.image();
     let Some(topics) = request.topic_partitions else {
         let all = image.topics().map(|topic| {
             ReplicaElectionResult::default().with_topic(super::topic_name(&topic.name))

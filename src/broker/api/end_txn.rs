@@ -9,8 +9,8 @@ use kafka_protocol::messages::end_txn_request::EndTxnRequest;
 use kafka_protocol::messages::end_txn_response::EndTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer, refusal};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, End, Producer, Request, TransactionVersion};
 use crate::wire::error::ErrorCode;
 
@@ -21,16 +21,16 @@ const RAISES_FROM: i16 = 5;
 const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: EndTxnRequest, version: i16) -> EndTxnResponse {
-    node.served().await;
-    match end(node, &request, version).await {
+pub async fn answer(broker: &BrokerShard, request: EndTxnRequest, version: i16) -> EndTxnResponse {
+    broker.served().await;
+    match end(broker, &request, version).await {
         Ok(Producer { id, epoch }) => {
             EndTxnResponse::default().with_producer_id(id.0.into()).with_producer_epoch(epoch.0)
         }
         Err(refusal) => {
             let id = request.transactional_id.0.as_str();
             if refusal.code != ErrorCode::ConcurrentTransactions {
-                node.complain(|| format!("EndTxn for {id:?}: {refusal}"));
+                broker.complain(|| format!("EndTxn for {id:?}: {refusal}"));
             }
             let code = fenced_as(refusal.code, version >= FENCED_FROM);
             EndTxnResponse::default().with_error_code(code.to_wire())
@@ -38,7 +38,11 @@ pub async fn answer(node: &Node, request: EndTxnRequest, version: i16) -> EndTxn
     }
 }
 
-async fn end(node: &Node, request: &EndTxnRequest, version: i16) -> Result<Producer, Refusal> {
+async fn end(
+    broker: &BrokerShard,
+    request: &EndTxnRequest,
+    version: i16,
+) -> Result<Producer, Refusal> {
     let id = request.transactional_id.0.as_str();
     let end = End {
         id: id.into(),
@@ -50,7 +54,7 @@ async fn end(node: &Node, request: &EndTxnRequest, version: i16) -> Result<Produ
         },
     };
     let asked = |fresh| Request::End { request: end.clone(), fresh };
-    match node.ask_with_producer_id(id, asked).await? {
+    match broker.ask_with_producer_id(id, asked).await? {
         Answer::Producer(producer) => Ok(producer),
         Answer::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

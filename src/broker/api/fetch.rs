@@ -33,12 +33,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::share::check_epoch;
-use self::share::{Handed, Limits, Reading, Share, Wanted};
+use self::share::{Limits, Reading, RemoteRead, Share, Wanted};
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::clients::sessions::{Context, NONE};
-use crate::broker::homes::AWAY;
-use crate::broker::node::Node;
+use crate::broker::routing::UNRESPONSIVE;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
 use crate::units::{Offset, byte_count};
 use crate::wire::error::ErrorCode;
@@ -66,23 +66,23 @@ type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
 
 /// Answers a request.
 pub async fn answer(
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     (header, connection): (RequestHeader, ConnectionInfo),
     mut request: FetchRequest,
 ) -> Answer {
-    let asker = Asker { node: &node, header: &header, connection: &connection };
+    let asker = Asker { broker: &broker, header: &header, connection: &connection };
     let session = match asker.begin(&mut request) {
         Ok(session) => session,
         Err(error) => return asker.refuse(error),
     };
     // No longer than a connection may be idle: whoever asked for more is gone by then.
-    let idle_ms = node.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
+    let idle_ms = broker.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
     let patience_ms = u64::try_from(request.wait_max_ms).unwrap_or(0).min(idle_ms);
     let deadline = Instant::now() + Duration::from_millis(patience_ms);
 
-    let caller = Caller::new(&node, &connection, header.api_key);
-    let acls_version = node.acls().version();
-    let mut round = Round::of(&node, caller, &request);
+    let caller = Caller::new(&broker, &connection, header.api_key);
+    let acls_version = broker.acls().version();
+    let mut round = Round::of(&broker, caller, &request);
     connection.wants(round.shares.iter().map(|share| share.shard));
     round.read(patience_ms == 0).await;
     let waits = patience_ms != 0 && !round.is_due();
@@ -92,15 +92,15 @@ pub async fn answer(
     }
     round.cut_to_limit(&request).await;
     round.readings.iter_mut().for_each(gap::bridge);
-    if acls_version != node.acls().version() {
-        rights::check_again(&node, caller, &request, &mut round.readings);
+    if acls_version != broker.acls().version() {
+        rights::check_again(&broker, caller, &request, &mut round.readings);
     }
     asker.end(&request, session, round.readings)
 }
 
 /// A request, taken apart by shards, and what they have found.
 struct Round<'a> {
-    node: &'a Node,
+    broker: &'a BrokerShard,
     limits: Limits,
     shares: Vec<Arc<Share>>,
     /// By the place of the partition in the request.
@@ -108,24 +108,29 @@ struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    fn of(node: &'a Node, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
-        let limits = Limits::new(request, node.shared.config.fetch_bytes_max);
+    fn of(broker: &'a BrokerShard, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
+        let limits = Limits::new(request, broker.shared.config.fetch_bytes_max);
         let is_committed = request.isolation_level == READ_COMMITTED;
-        let mut by_shard = vec![Vec::new(); node.shared.shards];
+        let mut by_shard = vec![Vec::new(); broker.shared.shards];
         let mut readings = Vec::with_capacity(request.partitions.len());
         for group in &request.topics {
-            let topic = rights::topic(node, caller, request, &group.key);
+            let topic = rights::topic(broker, caller, request, &group.key);
             for asked in request.partitions[readings.len()..][..group.partitions].iter().copied() {
-                let home = node.home(topic.as_deref(), asked.index);
-                if let Ok(home) = home {
-                    by_shard[home.shard].push(Wanted { place: readings.len(), home, asked });
+                let location = broker.location(topic.as_deref(), asked.index);
+                if let Ok(location) = location {
+                    by_shard[location.shard].push(Wanted {
+                        place: readings.len(),
+                        location,
+                        asked,
+                    });
                 }
-                readings.push(Reading::refused(asked.index, home.err().unwrap_or(AWAY)));
+                readings
+                    .push(Reading::refused(asked.index, location.err().unwrap_or(UNRESPONSIVE)));
             }
         }
         let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
         let share = |(shard, wanted)| Arc::new(Share { shard, wanted, limits, is_committed });
-        Round { node, limits, shares: shares.map(share).collect(), readings }
+        Round { broker, limits, shares: shares.map(share).collect(), readings }
     }
 
     fn is_due(&self) -> bool {
@@ -183,34 +188,34 @@ impl<'a> Round<'a> {
 
     /// Reads a share on its shard; with `ends`, once it has moved beyond them.
     fn visit(&self, share: Arc<Share>, ends: Option<Vec<Offset>>, is_last: bool) -> Visit<'a> {
-        let node = self.node;
-        if share.shard == node.shard {
+        let broker = self.broker;
+        if share.shard == broker.shard {
             return Box::pin(async move {
                 if let Some(ends) = ends {
-                    share.changed(node, ends).await;
+                    share.changed(broker, ends).await;
                 }
-                let readings = share.read(node).await.into_iter();
+                let readings = share.read(broker).await.into_iter();
                 readings.map(|it| it.map(|slice| Some(AnswerPart::Slice(slice)))).collect()
             });
         }
         let theirs = share.clone();
-        let errand = move |node: Rc<Node>| async move {
+        let call = move |broker: Rc<BrokerShard>| async move {
             if let Some(ends) = ends {
-                theirs.changed(&node, ends).await;
+                theirs.changed(&broker, ends).await;
             }
-            theirs.read_for_other(&node, is_last).await
+            theirs.read_for_other(&broker, is_last).await
         };
         Box::pin(async move {
-            let Ok(readings) = node.peers.ask_while_wanted(share.shard, errand).await else {
+            let Ok(readings) = broker.peers.ask_while_wanted(share.shard, call).await else {
                 return share
                     .wanted
                     .iter()
-                    .map(|it| Reading::refused(it.asked.index, AWAY))
+                    .map(|it| Reading::refused(it.asked.index, UNRESPONSIVE))
                     .collect();
             };
-            let part = |handed| match handed {
-                Handed::Lent(lent) => Some(AnswerPart::Slice(node.engine.borrow_slice(lent))),
-                Handed::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
+            let part = |remote| match remote {
+                RemoteRead::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
+                RemoteRead::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
             };
             readings.into_iter().map(|reading| reading.map(part)).collect()
         })
@@ -248,7 +253,7 @@ impl<'a> Round<'a> {
 
 /// Who asks: sessions, byte rates, and what the request's version can carry.
 struct Asker<'a> {
-    node: &'a Node,
+    broker: &'a BrokerShard,
     header: &'a RequestHeader,
     connection: &'a ConnectionInfo,
 }
@@ -262,11 +267,11 @@ impl Asker<'_> {
     /// client's rate can give at once.
     fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
         if let Some(bytes) =
-            self.node.bytes_at_once(CONSUMER_BYTE_RATE, self.header, self.connection)
+            self.broker.bytes_at_once(CONSUMER_BYTE_RATE, self.header, self.connection)
         {
             request.bytes_max = request.bytes_max.min(bytes);
         }
-        self.node.sessions.borrow_mut().begin(request, self.by_id(), self.node.uptime_ms())
+        self.broker.sessions.borrow_mut().begin(request, self.by_id(), self.broker.uptime_ms())
     }
 
     /// Makes the answer of what was read.
@@ -277,7 +282,7 @@ impl Asker<'_> {
         let (mut answers, mut records): (Vec<_>, Vec<_>) =
             readings.into_iter().map(|it| (it.answer, it.records)).unzip();
         self.translate_errors(request, &mut answers);
-        let chosen = self.node.sessions.borrow().select(context, request, &answers);
+        let chosen = self.broker.sessions.borrow().select(context, request, &answers);
         let chosen = match chosen {
             Ok(chosen) => chosen,
             Err(error) => return self.refuse(error),
@@ -285,19 +290,20 @@ impl Asker<'_> {
         let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
         let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
         let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
-        let throttle_ms = self.node.fetched(self.header, ANSWER_BYTES + bytes, self.connection);
+        let throttle_ms = self.broker.fetched(self.header, ANSWER_BYTES + bytes, self.connection);
         if throttle_ms != 0 {
             let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
             return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
         }
         for (meter, length) in copies {
             meter.fetch_add(length.0, Ordering::Relaxed);
-            self.node.engine.core.stats.bytes_out.add(length.0);
+            self.broker.engine.core.stats.bytes_out.add(length.0);
         }
         // A random number costs a system call.
-        let new_id = if context == Context::Full { self.node.new_session_id() } else { NONE };
-        let new = (new_id, self.by_id(), self.node.uptime_ms());
-        let session_id = self.node.sessions.borrow_mut().commit(context, (request, &answers), new);
+        let new_id = if context == Context::Full { self.broker.new_session_id() } else { NONE };
+        let new = (new_id, self.by_id(), self.broker.uptime_ms());
+        let session_id =
+            self.broker.sessions.borrow_mut().commit(context, (request, &answers), new);
         self.connection.session().set(session_id);
         let topics = chosen.map(|chosen| {
             retain_chosen(&mut answers, &chosen);
@@ -315,13 +321,13 @@ impl Asker<'_> {
             if *error == ErrorCode::KafkaStorageError && self.header.version < STORAGE_ERROR_FROM {
                 *error = ErrorCode::NotLeaderOrFollower;
             } else if *error == ErrorCode::UnknownTopicOrPartition && self.by_id() {
-                *error = self.node.topic(key).err().unwrap_or(*error);
+                *error = self.broker.topic(key).err().unwrap_or(*error);
             }
         }
     }
 
     fn refuse(&self, error: ErrorCode) -> Answer {
-        self.node.complain(|| format!("Fetch: {error}"));
+        self.broker.complain(|| format!("Fetch: {error}"));
         join(&FetchAnswer { error, ..self.empty() }, Vec::new())
     }
 

@@ -13,9 +13,9 @@ use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoord
 
 use crate::broker::api::{broker_id, text};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::{Kind, internal_topic};
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -29,21 +29,21 @@ const TRANSACTION: i8 = 1;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: FindCoordinatorRequest,
     version: i16,
 ) -> FindCoordinatorResponse {
-    node.served().await;
+    broker.served().await;
     let kind = kind(request.key_type);
     if version >= KEYS_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            coordinators.push(coordinator(node, caller, &kind, key).await);
+            coordinators.push(coordinator(broker, caller, &kind, key).await);
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(node, caller, &kind, request.key).await;
+    let found = coordinator(broker, caller, &kind, request.key).await;
     // Before there were several keys Kafka named the lack of an error, too.
     let message = match found.error_code {
         0 => Some(text("NONE")),
@@ -70,7 +70,7 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
 }
 
 async fn coordinator(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     kind: &Result<Kind, Refusal>,
     key: StrBytes,
@@ -86,7 +86,7 @@ async fn coordinator(
         return nobody(key, &Refusal::new(code, ""));
     }
     let found = match kind {
-        Ok(kind) => endpoint(node, caller, *kind).await,
+        Ok(kind) => endpoint(broker, caller, *kind).await,
         Err(refusal) => Err(refusal.clone()),
     };
     match found {
@@ -97,7 +97,7 @@ async fn coordinator(
             .with_port(i32::from(port))
             .with_error_message(Some(text(""))),
         Err(refused) => {
-            node.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
+            broker.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
             nobody(key, &refused)
         }
     }
@@ -112,9 +112,13 @@ fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {
         .with_error_message(Some(text(&refused.message)))
 }
 
-async fn endpoint(node: &Node, caller: Caller<'_>, kind: Kind) -> Result<NodeEndpoint, Refusal> {
-    internal_topic::get_or_make(node, kind).await?;
-    Ok(node.shared.endpoint(caller.connection).clone())
+async fn endpoint(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    kind: Kind,
+) -> Result<NodeEndpoint, Refusal> {
+    internal_topic::get_or_make(broker, kind).await?;
+    Ok(broker.shared.endpoint(caller.connection).clone())
 }
 
 #[cfg(test)]

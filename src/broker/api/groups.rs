@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 use crate::broker::authorization::audit::java_address;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::request::{Client, Identity};
 use crate::coordinator::group::{Answer, GroupError, Request};
 use crate::net::ConnectionInfo;
@@ -17,9 +17,13 @@ use crate::wire::error::ErrorCode;
 /// # Errors
 /// As [`Store::ask`](crate::broker::coordinators::Store::ask); INVALID_GROUP_ID for no name, where
 /// one must be.
-pub(super) async fn ask(node: &Node, group: &str, request: Request) -> Result<Answer, ErrorCode> {
-    node.served().await;
-    node.coordinators.groups.ask(node, group, request).await
+pub(super) async fn ask(
+    broker: &BrokerShard,
+    group: &str,
+    request: Request,
+) -> Result<Answer, ErrorCode> {
+    broker.served().await;
+    broker.coordinators.groups.ask(broker, group, request).await
 }
 
 /// Like [`ask`], for requests that need a group's name.
@@ -27,14 +31,14 @@ pub(super) async fn ask(node: &Node, group: &str, request: Request) -> Result<An
 /// # Errors
 /// As [`ask`], and INVALID_GROUP_ID.
 pub(super) async fn ask_named(
-    node: &Node,
+    broker: &BrokerShard,
     group: &str,
     request: Request,
 ) -> Result<Answer, ErrorCode> {
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    ask(node, group, request).await
+    ask(broker, group, request).await
 }
 
 /// The code of what a group coordinator refuses.

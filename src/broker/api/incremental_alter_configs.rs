@@ -11,9 +11,9 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 use crate::broker::api::alter_configs::{alter, null_values, repeated_keys};
 use crate::broker::api::text;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::alterations::{self, Alteration, Operation};
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::wire::error::ErrorCode;
 
 const SET: i8 = 0;
@@ -23,15 +23,15 @@ const SUBTRACT: i8 = 3;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    node.served().await;
+    broker.served().await;
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.iter().map(alteration).collect();
-    let outcomes = alter(node, caller, (names, wanted), request.validate_only).await;
+    let outcomes = alter(broker, caller, (names, wanted), request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)

@@ -13,8 +13,8 @@ use kafka_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use kafka_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
 use crate::broker::api::transactions::{fenced_as, refusal};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{Answer, Init, Producer, Request};
 use crate::units::{ProducerEpoch, ProducerId};
 use crate::wire::error::ErrorCode;
@@ -24,18 +24,18 @@ const FENCED_FROM: i16 = 4;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: InitProducerIdRequest,
     version: i16,
 ) -> InitProducerIdResponse {
-    node.served().await;
-    match given(node, &request).await {
+    broker.served().await;
+    match given(broker, &request).await {
         Ok(Producer { id, epoch }) => InitProducerIdResponse::default()
             .with_producer_id(id.0.into())
             .with_producer_epoch(epoch.0),
         Err(refusal) => {
             if refusal.code != ErrorCode::ConcurrentTransactions {
-                node.complain(|| format!("InitProducerId: {refusal}"));
+                broker.complain(|| format!("InitProducerId: {refusal}"));
             }
             let code = fenced_as(refusal.code, version >= FENCED_FROM);
             InitProducerIdResponse::default()
@@ -46,16 +46,16 @@ pub async fn answer(
     }
 }
 
-async fn given(node: &Node, request: &InitProducerIdRequest) -> Result<Producer, Refusal> {
+async fn given(broker: &BrokerShard, request: &InitProducerIdRequest) -> Result<Producer, Refusal> {
     let expected = expected(request)?;
     let Some(id) = &request.transactional_id else {
-        let id = node.new_producer_id().await?;
+        let id = broker.new_producer_id().await?;
         return Ok(Producer { id, epoch: ProducerEpoch(0) });
     };
     let init =
         Init { id: id.as_str().into(), timeout_ms: request.transaction_timeout_ms, expected };
     let asked = |fresh| Request::Init { request: init.clone(), fresh };
-    match node.ask_with_producer_id(id.as_str(), asked).await? {
+    match broker.ask_with_producer_id(id.as_str(), asked).await? {
         Answer::Producer(producer) => Ok(producer),
         Answer::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

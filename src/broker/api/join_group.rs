@@ -11,7 +11,7 @@ use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroup
 
 use crate::broker::api::groups::{ask_named, code, kept, own};
 use crate::broker::api::text;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::answer::Joined;
 use crate::coordinator::group::request::{Client, Join};
 use crate::coordinator::group::{Answer, Request};
@@ -24,14 +24,14 @@ const SKIP_FROM: i16 = 9;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: JoinGroupRequest,
     (version, client): (i16, Client),
 ) -> JoinGroupResponse {
     let member = request.member_id.clone();
     let join = join(request, version, client);
     let group = join.group.clone();
-    match ask_named(node, &group, Request::Join(join)).await {
+    match ask_named(broker, &group, Request::Join(join)).await {
         Ok(Answer::Join(joined)) => describe(joined),
         Ok(_) => unreachable!("a join is answered as one"),
         Err(code) => refused(code).with_member_id(member),

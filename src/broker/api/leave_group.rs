@@ -7,7 +7,7 @@ use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
 use crate::broker::api::groups::{ask_named, kept, wire};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::request::Leave;
 use crate::coordinator::group::{Answer, Request};
 
@@ -15,7 +15,11 @@ use crate::coordinator::group::{Answer, Request};
 const MEMBERS_FROM: i16 = 3;
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: LeaveGroupRequest, version: i16) -> LeaveGroupResponse {
+pub async fn answer(
+    broker: &BrokerShard,
+    request: LeaveGroupRequest,
+    version: i16,
+) -> LeaveGroupResponse {
     let group = request.group_id.0.to_string();
     let members = match version {
         MEMBERS_FROM.. => request.members,
@@ -24,7 +28,7 @@ pub async fn answer(node: &Node, request: LeaveGroupRequest, version: i16) -> Le
     let names = members.iter();
     let names = names.map(|it| (it.member_id.to_string(), kept(it.group_instance_id.clone())));
     let leave = Leave { group: group.clone(), members: names.collect() };
-    match ask_named(node, &group, Request::Leave(leave)).await {
+    match ask_named(broker, &group, Request::Leave(leave)).await {
         Ok(Answer::Leave(outcomes)) => {
             let members = members.into_iter().zip(outcomes).map(|(member, outcome)| {
                 MemberResponse::default()

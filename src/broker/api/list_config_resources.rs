@@ -13,8 +13,8 @@ use kafka_protocol::messages::list_config_resources_response::{
 };
 
 use crate::broker::api::text;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::alterations::kind;
-use crate::broker::node::Node;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;
 
@@ -24,11 +24,11 @@ const KINDS: [i8; 5] =
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: ListConfigResourcesRequest,
     version: i16,
 ) -> ListConfigResourcesResponse {
-    node.served().await;
+    broker.served().await;
     let wanted: BTreeSet<i8> = request.resource_types.into_iter().collect();
     let kinds = match version {
         0 => vec![kind::CLIENT_METRICS],
@@ -43,13 +43,13 @@ pub async fn answer(
         let listed = move |name: String| {
             Listed::default().with_resource_name(text(&name)).with_resource_type(kind)
         };
-        names(node, kind).into_iter().map(listed)
+        names(broker, kind).into_iter().map(listed)
     });
     ListConfigResourcesResponse::default().with_config_resources(listed.collect())
 }
 
-fn names(node: &Node, kind: i8) -> Vec<String> {
-    let image = node.image();
+fn names(broker: &BrokerShard, kind: i8) -> Vec<String> {
+    let image = broker.image();
     let set = |resource: &ConfigResource| match resource {
         ConfigResource::Group(name) if kind == kind::GROUP => Some(name.clone()),
         ConfigResource::ClientMetrics(name) if kind == kind::CLIENT_METRICS => Some(name.clone()),
@@ -58,11 +58,11 @@ fn names(node: &Node, kind: i8) -> Vec<String> {
         | ConfigResource::Broker(_)
         | ConfigResource::Topic(_) => None,
     };
-    let brokers = || vec![node.shared.node.0.to_string()];
+    let brokers = || vec![broker.shared.node.0.to_string()];
     match kind {
         kind::TOPIC => image.topics().map(|topic| topic.name.to_string()).collect(),
         kind::BROKER => brokers(),
-        kind::BROKER_LOGGER if node.shared.log_levels.is_some() => brokers(),
+        kind::BROKER_LOGGER if broker.shared.log_levels.is_some() => brokers(),
         _ => image.settings().resources().filter_map(set).collect(),
     }
 }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_groups_response::{self, ListGroupsResponse};
 
 use crate::broker::api::text;
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::answer::ListedGroup;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -17,12 +17,12 @@ use crate::wire::StrBytes;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    node.served().await;
-    let answers = match node.coordinators.groups.ask_all(node, || Request::List).await {
+    broker.served().await;
+    let answers = match broker.coordinators.groups.ask_all(broker, || Request::List).await {
         Ok(answers) => answers,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };

@@ -18,8 +18,8 @@ use kafka_protocol::messages::list_offsets_response::{
 
 use crate::broker::api::fetch::check_epoch;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::shard::{FoundRecord, Partition, ReadError};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
@@ -60,12 +60,12 @@ impl Target {
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
-    node.served().await;
+    broker.served().await;
     let twice = repeated(&request);
     let is_committed = request.isolation_level == READ_COMMITTED;
     let wanted = request.topics.iter().flat_map(|wanted| {
@@ -73,15 +73,17 @@ pub async fn answer(
         let is_denied = matches!(topic, Err(ErrorCode::TopicAuthorizationFailed));
         let twice = &twice[&wanted.name.0];
         wanted.partitions.iter().map(move |it| {
-            let home = match twice.contains(&it.partition_index) && !is_denied {
+            let location = match twice.contains(&it.partition_index) && !is_denied {
                 true => Err(ErrorCode::InvalidRequest),
-                false => node.home(topic.as_deref(), it.partition_index),
+                false => broker.location(topic.as_deref(), it.partition_index),
             };
-            (home, (Target::of(it.timestamp, version), LeaderEpoch(it.current_leader_epoch)))
+            (location, (Target::of(it.timestamp, version), LeaderEpoch(it.current_leader_epoch)))
         })
     });
-    let mut found = node
-        .visit(wanted, async move |node, it, wanted| look(node, (&it, is_committed), wanted).await)
+    let mut found = broker
+        .visit(wanted, async move |broker, it, wanted| {
+            look(broker, (&it, is_committed), wanted).await
+        })
         .await;
     let topics = request.topics.into_iter().map(|wanted| {
         let partitions = wanted.partitions.iter().zip(&mut found);
@@ -123,7 +125,7 @@ fn describe(
 }
 
 async fn look(
-    node: &Node,
+    broker: &BrokerShard,
     (partition, is_committed): (&Partition, bool),
     (target, believed): (Option<Target>, LeaderEpoch),
 ) -> Result<Option<FoundRecord>, ErrorCode> {
@@ -142,7 +144,7 @@ async fn look(
         Target::At(time) => partition.offset_for_timestamp(time).await,
     };
     let found = found.map_err(|error: ReadError| {
-        node.complain(|| format!("{}: {error}", partition.directory().display()));
+        broker.complain(|| format!("{}: {error}", partition.directory().display()));
         errors::of_read(&error)
     })?;
     let end = end_of(partition, is_committed);

@@ -16,7 +16,7 @@ use regex::{Regex, RegexBuilder};
 
 use crate::broker::api::text;
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::transactions::{Answer, Filter, Listed, Request, State};
 use crate::format::acl::Operation;
 use crate::units::ProducerId;
@@ -28,18 +28,18 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    node.served().await;
+    broker.served().await;
     let pattern = match pattern(request.transactional_id_pattern.as_deref()) {
         Ok(pattern) => pattern,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };
     let (filter, unknown) = filter(&request);
     let ask = move || Request::List(filter.clone());
-    let answers = match node.coordinators.transactions.ask_all(node, ask).await {
+    let answers = match broker.coordinators.transactions.ask_all(broker, ask).await {
         Ok(answers) => answers,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };

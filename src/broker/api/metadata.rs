@@ -19,9 +19,9 @@ use uuid::Uuid;
 
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text, topic_name};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::control::topics;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::units::{PartitionId, TopicId, u64_of};
@@ -30,33 +30,33 @@ use crate::wire::topics::NodeEndpoint;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: MetadataRequest,
     version: i16,
 ) -> MetadataResponse {
-    node.served().await;
+    broker.served().await;
     let of_topics = request.include_topic_authorized_operations;
     let of_cluster = request.include_cluster_authorized_operations;
     let mut wanted = wanted(request.topics, version);
-    let creates = request.allow_auto_topic_creation && node.shared.config.creates_topics;
+    let creates = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
     if let Wanted::Listed(listed) = &mut wanted {
-        let image = node.image();
+        let image = broker.image();
         denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
         if creates {
-            create_missing(node, listed).await;
+            create_missing(broker, listed).await;
         }
     }
-    let image = node.image();
+    let image = broker.image();
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
         Wanted::All => {
-            image.topics().filter(is_visible).map(|topic| describe(node, topic)).collect()
+            image.topics().filter(is_visible).map(|topic| describe(broker, topic)).collect()
         }
         Wanted::Listed(listed) => {
-            listed.into_iter().map(|topic| find(node, &image, topic)).collect()
+            listed.into_iter().map(|topic| find(broker, &image, topic)).collect()
         }
     };
     for topic in &mut topics {
@@ -65,9 +65,9 @@ pub async fn answer(
     }
     topics.extend(denied.into_iter().map(deny));
     MetadataResponse::default()
-        .with_brokers(vec![describe_broker(node.shared.endpoint(caller.connection))])
-        .with_cluster_id(Some(text(&node.shared.cluster_id)))
-        .with_controller_id(broker_id(node.shared.node))
+        .with_brokers(vec![describe_broker(broker.shared.endpoint(caller.connection))])
+        .with_cluster_id(Some(text(&broker.shared.cluster_id)))
+        .with_controller_id(broker_id(broker.shared.node))
         .with_topics(topics)
         .with_cluster_authorized_operations(caller.operations(of_cluster, Resource::Cluster))
 }
@@ -120,8 +120,8 @@ fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
 
 /// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
 /// answer, which looks again.
-async fn create_missing(node: &Node, listed: &[MetadataRequestTopic]) {
-    let image = node.image();
+async fn create_missing(broker: &BrokerShard, listed: &[MetadataRequestTopic]) {
+    let image = broker.image();
     let missing = listed.iter().filter_map(|topic| topic.name.as_ref()).filter_map(|name| {
         let is_missing = image.topic(name.as_str()).is_none();
         is_missing.then(|| TopicName::new(name.as_str()).ok()).flatten()
@@ -132,28 +132,33 @@ async fn create_missing(node: &Node, listed: &[MetadataRequestTopic]) {
     if wanted.is_empty() {
         return;
     }
-    let partitions = u64_of(wanted.len()) * u64::from(node.shared.config.partitions_default);
+    let partitions = u64_of(wanted.len()) * u64::from(broker.shared.config.partitions_default);
     if let Err(refusal) = topics::check_at_once(partitions) {
-        node.complain(|| format!("{} topics are not made: {refusal}", wanted.len()));
+        broker.complain(|| format!("{} topics are not made: {refusal}", wanted.len()));
         return;
     }
-    let topics = wanted.into_iter().map(|name| topics::automatic(name, &node.shared.config));
-    for refusal in node.create_topics(topics.collect()).await.into_iter().filter_map(Result::err) {
+    let topics = wanted.into_iter().map(|name| topics::automatic(name, &broker.shared.config));
+    for refusal in broker.create_topics(topics.collect()).await.into_iter().filter_map(Result::err)
+    {
         // Of two clients that ask for one new topic at a time, one finds it made.
         if refusal.code != ErrorCode::TopicAlreadyExists {
-            node.complain(|| format!("automatic creation of a topic failed: {refusal}"));
+            broker.complain(|| format!("automatic creation of a topic failed: {refusal}"));
         }
     }
 }
 
-fn find(node: &Node, image: &Image, wanted: MetadataRequestTopic) -> MetadataResponseTopic {
+fn find(
+    broker: &BrokerShard,
+    image: &Image,
+    wanted: MetadataRequestTopic,
+) -> MetadataResponseTopic {
     match wanted.name {
         Some(name) => match image.topic(name.as_str()) {
-            Some(topic) => describe(node, topic),
+            Some(topic) => describe(broker, topic),
             None => missing(unknown_name(name.as_str())).with_name(Some(name)),
         },
         None => match image.topic_by_id(TopicId(wanted.topic_id.into_bytes())) {
-            Some(topic) => describe(node, topic),
+            Some(topic) => describe(broker, topic),
             None => {
                 missing(ErrorCode::UnknownTopicId).with_name(None).with_topic_id(wanted.topic_id)
             }
@@ -174,8 +179,9 @@ fn missing(error: ErrorCode) -> MetadataResponseTopic {
         .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
 }
 
-fn describe(node: &Node, topic: &Arc<Topic>) -> MetadataResponseTopic {
-    let partitions = topic.partitions().map(|partition| describe_partition(node, topic, partition));
+fn describe(broker: &BrokerShard, topic: &Arc<Topic>) -> MetadataResponseTopic {
+    let partitions =
+        topic.partitions().map(|partition| describe_partition(broker, topic, partition));
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(Uuid::from_bytes(topic.id.0))
@@ -185,11 +191,11 @@ fn describe(node: &Node, topic: &Arc<Topic>) -> MetadataResponseTopic {
 }
 
 fn describe_partition(
-    node: &Node,
+    broker: &BrokerShard,
     topic: &Topic,
     partition: PartitionId,
 ) -> MetadataResponsePartition {
-    let leader = broker_id(node.shared.node);
+    let leader = broker_id(broker.shared.node);
     let epoch = topic.leader_epoch(partition).expect("a partition of the topic");
     MetadataResponsePartition::default()
         .with_partition_index(i32::try_from(partition.0).expect("31 bits"))

@@ -16,8 +16,8 @@ use kafka_protocol::messages::offset_commit_response::{
 use crate::broker::api::groups::{ask, code, identity, kept, wire};
 use crate::broker::api::topic_name;
 use crate::broker::authorization::Caller;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::coordinator::group::request::{Commit, NewOffset};
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -33,12 +33,12 @@ const GROUP_ERRORS_FROM: i16 = 9;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetCommitRequest,
     version: i16,
 ) -> OffsetCommitResponse {
-    node.served().await;
+    broker.served().await;
     let group = request.group_id.0.to_string();
     let member = (&request.member_id, request.group_instance_id.clone());
 
@@ -60,7 +60,7 @@ pub async fn answer(
             },
             offsets,
         };
-        match ask(node, &group, Request::Commit(commit)).await {
+        match ask(broker, &group, Request::Commit(commit)).await {
             Ok(Answer::Commit(Ok(outcomes))) => outcomes.into_iter().map(wire).collect(),
             Ok(Answer::Commit(Err(error))) => vec![code(error).to_wire(); count],
             Ok(_) => unreachable!("a commit is answered as one"),

@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_delete_response::{
 
 use crate::broker::api::groups::{ask_named, code, wire};
 use crate::broker::authorization::Caller;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::request::DeleteOffsets;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -19,11 +19,11 @@ use crate::wire::topics::TopicKey;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
-    node.served().await;
+    broker.served().await;
     let group = request.group_id.0.to_string();
     let keys = request.topics.iter().map(|topic| TopicKey::Name(topic.name.0.clone()));
     let found: Vec<_> = keys.map(|key| caller.topic(Operation::Read, &key)).collect();
@@ -31,12 +31,12 @@ pub async fn answer(
     for (topic, found) in request.topics.iter().zip(&found) {
         let name = topic.name.as_str();
         let numbers = topic.partitions.iter().map(|it| it.partition_index);
-        let there = numbers.filter(|number| node.home(found.as_deref(), *number).is_ok());
+        let there = numbers.filter(|number| broker.location(found.as_deref(), *number).is_ok());
         partitions.extend(there.map(|number| (name.to_owned(), number)));
     }
     let delete = DeleteOffsets { group: group.clone(), partitions };
     let refused = |code: ErrorCode| OffsetDeleteResponse::default().with_error_code(code.to_wire());
-    let mut outcomes = match ask_named(node, &group, Request::DeleteOffsets(delete)).await {
+    let mut outcomes = match ask_named(broker, &group, Request::DeleteOffsets(delete)).await {
         Ok(Answer::DeleteOffsets(Ok(outcomes))) => outcomes.into_iter(),
         Ok(Answer::DeleteOffsets(Err(error))) => return refused(code(error)),
         Ok(_) => unreachable!("a deletion is answered as one"),
@@ -45,7 +45,7 @@ pub async fn answer(
     let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let error = match node.home(found.as_deref(), index) {
+            let error = match broker.location(found.as_deref(), index) {
                 Ok(_) => wire(outcomes.next().expect("every offset has its outcome")),
                 Err(code) => code.to_wire(),
             };

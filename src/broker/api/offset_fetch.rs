@@ -23,8 +23,8 @@ use kafka_protocol::messages::offset_fetch_response::{
 use crate::broker::api::groups::{ask, code};
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Node;
 use crate::coordinator::group::answer::FetchedOffset;
 use crate::coordinator::group::request::{Fetch, WantedOffset};
 use crate::coordinator::group::{Answer, Request};
@@ -43,12 +43,12 @@ const MEMBERS_FROM: i16 = 9;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetFetchRequest,
     version: i16,
 ) -> OffsetFetchResponse {
-    node.served().await;
+    broker.served().await;
     let stable = request.require_stable;
     if version >= GROUPS_FROM {
         let mut groups = Vec::new();
@@ -57,7 +57,7 @@ pub async fn answer(
             if group.topics.is_none() && !seen.insert(group.group_id.clone()) {
                 continue;
             }
-            groups.push(fetch(node, caller, group, (version, stable)).await);
+            groups.push(fetch(broker, caller, group, (version, stable)).await);
         }
         return OffsetFetchResponse::default().with_groups(groups);
     }
@@ -71,7 +71,7 @@ pub async fn answer(
     });
     let group =
         OffsetFetchRequestGroup::default().with_group_id(request.group_id).with_topics(topics);
-    of_one_group(fetch(node, caller, group, (version, stable)).await)
+    of_one_group(fetch(broker, caller, group, (version, stable)).await)
 }
 
 /// The answer as versions up to 7 have it.
@@ -96,12 +96,12 @@ fn of_one_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
 }
 
 async fn fetch(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     group: OffsetFetchRequestGroup,
     (version, require_stable): (i16, bool),
 ) -> OffsetFetchResponseGroup {
-    let image = node.image();
+    let image = broker.image();
     let name = group.group_id.0.to_string();
     let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
     let wanted = group.topics.map(|topics| Wanted::look_up(&image, caller, topics, version));
@@ -112,7 +112,7 @@ async fn fetch(
     let fetch = Fetch { group: name.clone(), member, wanted: offsets, require_stable };
     let fetched = async {
         caller.check(Operation::Describe, Resource::Group(&name))?;
-        ask(node, &name, Request::Fetch(fetch)).await
+        ask(broker, &name, Request::Fetch(fetch)).await
     };
     match fetched.await {
         Ok(Answer::Fetch(Err(error))) => answer.with_error_code(code(error).to_wire()),

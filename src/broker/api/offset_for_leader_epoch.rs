@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 
 use crate::broker::api::fetch::check_epoch;
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::format::acl::Operation;
 use crate::shard::Partition;
 use crate::units::{LeaderEpoch, Offset};
@@ -19,24 +19,25 @@ use crate::wire::topics::TopicKey;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    node.served().await;
+    broker.served().await;
     let wanted = request.topics.iter().flat_map(|wanted| {
         let right = caller.check_either(
             Operation::ClusterAction,
             Operation::Describe,
             Resource::Topic(&wanted.topic),
         );
-        let topic = right.and_then(|()| node.topic(&TopicKey::Name(wanted.topic.0.clone())));
+        let topic = right.and_then(|()| broker.topic(&TopicKey::Name(wanted.topic.0.clone())));
         wanted
             .partitions
             .iter()
-            .map(move |it| (node.home(topic.as_deref(), it.partition), it.clone()))
+            .map(move |it| (broker.location(topic.as_deref(), it.partition), it.clone()))
     });
-    let mut ends = node.visit(wanted, async |_, partition, wanted| look(&partition, &wanted)).await;
+    let mut ends =
+        broker.visit(wanted, async |_, partition, wanted| look(&partition, &wanted)).await;
     let topics = request.topics.into_iter().map(|wanted| {
         let partitions = wanted.partitions.iter().zip(&mut ends);
         let partitions = partitions.map(|(it, end)| describe(it.partition, end)).collect();

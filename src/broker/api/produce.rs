@@ -4,17 +4,18 @@
 //!   waits until all of them are as durable as their partitions promise, for acks 1 and -1 alike.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
-//! - Topics by id from version 13. A partition whose shard is away is error 7.
+//! - Topics by id from version 13. A partition whose shard is unresponsive is error 7.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION to all but the client that calls itself
 //!   `__admin_client`, as in Kafka (`ReplicaManager#appendRecordsToLeader`).
 //! - zstd needs version 7, or it is error 76.
-//! - Batches of a transaction go by `vouch`: the first one for a partition waits for the word of
+//! - Batches of a transaction go by `txn_verification`: the first one for a partition waits for the
+//! word of
 //!   the transaction's coordinator, and those behind it on the connection wait with it. Without a
 //!   transactional id they are error 53.
 
-mod vouch;
+mod txn_verification;
 
-mod parcel;
+mod append;
 
 mod gaps;
 
@@ -28,14 +29,14 @@ use smallvec::SmallVec;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
+use self::append::{PartitionAppend, Pending};
 use self::gaps::Sequenced;
-use self::parcel::{Parcel, Pending};
-use self::vouch::{Question, Vouched};
+use self::txn_verification::{Question, Verified};
 use crate::broker::authorization::Caller;
-use crate::broker::homes::Home;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
+use crate::broker::routing::Location;
 use crate::coordinator::transactions::TopicPartition;
 use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
@@ -58,16 +59,16 @@ type Pendings = SmallVec<[Pending; 2]>;
 
 /// Appends the batches of a request.
 pub fn answer(
-    node: &Rc<Node>,
+    broker: &Rc<BrokerShard>,
     (header, throttle_ms): (RequestHeader, i32),
     connection: &ConnectionInfo,
     body: BytesMut,
 ) -> Reply {
-    if !node.is_serving() {
-        let (node, connection) = (node.clone(), connection.clone());
-        return Reply::Unsettled(Box::pin(async move {
-            node.served().await;
-            answer(&node, (header, throttle_ms), &connection, body)
+    if !broker.is_serving() {
+        let (broker, connection) = (broker.clone(), connection.clone());
+        return Reply::Blocking(Box::pin(async move {
+            broker.served().await;
+            answer(&broker, (header, throttle_ms), &connection, body)
         }));
     }
     let frame = match ProduceFrame::walk(body, header.version) {
@@ -76,18 +77,22 @@ pub fn answer(
     };
     let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let (acks, deadline) = (frame.acks, Instant::now() + patience);
-    let request = Request { node: node.clone(), header, throttle_ms, acks, deadline };
+    let request = Request { broker: broker.clone(), header, throttle_ms, acks, deadline };
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
-    match Question::of(node, Caller::new(node, connection, PRODUCE), request.header.version, &frame)
-    {
-        Ok(None) => request.deliver(frame, &Vouched::default(), connection),
+    match Question::of(
+        broker,
+        Caller::new(broker, connection, PRODUCE),
+        request.header.version,
+        &frame,
+    ) {
+        Ok(None) => request.deliver(frame, &Verified::default(), connection),
         Ok(Some(question)) => {
             let connection = connection.clone();
-            Reply::Unsettled(Box::pin(async move {
-                let vouched = question.put(&request.node).await;
-                request.deliver(frame, &vouched, &connection)
+            Reply::Blocking(Box::pin(async move {
+                let verified = question.put(&request.broker).await;
+                request.deliver(frame, &verified, &connection)
             }))
         }
         Err(code) => request.refuse(frame, code),
@@ -96,7 +101,7 @@ pub fn answer(
 
 /// A request without its batches.
 struct Request {
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
@@ -111,10 +116,15 @@ impl Request {
     }
 
     /// Takes the request apart: each batch goes to its partition.
-    fn deliver(self, frame: ProduceFrame, vouched: &Vouched, connection: &ConnectionInfo) -> Reply {
-        let node = self.node.clone();
-        let vouched = frame.transactional_id.is_some().then_some(vouched);
-        let caller = Caller::new(&node, connection, PRODUCE);
+    fn deliver(
+        self,
+        frame: ProduceFrame,
+        verified: &Verified,
+        connection: &ConnectionInfo,
+    ) -> Reply {
+        let broker = self.broker.clone();
+        let verified = frame.transactional_id.is_some().then_some(verified);
+        let caller = Caller::new(&broker, connection, PRODUCE);
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let mut pendings = Pendings::with_capacity(frame.partitions.len());
         let (mut partitions, mut shards) =
@@ -127,12 +137,12 @@ impl Request {
                 other => other,
             };
             for sent in partitions.by_ref().take(group.partitions) {
-                pendings.push(match (&topic, node.home(topic.as_deref(), sent.index)) {
-                    (Ok(topic), Ok(home)) => {
-                        if !shards.contains(&home.shard) {
-                            shards.push(home.shard);
+                pendings.push(match (&topic, broker.location(topic.as_deref(), sent.index)) {
+                    (Ok(topic), Ok(location)) => {
+                        if !shards.contains(&location.shard) {
+                            shards.push(location.shard);
                         }
-                        self.deliver_one(sent, (topic, home), vouched, connection)
+                        self.deliver_one(sent, (topic, location), verified, connection)
                     }
                     (&Err(code), _) | (_, Err(code)) => {
                         PartitionAnswer::refused(sent.index, code).into()
@@ -142,43 +152,45 @@ impl Request {
         }
         connection.wants(shards.iter().copied());
         let reply = Reply::Later(Box::pin(self.answer(frame.topics, pendings)));
-        shards.retain(|shard| *shard != node.shard && node.peers.channel.is_full(*shard));
+        shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
         }
         // The socket isn't read until the full mailboxes have been emptied.
-        Reply::Unsettled(Box::pin(async move {
-            node.peers.caught_up(shards.into_iter()).await;
+        Reply::Blocking(Box::pin(async move {
+            broker.peers.caught_up(shards.into_iter()).await;
             reply
         }))
     }
 
-    /// Checks what needs no partition, the CRC above all, here where the bytes are warm. `vouched`
+    /// Checks what needs no partition, the CRC above all, here where the bytes are warm. `verified`
     /// is of a request with a transactional id.
     fn deliver_one(
         &self,
         ProducePartition { index, batch }: ProducePartition,
-        (topic, home): (&Topic, Home),
-        vouched: Option<&Vouched>,
+        (topic, location): (&Topic, Location),
+        verified: Option<&Verified>,
         connection: &ConnectionInfo,
     ) -> Pending {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
-        let name = || TopicPartition { topic: topic.name.clone(), partition: home.partition };
-        let word = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
+        let name = || TopicPartition { topic: topic.name.clone(), partition: location.partition };
+        let guard = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
             Err(zstd_refused(version))
         } else if header.is_ok_and(BatchHeader::is_transactional) {
-            vouched.ok_or_else(no_transactional_id).and_then(|vouched| vouched.of(&name()))
+            verified.ok_or_else(no_transactional_id).and_then(|verified| verified.of(&name()))
         } else {
             Ok(None)
         };
-        let sequenced = header.ok().and_then(|it| Sequenced::of(home, it));
-        gaps::in_order(connection, sequenced, |follows_gap| match word {
-            Ok(word) => Parcel { index, home, batch, word, follows_gap }.deliver(&self.node),
+        let sequenced = header.ok().and_then(|it| Sequenced::of(location, it));
+        gaps::in_order(connection, sequenced, |follows_gap| match guard {
+            Ok(guard) => {
+                PartitionAppend { index, location, batch, guard, follows_gap }.deliver(&self.broker)
+            }
             Err(refusal) => {
                 // That one comes again and again while transactions follow one another.
                 if refusal.code != ErrorCode::ConcurrentTransactions {
-                    self.node.complain(|| format!("{}: {refusal}", name()));
+                    self.broker.complain(|| format!("{}: {refusal}", name()));
                 }
                 let answer = PartitionAnswer::refused(index, refusal.code);
                 PartitionAnswer { message: Some(refusal.message), ..answer }.into()
@@ -220,7 +232,7 @@ impl Request {
             nodes: &[],
             throttle_ms: self.throttle_ms,
         };
-        match answer.encode_sharing(&mut self.node.spare.borrow_mut()) {
+        match answer.encode_sharing(&mut self.broker.spare.borrow_mut()) {
             Ok(frame) => Answer::bytes(frame.freeze()),
             Err(error) => Answer::Close(format!("Produce: {error}")),
         }

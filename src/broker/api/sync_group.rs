@@ -9,7 +9,7 @@ use kafka_protocol::messages::sync_group_response::SyncGroupResponse;
 
 use crate::broker::api::groups::{ask_named, code, identity, kept, own};
 use crate::broker::api::text;
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::coordinator::group::request::Sync;
 use crate::coordinator::group::{Answer, Request};
 use crate::wire::error::ErrorCode;
@@ -27,7 +27,11 @@ pub(super) fn check(request: &SyncGroupRequest, version: i16) -> Result<(), Erro
 }
 
 /// Answers a request.
-pub async fn answer(node: &Node, request: SyncGroupRequest, version: i16) -> SyncGroupResponse {
+pub async fn answer(
+    broker: &BrokerShard,
+    request: SyncGroupRequest,
+    version: i16,
+) -> SyncGroupResponse {
     if let Err(code) = check(&request, version) {
         return SyncGroupResponse::default().with_error_code(code.to_wire());
     }
@@ -42,7 +46,7 @@ pub async fn answer(node: &Node, request: SyncGroupRequest, version: i16) -> Syn
         assignments: assignments.collect(),
     };
     let refused = |code: ErrorCode| SyncGroupResponse::default().with_error_code(code.to_wire());
-    match ask_named(node, &group, Request::Sync(sync)).await {
+    match ask_named(broker, &group, Request::Sync(sync)).await {
         Ok(Answer::Sync(Ok(synced))) => SyncGroupResponse::default()
             .with_protocol_type(synced.protocol_type.as_deref().map(text))
             .with_protocol_name(synced.protocol.as_deref().map(text))

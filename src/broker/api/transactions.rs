@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::{Refusal, of_transaction};
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -32,8 +32,8 @@ pub fn producer(id: i64, epoch: i16) -> Producer {
 }
 
 /// A partition that a request names, if there is one.
-pub fn existing(node: &Node, topic: &str, number: i32) -> Option<TopicPartition> {
-    let image = node.image();
+pub fn existing(broker: &BrokerShard, topic: &str, number: i32) -> Option<TopicPartition> {
+    let image = broker.image();
     let topic = image.topic(topic)?;
     let partition = PartitionId(u32::try_from(number).ok()?);
     topic.leader_epoch(partition)?;
@@ -57,7 +57,7 @@ pub enum Joining {
 
 /// For how long the coordinator's yes counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Word {
+pub enum VerificationGuard {
     /// Transaction version 2: this transaction's marker raises the epoch, which fences the batch.
     /// A marker that comes meanwhile with the batch's own epoch ends the transaction before it.
     ForTheEpoch,
@@ -65,15 +65,19 @@ pub enum Word {
     WhileAt(Option<ProducerState>),
 }
 
-impl Word {
+impl VerificationGuard {
     /// Of a question that was put when the producer stood there.
-    pub fn of(joining: Joining, stood: Option<ProducerState>) -> Word {
-        if joining == Joining::Writing { Word::ForTheEpoch } else { Word::WhileAt(stood) }
+    pub fn of(joining: Joining, before: Option<ProducerState>) -> VerificationGuard {
+        if joining == Joining::Writing {
+            VerificationGuard::ForTheEpoch
+        } else {
+            VerificationGuard::WhileAt(before)
+        }
     }
 
     /// Whether it counts for a producer that stands there.
-    pub fn holds(self, standing: Option<ProducerState>) -> bool {
-        self == Word::ForTheEpoch || self == Word::WhileAt(standing)
+    pub fn holds(self, state: Option<ProducerState>) -> bool {
+        self == VerificationGuard::ForTheEpoch || self == VerificationGuard::WhileAt(state)
     }
 }
 
@@ -98,21 +102,21 @@ impl Joining {
 /// a while (`add.partitions.to.txn.retry.backoff.max.ms`).
 ///
 /// # Errors
-/// What the coordinator refuses, and those of [`Node::ask_transactions`].
+/// What the coordinator refuses, and those of [`BrokerShard::ask_transactions`].
 pub async fn members(
-    node: &Node,
+    broker: &BrokerShard,
     (id, producer): (&TransactionalId, Producer),
     partitions: &BTreeSet<TopicPartition>,
     joining: Joining,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
-    let config = &node.shared.config.coordinators.transactions;
-    if joining == Joining::Asking && !node.config().verifies_transactions() {
+    let config = &broker.shared.config.coordinators.transactions;
+    if joining == Joining::Asking && !broker.config().verifies_transactions() {
         return Ok(partitions.clone());
     }
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
         let asked = (id.clone(), partitions.clone());
-        let answer = node.ask_transactions(id, joining.question(asked, producer)).await?;
+        let answer = broker.ask_transactions(id, joining.question(asked, producer)).await?;
         let is_busy = answer == Answer::Refused(Refused::Concurrent);
         if !is_busy || deadline <= Instant::now() {
             return match answer {
@@ -137,10 +141,10 @@ mod tests {
         let at = |epoch, is_open, last| {
             Some(ProducerState { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
         };
-        for stood in [None, at(4, true, 10)] {
-            assert!(Word::of(Joining::Writing, stood).holds(at(5, false, 11)));
-            assert!(!Word::of(Joining::Asking, stood).holds(at(5, false, 11)));
-            assert!(Word::of(Joining::Asking, stood).holds(stood));
+        for before in [None, at(4, true, 10)] {
+            assert!(VerificationGuard::of(Joining::Writing, before).holds(at(5, false, 11)));
+            assert!(!VerificationGuard::of(Joining::Asking, before).holds(at(5, false, 11)));
+            assert!(VerificationGuard::of(Joining::Asking, before).holds(before));
         }
     }
 }

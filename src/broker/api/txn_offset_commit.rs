@@ -18,10 +18,10 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 
 use crate::broker::api::groups;
-use crate::broker::api::transactions::{Joining, Word, existing, members, producer};
+use crate::broker::api::transactions::{Joining, VerificationGuard, existing, members, producer};
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::{Kind, find, internal_topic, store};
-use crate::broker::node::Node;
 use crate::coordinator::group::request::{NewOffset, TransactionalCommit};
 use crate::coordinator::group::{Answer, Request};
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
@@ -40,18 +40,18 @@ const ADDS_FROM: i16 = 5;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: TxnOffsetCommitRequest,
     version: i16,
 ) -> TxnOffsetCommitResponse {
-    node.served().await;
+    broker.served().await;
     let mut offsets = Vec::new();
-    let look_up = |topic| look_up(node, caller, topic, &mut offsets);
+    let look_up = |topic| look_up(broker, caller, topic, &mut offsets);
     let mut topics: Vec<_> = request.topics.iter().map(look_up).collect();
     let outcomes = match offsets.is_empty() {
         true => Vec::new(),
-        false => at_coordinator(node, request, (version, offsets)).await,
+        false => at_coordinator(broker, request, (version, offsets)).await,
     };
     let mut outcomes = outcomes.into_iter();
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -68,7 +68,7 @@ const PENDING: i16 = i16::MAX;
 
 /// The answer to a topic as far as the image decides it; what it doesn't goes to `offsets`.
 fn look_up(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     wanted: &TxnOffsetCommitRequestTopic,
     offsets: &mut Vec<NewOffset>,
@@ -77,7 +77,7 @@ fn look_up(
     let right = caller.check(Operation::Read, Resource::Topic(topic));
     let of_partition = |partition: &TxnOffsetCommitRequestPartition| {
         let index = partition.partition_index;
-        let error_code = match right.map(|()| existing(node, topic, index)) {
+        let error_code = match right.map(|()| existing(broker, topic, index)) {
             Err(code) => code.to_wire(),
             Ok(Some(_)) => {
                 offsets.push(new_offset(topic, partition));
@@ -107,27 +107,28 @@ fn new_offset(topic: &str, partition: &TxnOffsetCommitRequestPartition) -> NewOf
 
 /// Commits on the shard of the group, where its partition can be looked at.
 async fn at_coordinator(
-    node: &Node,
+    broker: &BrokerShard,
     request: TxnOffsetCommitRequest,
     (version, offsets): (i16, Vec<NewOffset>),
 ) -> Vec<ErrorCode> {
-    let (count, home) = (offsets.len(), find::home_of(node, Kind::Groups, &request.group_id));
+    let (count, location) =
+        (offsets.len(), find::location_of(broker, Kind::Groups, &request.group_id));
     // What is wrong without a home is found out anywhere.
-    let shard = home.map_or(node.shard, |home| home.shard);
-    let asked = node
-        .peers
-        .ask(shard, move |node| async move { commit(&node, &request, (version, offsets)).await });
-    asked.await.unwrap_or_else(|_| vec![store::AWAY; count])
+    let shard = location.map_or(broker.shard, |location| location.shard);
+    let asked = broker.peers.ask(shard, move |broker| async move {
+        commit(&broker, &request, (version, offsets)).await
+    });
+    asked.await.unwrap_or_else(|_| vec![store::UNRESPONSIVE; count])
 }
 
 /// The outcome of each offset.
 async fn commit(
-    node: &Node,
+    broker: &BrokerShard,
     request: &TxnOffsetCommitRequest,
     (version, offsets): (i16, Vec<NewOffset>),
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
-    if let Err(code) = join(node, request, version).await {
+    if let Err(code) = join(broker, request, version).await {
         return vec![code; count];
     }
     let group = request.group_id.0.as_str();
@@ -140,7 +141,8 @@ async fn commit(
         offsets,
     };
     // Nothing is awaited between the last look at the partition and the append.
-    match node.coordinators.groups.ask(node, group, Request::CommitTransactional(commit)).await {
+    match broker.coordinators.groups.ask(broker, group, Request::CommitTransactional(commit)).await
+    {
         Ok(Answer::Commit(Ok(outcomes))) => {
             let code = |it: Result<_, _>| it.err().map_or(ErrorCode::None, groups::code);
             outcomes.into_iter().map(code).collect()
@@ -153,7 +155,7 @@ async fn commit(
 
 /// Sees to it that the group's partition belongs to the transaction.
 async fn join(
-    node: &Node,
+    broker: &BrokerShard,
     request: &TxnOffsetCommitRequest,
     version: i16,
 ) -> Result<(), ErrorCode> {
@@ -162,9 +164,9 @@ async fn join(
         return Err(ErrorCode::InvalidGroupId);
     }
     let producer = producer(request.producer_id.0, request.producer_epoch);
-    let topic = internal_topic::get(node, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
+    let topic = internal_topic::get(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
     let number = find::partition_of(&topic, group);
-    let open = node.open_partition(topic.id, number).ok_or(ErrorCode::NotCoordinator)?;
+    let open = broker.open_partition(topic.id, number).ok_or(ErrorCode::NotCoordinator)?;
     let before = open.producer_state(producer.id);
     if before.is_some_and(|it| it.is_open && it.epoch == producer.epoch) {
         return Ok(());
@@ -175,12 +177,12 @@ async fn join(
         ADDS_FROM.. => Joining::Writing,
     };
     let name = TopicPartition { topic: topic.name.clone(), partition: number };
-    let found = members(node, (&id, producer), &[name.clone()].into(), joining).await?;
+    let found = members(broker, (&id, producer), &[name.clone()].into(), joining).await?;
     if !found.contains(&name) {
         return Err(ErrorCode::TransactionAbortable);
     }
     // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    match Word::of(joining, before).holds(open.producer_state(producer.id)) {
+    match VerificationGuard::of(joining, before).holds(open.producer_state(producer.id)) {
         true => Ok(()),
         false => Err(ErrorCode::InvalidTxnState),
     }

@@ -10,10 +10,10 @@ use kafka_protocol::messages::update_features_response::{
 };
 
 use crate::broker::api::{api_versions, text};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::control::controller::METADATA_VERSION;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Node;
 use crate::format::kraft::MetadataRecord;
 use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
@@ -24,21 +24,21 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// Answers a request.
 pub async fn answer(
-    node: &Node,
+    broker: &BrokerShard,
     request: UpdateFeaturesRequest,
     version: i16,
 ) -> UpdateFeaturesResponse {
-    node.served().await;
+    broker.served().await;
     let names: Vec<_> = request.feature_updates.iter().map(|it| it.feature.clone()).collect();
     let updates: Vec<Update> =
         request.feature_updates.iter().map(|update| Update::of(update, version)).collect();
-    let controller = node.shared.node;
+    let controller = broker.shared.node;
     let change = move |image: &Image| {
         let records = updates.iter().map(|update| decide(image, controller, update));
         let records: Result<Vec<Option<MetadataRecord>>, Refusal> = records.collect();
         Ok(records?.into_iter().flatten().collect())
     };
-    let outcome = node.change(vec![Box::new(change)], request.validate_only).await;
+    let outcome = broker.change(vec![Box::new(change)], request.validate_only).await;
     let outcome = outcome.into_iter().next().expect("every change is answered");
     let (error, message) = match outcome {
         Ok(()) => (0, None),

@@ -13,8 +13,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 
 use crate::broker::api::transactions::named;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::markers;
-use crate::broker::node::Node;
 use crate::log::producers::Marker;
 use crate::wire::error::ErrorCode;
 use crate::wire::txn_markers::{TxnMarker, WriteTxnMarkersRequest};
@@ -23,16 +23,19 @@ use crate::wire::txn_markers::{TxnMarker, WriteTxnMarkersRequest};
 const RAISES_FROM: i8 = 2;
 
 /// Answers a request.
-pub async fn answer(node: &Rc<Node>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    node.served().await;
+pub async fn answer(
+    broker: &Rc<BrokerShard>,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    broker.served().await;
     let mut results = Vec::with_capacity(request.markers.len());
     for marker in request.markers {
-        results.push(write(node, &marker).await);
+        results.push(write(broker, &marker).await);
     }
     WriteTxnMarkersResponse::default().with_markers(results)
 }
 
-async fn write(node: &Rc<Node>, sent: &TxnMarker) -> WritableTxnMarkerResult {
+async fn write(broker: &Rc<BrokerShard>, sent: &TxnMarker) -> WritableTxnMarkerResult {
     let marker = Marker {
         producer_id: sent.producer_id,
         epoch: sent.producer_epoch,
@@ -43,7 +46,7 @@ async fn write(node: &Rc<Node>, sent: &TxnMarker) -> WritableTxnMarkerResult {
     let mut topics = Vec::with_capacity(sent.topics.len());
     for (topic, numbers) in &sent.topics {
         let names = numbers.iter().filter_map(|number| named(topic.as_str(), *number));
-        let marked = markers::write(node, marker, names.collect()).await;
+        let marked = markers::write(broker, marker, names.collect()).await;
         let mut outcomes = marked.into_iter().map(|(_, it)| it);
         let mut partitions = Vec::with_capacity(numbers.len());
         for number in numbers {

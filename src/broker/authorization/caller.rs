@@ -7,8 +7,8 @@ use tracing::Level;
 
 use crate::broker::authorization::audit::{self, TARGET};
 use crate::broker::authorization::decide::{Resource, Rights};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::net::ConnectionInfo;
 use crate::wire::control::NO_AUTHORIZED_OPERATIONS;
@@ -20,7 +20,7 @@ use crate::wire::versions;
 /// moment; without an authorizer the answer is yes, for one comparison.
 #[derive(Clone, Copy)]
 pub struct Caller<'a> {
-    node: &'a Node,
+    broker: &'a BrokerShard,
     /// What the request came by.
     pub connection: &'a ConnectionInfo,
     api_key: i16,
@@ -39,13 +39,17 @@ enum Purpose {
 
 impl<'a> Caller<'a> {
     /// The sender of a request of this API.
-    pub fn new(node: &'a Node, connection: &'a ConnectionInfo, api_key: i16) -> Caller<'a> {
-        Caller { node, connection, api_key }
+    pub fn new(
+        broker: &'a BrokerShard,
+        connection: &'a ConnectionInfo,
+        api_key: i16,
+    ) -> Caller<'a> {
+        Caller { broker, connection, api_key }
     }
 
     /// Whether there is an authorizer.
     pub fn is_checked(self) -> bool {
-        self.node.shared.config.authorizer.is_some()
+        self.broker.shared.config.authorizer.is_some()
     }
 
     /// Requires a right.
@@ -59,7 +63,7 @@ impl<'a> Caller<'a> {
             return Ok(());
         }
         Err(match resource {
-            _ if !self.node.is_serving() => ErrorCode::NotLeaderOrFollower,
+            _ if !self.broker.is_serving() => ErrorCode::NotLeaderOrFollower,
             Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
             Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
             Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
@@ -90,23 +94,23 @@ impl<'a> Caller<'a> {
 
     /// Whether there could be a topic that it may write to.
     pub fn may_write_some_topic(self) -> bool {
-        self.ask(|rights| self.node.decisions.borrow_mut().may_write_some_topic(rights))
+        self.ask(|rights| self.broker.decisions.borrow_mut().may_write_some_topic(rights))
     }
 
     /// The topic that a request names, for an operation. A name is looked up only once the right is
     /// known, so that a refusal doesn't tell whether it exists.
     ///
     /// # Errors
-    /// As [`Caller::check`] and [`Node::topic`].
+    /// As [`Caller::check`] and [`BrokerShard::topic`].
     #[inline]
     pub fn topic(self, operation: Operation, key: &TopicKey) -> Result<Arc<Topic>, ErrorCode> {
         match key {
             TopicKey::Name(name) => {
                 self.check(operation, Resource::Topic(name))?;
-                self.node.topic(key)
+                self.broker.topic(key)
             }
             TopicKey::Id(_) => {
-                let topic = self.node.topic(key)?;
+                let topic = self.broker.topic(key)?;
                 self.check(operation, Resource::Topic(topic.name.as_str()))?;
                 Ok(topic)
             }
@@ -137,26 +141,26 @@ impl<'a> Caller<'a> {
     }
 
     fn ask(self, question: impl FnOnce(Rights<'_>) -> bool) -> bool {
-        let Some(config) = &self.node.shared.config.authorizer else { return true };
+        let Some(config) = &self.broker.shared.config.authorizer else { return true };
         let (principal, address) = (&self.connection.principal(), self.connection.peer.ip());
         // The image of a broker that is starting has no ACLs, which may mean "open to all".
-        self.node.is_serving()
-            && question(Rights { config, acls: &self.node.acls(), principal, address })
+        self.broker.is_serving()
+            && question(Rights { config, acls: &self.broker.acls(), principal, address })
     }
 
     fn decide(self, operation: Operation, resource: Resource<'_>, purpose: Purpose) -> bool {
         self.ask(|rights| {
-            let mut cache = self.node.decisions.borrow_mut();
+            let mut cache = self.broker.decisions.borrow_mut();
             let is_allowed = cache.allows(rights, operation, resource);
             let api = || versions::find(self.api_key).map_or("", |api| api.name);
             let line = || audit::line(rights, operation, resource, api());
             match (is_allowed, purpose) {
                 (false, Purpose::Requirement) => {
-                    let mut denials = self.node.denials.borrow_mut();
+                    let mut denials = self.broker.denials.borrow_mut();
                     denials.total += 1;
                     let denial = cache.fingerprint(rights, operation, Some(resource));
                     if tracing::enabled!(target: TARGET, Level::DEBUG)
-                        || denials.admit(denial, self.node.uptime_ms())
+                        || denials.admit(denial, self.broker.uptime_ms())
                     {
                         tracing::info!(target: TARGET, "{}", line());
                     }

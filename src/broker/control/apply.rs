@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::config::TopicConfigs;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
-use crate::broker::files::points;
-use crate::broker::mail::{Applied, Closed, Phase, ShardOrder};
+use crate::broker::files::recovery_checkpoints;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
-use crate::broker::node::Node;
 use crate::disk::Place;
 use crate::log::LogConfig;
 use crate::shard::{Inbox, Partition, runtime};
@@ -25,31 +25,31 @@ use crate::units::{Offset, PartitionId, TopicId};
 const MADE_FIRST_MAX: usize = 256;
 
 /// Carries out the orders of a shard until its senders are gone; `stop` ends its network side.
-pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>) {
+pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: Rc<Notify>) {
     let mut deferred = VecDeque::new();
     loop {
-        let order = match deferred.pop_front() {
-            Some(order) => order,
+        let command = match deferred.pop_front() {
+            Some(command) => command,
             None => match inbox.receive().await {
-                Some(order) => order,
+                Some(command) => command,
                 None => return,
             },
         };
-        match order {
-            ShardOrder::Publish { image, phase, answer } => {
-                node.engine.core.background.keep_all_until.set(image.keep_all_until);
+        match command {
+            ShardCommand::Publish { image, phase, answer } => {
+                broker.engine.core.background.keep_all_until.set(image.keep_all_until);
                 let applied =
-                    apply_and_tell(&node, (image, phase), (&mut inbox, &mut deferred)).await;
+                    apply_and_tell(&broker, (image, phase), (&mut inbox, &mut deferred)).await;
                 // Whoever asked may have given up waiting; what was done stays done.
                 drop(answer.send(applied));
             }
-            ShardOrder::Journal { file, answer } => {
-                drop(answer.send(node.engine.core.use_journal(file)))
+            ShardCommand::Journal { file, answer } => {
+                drop(answer.send(broker.engine.core.use_journal(file)))
             }
-            ShardOrder::Serve => node.serve(),
-            ShardOrder::Stop => stop.notify_one(),
-            ShardOrder::Report { .. } | ShardOrder::Stats { .. } | ShardOrder::Look(_) => {
-                node.tell(order)
+            ShardCommand::Serve => broker.serve(),
+            ShardCommand::Stop => stop.notify_one(),
+            ShardCommand::Report { .. } | ShardCommand::Stats { .. } | ShardCommand::Look(_) => {
+                broker.tell(command)
             }
         }
     }
@@ -58,47 +58,47 @@ pub async fn obey(node: Rc<Node>, mut inbox: Inbox<ShardOrder>, stop: Rc<Notify>
 /// Applies an image. That takes long for a topic of many partitions, and whoever asks meanwhile how
 /// the shard is must hear; the other orders wait.
 async fn apply_and_tell(
-    node: &Rc<Node>,
+    broker: &Rc<BrokerShard>,
     (image, phase): (Arc<Image>, Phase),
-    (inbox, deferred): (&mut Inbox<ShardOrder>, &mut VecDeque<ShardOrder>),
+    (inbox, deferred): (&mut Inbox<ShardCommand>, &mut VecDeque<ShardCommand>),
 ) -> Applied {
     let mut applying = std::pin::pin!(async {
         match phase {
-            Phase::Prepare => node.prepare(image).await,
-            Phase::Show => node.follow(image).await,
+            Phase::Prepare => broker.prepare(image).await,
+            Phase::Show => broker.follow(image).await,
         }
     });
     loop {
         tokio::select! {
             biased;
             applied = &mut applying => return applied,
-            Some(order) = inbox.receive() => match order {
-                ShardOrder::Report { .. } | ShardOrder::Stats { .. } | ShardOrder::Look(_) => {
-                    node.tell(order);
-                }
-                ShardOrder::Journal { .. }
-                | ShardOrder::Publish { .. }
-                | ShardOrder::Serve
-                | ShardOrder::Stop => deferred.push_back(order),
+            Some(command) = inbox.receive() => match command {
+                ShardCommand::Report { .. }
+                | ShardCommand::Stats { .. }
+                | ShardCommand::Look(_) => broker.tell(command),
+                ShardCommand::Journal { .. }
+                | ShardCommand::Publish { .. }
+                | ShardCommand::Serve
+                | ShardCommand::Stop => deferred.push_back(command),
             },
         }
     }
 }
 
-impl Node {
+impl BrokerShard {
     /// Says how the shard is, if that is what the order asks.
-    fn tell(self: &Rc<Self>, order: ShardOrder) {
+    fn tell(self: &Rc<Self>, command: ShardCommand) {
         // Whoever asked may have given up waiting.
-        match order {
-            ShardOrder::Report { answer } => drop(answer.send(self.reports())),
-            ShardOrder::Look(look) => look(self),
-            ShardOrder::Stats { answer } => {
+        match command {
+            ShardCommand::Report { answer } => drop(answer.send(self.reports())),
+            ShardCommand::Look(look) => look(self),
+            ShardCommand::Stats { answer } => {
                 drop(answer.send(self.engine.stats().with_channel(&self.peers.channel)))
             }
-            ShardOrder::Journal { .. }
-            | ShardOrder::Publish { .. }
-            | ShardOrder::Serve
-            | ShardOrder::Stop => {}
+            ShardCommand::Journal { .. }
+            | ShardCommand::Publish { .. }
+            | ShardCommand::Serve
+            | ShardCommand::Stop => {}
         }
     }
 
@@ -179,10 +179,10 @@ impl Node {
 
     /// Settings of the broker that changed: every open partition follows.
     fn follow_settings(&self, before: &Image, image: &Image) {
-        let node = self.shared.node;
-        let now = image.settings().of_brokers(node);
+        let id = self.shared.node;
+        let now = image.settings().of_brokers(id);
         if Arc::ptr_eq(before.settings(), image.settings())
-            || before.settings().of_brokers(node) == now
+            || before.settings().of_brokers(id) == now
         {
             return;
         }
@@ -269,7 +269,7 @@ impl Node {
 
     /// A partition that was never opened stands where it stood.
     fn report_of_start(&self, key: PartitionKey) -> PartitionReport {
-        let checkpoints = &self.shared.past().checkpoints;
+        let checkpoints = &self.shared.startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let log_start = checkpoints.log_start(&key);
         let first_dirty = checkpoints.first_dirty(&key);
@@ -284,8 +284,9 @@ impl Node {
         let open = self.engine.partitions();
         let failed = self.engine.close().await;
         let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
-        points::write(self, closing.collect()).await;
-        let unrecovered = if 0 < pending && self.shared.past().was_clean { 0 } else { pending };
+        recovery_checkpoints::write(self, closing.collect()).await;
+        let unrecovered =
+            if 0 < pending && self.shared.startup_state().was_clean { 0 } else { pending };
         let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
         let mut closed = Closed { reports: self.reports(), failed: failed.collect(), unrecovered };
         for topic in self.image().topics() {

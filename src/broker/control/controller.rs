@@ -12,18 +12,18 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::broker::authorization::audit;
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::{
+    Applied, ControllerCommand, Decide, NewTopic, Phase, ProducerIdBlock, ShardCommand,
+};
 use crate::broker::control::leftovers;
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
 use crate::broker::control::topics;
 use crate::broker::files::stale;
 use crate::broker::listeners::first_user;
-use crate::broker::mail::{
-    Applied, ControllerOrder, Decide, NewTopic, Phase, ProducerIdBlock, ShardOrder,
-};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::node::{Node, Shared};
-use crate::broker::start::chores;
+use crate::broker::start::background_tasks;
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
 use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, runtime};
@@ -90,12 +90,12 @@ pub enum ControllerError {
 
 /// The controller of the broker.
 pub struct Controller {
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     log: MetadataLog,
-    shards: Vec<Mailbox<ShardOrder>>,
-    inbox: Inbox<ControllerOrder>,
+    shards: Vec<Mailbox<ShardCommand>>,
+    inbox: Inbox<ControllerCommand>,
     /// Orders that came while an image was published.
-    deferred: VecDeque<ControllerOrder>,
+    deferred: VecDeque<ControllerCommand>,
     /// Deleted topics that the checkpoint files may still name.
     stale: HashSet<String>,
 }
@@ -107,19 +107,20 @@ impl Controller {
     /// # Errors
     /// [`ControllerError`].
     pub async fn start(
-        node: Rc<Node>,
-        shards: Vec<Mailbox<ShardOrder>>,
-        inbox: Inbox<ControllerOrder>,
+        broker: Rc<BrokerShard>,
+        shards: Vec<Mailbox<ShardCommand>>,
+        inbox: Inbox<ControllerCommand>,
     ) -> Result<Controller, ControllerError> {
-        let shared = node.shared.clone();
-        let (log, opened) = MetadataLog::open(&node.engine, &shared).await?;
+        let shared = broker.shared.clone();
+        let (log, opened) = MetadataLog::open(&broker.engine, &shared).await?;
         audit::announce(shared.config.authorizer.as_ref(), log.image().acls());
         shared.progress.expect();
         shared.progress.done(opened);
-        let named = shared.past().checkpoints.topics().into_iter().map(|it| it.to_string());
+        let named =
+            shared.startup_state().checkpoints.topics().into_iter().map(|it| it.to_string());
         let stale = named.filter(|it| log.image().topic(it).is_none()).collect();
         let mut controller =
-            Controller { node, log, shards, inbox, deferred: VecDeque::new(), stale };
+            Controller { broker, log, shards, inbox, deferred: VecDeque::new(), stale };
         controller
             .spawn_blocking(|shared, image| {
                 shared.listeners.check_stored(&shared.config, image.settings())
@@ -132,14 +133,14 @@ impl Controller {
         }
         controller
             .spawn_blocking(|shared, image| {
-                stale::doubt_namesakes(shared);
-                leftovers::settle(shared, image);
-                shared.past().points.follow(image);
+                stale::distrust_recreated(shared);
+                leftovers::reconcile(shared, image);
+                shared.startup_state().points.follow(image);
             })
             .await;
         controller.publish().await.ok_or(ControllerError::ShardStopped)?;
         for shard in &controller.shards {
-            shard.send(ShardOrder::Serve).await.map_err(|_| ControllerError::ShardStopped)?;
+            shard.send(ShardCommand::Serve).await.map_err(|_| ControllerError::ShardStopped)?;
         }
         Ok(controller)
     }
@@ -149,26 +150,26 @@ impl Controller {
         while let Some(order) = self.next_order().await {
             match order {
                 // Whoever asked may have given up waiting; what was done stays done.
-                ControllerOrder::CreateTopics { topics, answer } => {
+                ControllerCommand::CreateTopics { topics, answer } => {
                     drop(answer.send(self.create_topics(topics).await));
                 }
-                ControllerOrder::DeleteTopics { topics, answer } => {
+                ControllerCommand::DeleteTopics { topics, answer } => {
                     drop(answer.send(self.delete_topics(&topics).await));
                 }
-                ControllerOrder::Change { changes, is_trial, answer } => {
+                ControllerCommand::Change { changes, is_trial, answer } => {
                     drop(answer.send(self.change(changes, is_trial).await));
                 }
-                ControllerOrder::Checkpoint { answer } => {
+                ControllerCommand::Checkpoint { answer } => {
                     drop(answer.send(self.checkpoint().await));
                 }
-                ControllerOrder::ProducerIds { answer } => {
+                ControllerCommand::ProducerIds { answer } => {
                     drop(answer.send(self.producer_ids().await));
                 }
             }
         }
     }
 
-    async fn next_order(&mut self) -> Option<ControllerOrder> {
+    async fn next_order(&mut self) -> Option<ControllerCommand> {
         match self.deferred.pop_front() {
             Some(order) => Some(order),
             None => self.inbox.receive().await,
@@ -182,7 +183,7 @@ impl Controller {
         let missing = FEATURES.into_iter().filter(|(name, _)| is_missing(name));
         let record =
             |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
-        let (shared, mut records) = (&self.node.shared, Vec::from_iter(missing.map(record)));
+        let (shared, mut records) = (&self.broker.shared, Vec::from_iter(missing.map(record)));
         if is_missing(METADATA_VERSION) {
             records.extend(formatted_users(&shared.directory)?);
         }
@@ -202,7 +203,7 @@ impl Controller {
             .epochs
             .iter()
             .map(|(topic, partition, epoch)| {
-                partition_record(&self.node.shared, (*topic, *partition), *epoch)
+                partition_record(&self.broker.shared, (*topic, *partition), *epoch)
             })
             .collect();
         let groups: Vec<Vec<MetadataRecord>> =
@@ -214,7 +215,7 @@ impl Controller {
     }
 
     async fn create_topics(&mut self, wanted: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
-        if let Err(refusal) = self.forget_namesakes(&wanted).await {
+        if let Err(refusal) = self.forget_recreated(&wanted).await {
             return vec![Err(refusal); wanted.len()];
         }
         let mut made = HashSet::new();
@@ -223,7 +224,7 @@ impl Controller {
         // Each topic is checked against those before it, too.
         let mut image = self.log.image().clone();
         for new in &wanted {
-            let shared = &self.node.shared;
+            let shared = &self.broker.shared;
             let outcome = topics::admit(new, &image, &shared.config).and_then(|()| {
                 let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
                 made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
@@ -248,8 +249,8 @@ impl Controller {
             return vec![Err(storage_refusal(&error)); wanted.len()];
         }
         let failure = self.carry_out(&groups, &made).await;
-        let image = self.node.image();
-        let settle = |outcome: Result<TopicId, Refusal>| {
+        let image = self.broker.image();
+        let resolve = |outcome: Result<TopicId, Refusal>| {
             let id = outcome?;
             match (&failure, image.topic_by_id(id)) {
                 (None, Some(topic)) => {
@@ -267,7 +268,7 @@ impl Controller {
                 )),
             }
         };
-        outcomes.into_iter().map(settle).collect()
+        outcomes.into_iter().map(resolve).collect()
     }
 
     /// Writes and publishes new topics, and takes back those that some shard could not make.
@@ -338,7 +339,7 @@ impl Controller {
                 }
             }
         }
-        self.spawn_blocking(|shared, image| shared.past().points.follow(image)).await;
+        self.spawn_blocking(|shared, image| shared.startup_state().points.follow(image)).await;
         wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
     }
 
@@ -411,13 +412,13 @@ impl Controller {
         let blocks = SKIPPED_BLOCKS_MIN + nonce().cast_signed().rem_euclid(SKIPPED_BLOCKS_MIN);
         let next = self.log.image().next_producer_id();
         self.reserve_producer_ids(next.saturating_add(blocks * PRODUCER_ID_BLOCK)).await?;
-        let at_hand = self.node.shared.producer_ids.lock();
+        let at_hand = self.broker.shared.producer_ids.lock();
         *at_hand.expect("nobody panics with it") = ProducerIdBlock::default();
         Ok(())
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {
-        let (broker, next) = (self.node.shared.node, ProducerId(end));
+        let (broker, next) = (self.broker.shared.node, ProducerId(end));
         self.log.write(&[vec![MetadataRecord::ProducerIds { broker, broker_epoch: 0, next }]]).await
     }
 
@@ -438,7 +439,7 @@ impl Controller {
                 Some(order) = self.inbox.receive(), if listens => order,
             };
             match order {
-                ControllerOrder::ProducerIds { answer } => {
+                ControllerCommand::ProducerIds { answer } => {
                     drop(answer.send(self.producer_ids().await))
                 }
                 change => self.deferred.push_back(change),
@@ -451,7 +452,7 @@ impl Controller {
         let mut records = vec![MetadataRecord::Topic { name: name.clone(), topic_id: id }];
         let partitions = (0..new.partitions).map(PartitionId);
         records.extend(
-            partitions.map(|it| partition_record(&self.node.shared, (id, it), LeaderEpoch(0))),
+            partitions.map(|it| partition_record(&self.broker.shared, (id, it), LeaderEpoch(0))),
         );
         records.extend(new.overrides.iter().map(|(key, value)| MetadataRecord::Config {
             resource: ConfigResource::Topic(name.clone()),
@@ -466,12 +467,12 @@ impl Controller {
         &self,
         work: impl FnOnce(&Shared, &Image) -> T + Send + 'static,
     ) -> T {
-        let (shared, image) = (self.node.shared.clone(), self.log.image().clone());
-        self.node.engine.spawn_blocking(move || work(&shared, &image)).await
+        let (shared, image) = (self.broker.shared.clone(), self.log.image().clone());
+        self.broker.engine.spawn_blocking(move || work(&shared, &image)).await
     }
 
     /// Checkpoints go by name: after a crash a new topic would begin where its namesake did.
-    async fn forget_namesakes(&mut self, wanted: &[NewTopic]) -> Result<(), Refusal> {
+    async fn forget_recreated(&mut self, wanted: &[NewTopic]) -> Result<(), Refusal> {
         if self.stale.len() < STALE_NAMES_MAX
             && !wanted.iter().any(|new| self.stale.contains(new.name.as_str()))
         {
@@ -489,9 +490,10 @@ impl Controller {
     }
 
     async fn checkpoint(&mut self) -> Result<(), Refusal> {
-        let (node, shards) = (self.node.clone(), self.shards.clone());
-        let shared = node.shared.clone();
-        let writing = node.engine.spawn_blocking(move || chores::checkpoint(&shared, &shards));
+        let (broker, shards) = (self.broker.clone(), self.shards.clone());
+        let shared = broker.shared.clone();
+        let writing =
+            broker.engine.spawn_blocking(move || background_tasks::checkpoint(&shared, &shards));
         let written = self.await_shards(writing).await;
         written
             .ok_or_else(stopping)?
@@ -509,13 +511,13 @@ impl Controller {
 }
 
 /// Sends the image to all shards and gathers how they followed; `None` when one has stopped.
-async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardOrder>>) -> Option<Applied> {
+async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option<Applied> {
     let mut all = Applied::default();
     for phase in [Phase::Prepare, Phase::Show] {
         let mut answers = Vec::with_capacity(shards.len());
         for shard in &shards {
             let (answer, answered) = oneshot::channel();
-            shard.send(ShardOrder::Publish { image: image.clone(), phase, answer }).await.ok()?;
+            shard.send(ShardCommand::Publish { image: image.clone(), phase, answer }).await.ok()?;
             answers.push(answered);
         }
         for answered in answers {

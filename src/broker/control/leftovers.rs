@@ -8,11 +8,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::broker::broker_shard::Shared;
 use crate::broker::files::directory::{
     Found, PartitionKey, look_into, name_aside, topic_id_in, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Shared;
 use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::partition_metadata;
@@ -32,9 +32,9 @@ pub(crate) enum Arrival {
 }
 
 /// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
-pub fn settle(shared: &Shared, image: &Image) {
+pub fn reconcile(shared: &Shared, image: &Image) {
     let (mut foreign, mut unread) = (Vec::new(), Vec::new());
-    for key @ (name, partition) in &shared.past().names {
+    for key @ (name, partition) in &shared.startup_state().names {
         let count = image.topic(name.as_str()).map_or(0, |topic| topic.partition_count());
         if *name == TopicName::cluster_metadata() || partition.0 < count {
             continue;
@@ -126,12 +126,12 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
     let is_it = |(other, found): &(&PartitionKey, &Found)| {
         other.1 == key.1 && found.topic_id == Some(topic)
     };
-    if let Some((other, _)) = shared.past().found(&shared.directory).iter().find(is_it) {
+    if let Some((other, _)) = shared.startup_state().found(&shared.directory).iter().find(is_it) {
         let other = place(shared, other);
         return Err(format!("its records are in {other:?}: rename that to {own:?}"));
     }
     let is_empty = list_directory(&own).is_ok_and(|listed| is_bare(&listed));
-    if !is_empty || shared.past().checkpoints.recovery_point(key).is_none() {
+    if !is_empty || shared.startup_state().checkpoints.recovery_point(key).is_none() {
         return Ok(());
     }
     // The checkpoint may be that of a deleted topic of the same name.
@@ -152,7 +152,7 @@ fn refuse_second_name(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Re
         return Ok(());
     }
     let siblings = shared
-        .past()
+        .startup_state()
         .found(&shared.directory)
         .iter()
         .filter(|(it, found)| it.0 == key.0 && it.1 != key.1 && found.topic_id == Some(topic));
@@ -178,7 +178,7 @@ fn put_aside(
     let from = place(shared, key);
     if let Some(living) = found.topic_id.and_then(|id| image.topic_by_id(id)) {
         // That topic may not be open yet, and has to learn where its records were.
-        shared.past().found(&shared.directory);
+        shared.startup_state().found(&shared.directory);
         // A file system that ignores case shows a topic's directory under other names, too.
         refuse_same(&from, &place(shared, &(living.name.clone(), key.1)))?;
     }

@@ -12,11 +12,11 @@ use std::sync::Arc;
 pub(super) use replay::formatted_users;
 use replay::replay;
 
-use crate::broker::control::bring::tell;
+use crate::broker::broker_shard::Shared;
+use crate::broker::commands::Opened;
+use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
-use crate::broker::mail::Opened;
 use crate::broker::metadata::image::{Image, ImageError};
-use crate::broker::node::Shared;
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
@@ -131,8 +131,8 @@ impl MetadataLog {
             let root = shared.root.clone();
             engine.spawn_blocking(move || root.begin())
         };
-        let (clean, pause_ms) = (shared.past().was_clean, shared.config.loss_pause_ms);
-        let point = shared.past().points.found(NAME).iter().map(|it| it.next).max();
+        let (clean, pause_ms) = (shared.startup_state().was_clean, shared.config.loss_pause_ms);
+        let point = shared.startup_state().points.found(NAME).iter().map(|it| it.next).max();
         let (partition, report) = if shared.root.metadata_log()?.is_some_and(|it| it.has_records) {
             // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
             let opening = (Opening { clean, ..Opening::UNKNOWN }, point.unwrap_or(Offset(0)));
@@ -154,7 +154,7 @@ impl MetadataLog {
             let mut losses = LossReport::load(&directory);
             let evidence = Evidence { tears_unacknowledged: !clean, point, checkpoint: None };
             losses.add_recovered(&found, evidence, None);
-            shared.past().points.opened(NAME, Some(found.log_end) < point).map(|()| losses)
+            shared.startup_state().points.opened(NAME, Some(found.log_end) < point).map(|()| losses)
         });
         let losses = reported.await.map_err(EngineError::from)?;
         losses.tally().count(&engine.core.stats);

@@ -2,7 +2,7 @@
 
 pub mod leftovers;
 
-mod bring;
+mod log_loader;
 
 pub mod openings;
 

@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::broker::control::bring::{Bringing, Missed};
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::commands::{Applied, Opened};
 use crate::broker::control::controller::epoch_change;
+use crate::broker::control::log_loader::{LoadFailure, LogLoader};
 use crate::broker::files::capacity;
-use crate::broker::homes::Home;
-use crate::broker::mail::{Applied, Opened};
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::node::Node;
+use crate::broker::routing::Location;
 use crate::disk::workers::Workers;
 use crate::log::RecoveryReport;
 use crate::ring::affinity;
@@ -35,11 +35,11 @@ const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 type Id = (TopicId, PartitionId);
 
 /// Runs when a partition is open, or has failed to.
-type Waiter = Box<dyn FnOnce(&Node)>;
+type Waiter = Box<dyn FnOnce(&BrokerShard)>;
 
 /// Why a partition is opened; the most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urge {
+enum Priority {
     Asked,
     /// For the start, or for the controller.
     Due,
@@ -51,7 +51,7 @@ enum Urge {
 pub struct Openings {
     pending: RefCell<BTreeMap<Id, Pending>>,
     /// An entry whose partition has begun meanwhile is passed over.
-    queues: RefCell<BTreeMap<Urge, VecDeque<Id>>>,
+    queues: RefCell<BTreeMap<Priority, VecDeque<Id>>>,
     running: Cell<usize>,
     changed: Notify,
     /// The image of the start, and the newest one, shown or not.
@@ -85,20 +85,20 @@ struct Raised {
 }
 
 /// The shard's task: begins openings while there is room for them.
-pub async fn run(node: Rc<Node>) {
-    node.served().await;
-    if node.shard == 0 {
-        node.shared.past().doubt.tally.count(&node.engine.core.stats);
+pub async fn run(broker: Rc<BrokerShard>) {
+    broker.served().await;
+    if broker.shard == 0 {
+        broker.shared.startup_state().unclean_shutdown.tally.count(&broker.engine.core.stats);
     }
-    runtime::spawn(raise_epochs(node.clone()));
-    runtime::spawn(wake_dormant(node.clone()));
-    let most = capacity::openings_max(node.shared.shards);
+    runtime::spawn(raise_epochs(broker.clone()));
+    runtime::spawn(open_deferred(broker.clone()));
+    let most = capacity::openings_max(broker.shared.shards);
     loop {
-        while let Some(id) = node.openings.next(most) {
-            runtime::spawn(open(node.clone(), id));
+        while let Some(id) = broker.openings.next(most) {
+            runtime::spawn(open(broker.clone(), id));
         }
-        node.engine.core.background.is_opening.set(node.openings.running.get() != 0);
-        node.openings.changed.notified().await;
+        broker.engine.core.background.is_opening.set(broker.openings.running.get() != 0);
+        broker.openings.changed.notified().await;
         runtime::yield_to_reactor().await;
     }
 }
@@ -125,19 +125,19 @@ impl Openings {
         self.images.borrow().clone().expect("partitions come with an image")
     }
 
-    fn enqueue(&self, urge: Urge, id: Id) {
-        self.queues.borrow_mut().entry(urge).or_default().push_back(id);
+    fn enqueue(&self, priority: Priority, id: Id) {
+        self.queues.borrow_mut().entry(priority).or_default().push_back(id);
         self.changed.notify_one();
     }
 
     fn next(&self, most: usize) -> Option<Id> {
         let (running, mut pending) = (self.running.get(), self.pending.borrow_mut());
-        for (urge, queue) in self.queues.borrow_mut().iter_mut() {
-            let room = match urge {
-                Urge::Asked => most,
+        for (priority, queue) in self.queues.borrow_mut().iter_mut() {
+            let room = match priority {
+                Priority::Asked => most,
                 // Long recoveries leave room for whoever is asked for.
-                Urge::Due => most * 3 / 4,
-                Urge::Upkeep => 1,
+                Priority::Due => most * 3 / 4,
+                Priority::Upkeep => 1,
             };
             while running < room
                 && let Some(id) = queue.pop_front()
@@ -167,7 +167,7 @@ impl Openings {
         let (_, image) = self.images();
         for (id, it) in self.pending.borrow_mut().iter_mut().filter(|it| others.contains(it.0)) {
             it.unattended = image.topic_by_id(id.0).cloned();
-            self.enqueue(Urge::Due, *id);
+            self.enqueue(Priority::Due, *id);
         }
     }
 
@@ -185,7 +185,7 @@ impl Openings {
             let over = over.clone();
             it.waiters.push(Box::new(move |_| drop(over)));
             // Ahead of a recovery's backlog: the controller waits.
-            self.queues.borrow_mut().entry(Urge::Due).or_default().push_front(*id);
+            self.queues.borrow_mut().entry(Priority::Due).or_default().push_front(*id);
             self.changed.notify_one();
         }
         drop(over);
@@ -193,7 +193,7 @@ impl Openings {
     }
 }
 
-impl Node {
+impl BrokerShard {
     /// Whether a partition of this shard has yet to be opened.
     pub(crate) fn is_pending(&self, topic: TopicId, partition: PartitionId) -> bool {
         self.openings.pending.borrow().contains_key(&(topic, partition))
@@ -203,32 +203,38 @@ impl Node {
     /// before and ahead of all who come later.
     pub(crate) fn when_open<T: 'static>(
         &self,
-        home: Home,
-        then: impl FnOnce(&Node) -> T + 'static,
+        location: Location,
+        then: impl FnOnce(&BrokerShard) -> T + 'static,
     ) -> oneshot::Receiver<T> {
         let (done, outcome) = oneshot::channel();
-        self.hurry(home);
+        self.prioritize(location);
         let mut pending = self.openings.pending.borrow_mut();
-        let pending = pending.get_mut(&(home.topic, home.partition)).expect("it is pending");
-        pending.waiters.push(Box::new(move |node| drop(done.send(then(node)))));
+        let pending =
+            pending.get_mut(&(location.topic, location.partition)).expect("it is pending");
+        pending.waiters.push(Box::new(move |broker| drop(done.send(then(broker)))));
         outcome
     }
 
     /// Has these partitions of this shard opened, and waits a while for that.
-    pub(crate) async fn open_all(&self, homes: impl IntoIterator<Item = Home>) {
-        let asked = homes.into_iter().filter_map(|home| Some((home, self.hurry(home)? + WAIT_MAX)));
-        for (home, until) in Vec::from_iter(asked) {
-            if Instant::now() < until && self.is_pending(home.topic, home.partition) {
-                let _ = tokio::time::timeout_at(until, self.when_open(home, |_| ())).await;
+    pub(crate) async fn open_all(&self, locations: impl IntoIterator<Item = Location>) {
+        let asked = locations
+            .into_iter()
+            .filter_map(|location| Some((location, self.prioritize(location)? + WAIT_MAX)));
+        for (location, until) in Vec::from_iter(asked) {
+            if Instant::now() < until && self.is_pending(location.topic, location.partition) {
+                let _ = tokio::time::timeout_at(until, self.when_open(location, |_| ())).await;
             }
         }
     }
 
     /// Puts a pending partition first; says since when it is.
-    pub(crate) fn hurry(&self, Home { topic, partition, .. }: Home) -> Option<Instant> {
+    pub(crate) fn prioritize(
+        &self,
+        Location { topic, partition, .. }: Location,
+    ) -> Option<Instant> {
         let mut pending = self.openings.pending.borrow_mut();
         Some(*pending.get_mut(&(topic, partition))?.asked.get_or_insert_with(|| {
-            self.openings.enqueue(Urge::Asked, (topic, partition));
+            self.openings.enqueue(Priority::Asked, (topic, partition));
             Instant::now()
         }))
     }
@@ -236,15 +242,15 @@ impl Node {
     /// The partition is this shard's from now on. The start waits for it if it has to be recovered
     /// or made, or has a coordinator, whose timers run unasked.
     pub(super) fn expect(&self, topic: &Topic, partition: PartitionId) {
-        let (past, id) = (self.shared.past(), (topic.id, partition));
-        let is_dormant = past.was_clean
+        let (startup_state, id) = (self.shared.startup_state(), (topic.id, partition));
+        let is_deferred = startup_state.was_clean
             && !topic.name.is_internal()
-            && past.names.contains(&(topic.name.clone(), partition));
-        let is_awaited = !self.is_serving() && !is_dormant;
+            && startup_state.names.contains(&(topic.name.clone(), partition));
+        let is_awaited = !self.is_serving() && !is_deferred;
         self.openings.pending.borrow_mut().insert(id, Pending { is_awaited, ..Pending::default() });
         if is_awaited {
             self.shared.progress.expect();
-            self.openings.enqueue(Urge::Due, id);
+            self.openings.enqueue(Priority::Due, id);
         }
         self.count_pending();
     }
@@ -255,7 +261,7 @@ impl Node {
     }
 
     /// Clients find the partition; returns its leader epoch if that is news.
-    fn move_in(&self, (id, number): Id, partition: Partition) -> Option<LeaderEpoch> {
+    fn register_partition(&self, (id, number): Id, partition: Partition) -> Option<LeaderEpoch> {
         let (_, image) = self.openings.images();
         let epoch = partition.leader_epoch();
         self.keep(id, number, partition.clone());
@@ -270,13 +276,13 @@ impl Node {
         (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
     }
 
-    async fn bring(
+    async fn load_partition(
         &self,
         (topic, partition): (&Topic, PartitionId),
         is_old: bool,
-    ) -> Result<(Partition, Option<RecoveryReport>), Missed> {
+    ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
         if is_old && self.shared.is_stopping.load(Ordering::Relaxed) {
-            return Err(Missed::Stopped);
+            return Err(LoadFailure::Stopped);
         }
         let spec = PartitionSpec {
             topic: topic.name.clone(),
@@ -286,7 +292,7 @@ impl Node {
             leader_epoch: topic.leader_epoch(partition).expect("a partition of the topic"),
         };
         let adopts = Arc::new(AtomicBool::new(false));
-        let bringing = Bringing {
+        let loader = LogLoader {
             shared: self.shared.clone(),
             image: self.openings.images().1,
             key: (topic.name.clone(), partition),
@@ -295,35 +301,37 @@ impl Node {
         };
         let makers = self.openings.makers.as_ref().filter(|_| !is_old);
         let on = (spec, makers.unwrap_or(&self.engine.core.workers));
-        let brought = self.engine.bring(on, |disk, spec| bringing.run(disk, spec)).await;
+        let loaded = self.engine.bring(on, |disk, spec| loader.run(disk, spec)).await;
         if !is_old && adopts.load(Ordering::Relaxed) {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }
-        let (partition, (report, tally)) = brought?;
+        let (partition, (report, tally)) = loaded?;
         tally.count(&self.engine.core.stats);
         Ok((partition, report))
     }
 }
 
-async fn open(node: Rc<Node>, id @ (topic_id, number): Id) {
-    let (openings, (first, newest)) = (&node.openings, node.openings.images());
+async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
+    let (openings, (first, newest)) = (&broker.openings, broker.openings.images());
     let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
     let unattended = openings.pending.borrow()[&id].unattended.clone();
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
-    let brought = node.bring((topic, number), old.is_some()).await;
+    let loaded = broker.load_partition((topic, number), old.is_some()).await;
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
     let is_attended = old.is_none() && pending.unattended.is_none();
     let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
-    match brought {
+    match loaded {
         Ok((partition, report)) => {
-            node.note_opening(&key, None);
-            raised = node.move_in(id, partition);
+            broker.note_opening(&key, None);
+            raised = broker.register_partition(id, partition);
             opened = report.filter(|_| pending.is_awaited).map(|report| (key, report));
         }
-        Err(Missed::Stopped) => drop(openings.pending.borrow_mut().insert(id, Pending::default())),
-        Err(Missed::Failed(reason)) => {
-            node.note_opening(&key, Some(&reason));
+        Err(LoadFailure::Stopped) => {
+            drop(openings.pending.borrow_mut().insert(id, Pending::default()))
+        }
+        Err(LoadFailure::Failed(reason)) => {
+            broker.note_opening(&key, Some(&reason));
             match is_attended {
                 false => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
                 true => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
@@ -337,46 +345,49 @@ async fn open(node: Rc<Node>, id @ (topic_id, number): Id) {
             openings.raised.borrow_mut().push(Raised { id, epoch, opened });
             openings.has_raised.notify_one();
         }
-        (None, _) if pending.is_awaited => node.shared.progress.done(opened),
+        (None, _) if pending.is_awaited => broker.shared.progress.done(opened),
         (None, _) => {}
     }
-    node.count_pending();
+    broker.count_pending();
     openings.running.set(openings.running.get() - 1);
     openings.changed.notify_one();
-    pending.waiters.into_iter().for_each(|waiter| waiter(&node));
+    pending.waiters.into_iter().for_each(|waiter| waiter(&broker));
 }
 
 /// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.
-async fn raise_epochs(node: Rc<Node>) {
+async fn raise_epochs(broker: Rc<BrokerShard>) {
     loop {
-        node.openings.has_raised.notified().await;
-        let mut raised = node.openings.raised.take();
-        let changes = raised.iter().map(|it| epoch_change(&node.shared, it.id, it.epoch));
-        let outcomes = node.change(changes.collect(), false).await;
+        broker.openings.has_raised.notified().await;
+        let mut raised = broker.openings.raised.take();
+        let changes = raised.iter().map(|it| epoch_change(&broker.shared, it.id, it.epoch));
+        let outcomes = broker.change(changes.collect(), false).await;
         let awaited = raised.iter_mut().filter_map(|it| it.opened.take());
-        awaited.for_each(|opened| node.shared.progress.done(opened));
+        awaited.for_each(|opened| broker.shared.progress.done(opened));
         if let Some(refusal) = outcomes.into_iter().find_map(Result::err) {
-            node.mention(|| format!("leader epochs can't be raised yet: {refusal}"));
+            broker.mention(|| format!("leader epochs can't be raised yet: {refusal}"));
             tokio::time::sleep(RAISE_AGAIN_AFTER).await;
-            node.openings.raised.borrow_mut().append(&mut raised);
-            node.openings.has_raised.notify_one();
+            broker.openings.raised.borrow_mut().append(&mut raised);
+            broker.openings.has_raised.notify_one();
         }
     }
 }
 
 /// Retention and the cleaner ask for partitions, too.
-async fn wake_dormant(node: Rc<Node>) {
-    let config = &node.shared.config;
+async fn open_deferred(broker: Rc<BrokerShard>) {
+    let config = &broker.shared.config;
     let all_ms = config.first_task_delay_ms;
     for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
-        let left = Duration::from_millis(after_ms).saturating_sub(node.shared.started.elapsed());
+        let left = Duration::from_millis(after_ms).saturating_sub(broker.shared.started.elapsed());
         tokio::time::sleep(left).await;
-        for topic in node.image().topics() {
+        for topic in broker.image().topics() {
             let mut pending =
-                topic.partitions().filter(|it| node.is_pending(topic.id, *it)).peekable();
-            if pending.peek().is_some() && (is_all || node.config_of(topic).cleanup_policy.compact)
+                topic.partitions().filter(|it| broker.is_pending(topic.id, *it)).peekable();
+            if pending.peek().is_some()
+                && (is_all || broker.config_of(topic).cleanup_policy.compact)
             {
-                pending.for_each(|number| node.openings.enqueue(Urge::Upkeep, (topic.id, number)));
+                pending.for_each(|number| {
+                    broker.openings.enqueue(Priority::Upkeep, (topic.id, number))
+                });
                 runtime::yield_to_reactor().await;
             }
         }

@@ -6,8 +6,8 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 
+use crate::broker::commands::NewTopic;
 use crate::broker::config::{ServerConfig, TopicConfigs};
-use crate::broker::mail::NewTopic;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::format::names::TopicName;

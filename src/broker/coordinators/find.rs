@@ -1,9 +1,9 @@
 //! Who coordinates a key.
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::internal_topic::{self, Kind};
-use crate::broker::homes::Home;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
+use crate::broker::routing::Location;
 use crate::coordinator::partition_for;
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
@@ -17,7 +17,7 @@ pub fn partition_of(topic: &Topic, key: &str) -> PartitionId {
 ///
 /// # Errors
 /// NOT_COORDINATOR while there is no internal topic: FindCoordinator makes it.
-pub fn home_of(node: &Node, kind: Kind, key: &str) -> Result<Home, ErrorCode> {
-    let topic = internal_topic::get(node, kind).ok_or(ErrorCode::NotCoordinator)?;
-    Ok(node.home_of(topic.id, partition_of(&topic, key)))
+pub fn location_of(broker: &BrokerShard, kind: Kind, key: &str) -> Result<Location, ErrorCode> {
+    let topic = internal_topic::get(broker, kind).ok_or(ErrorCode::NotCoordinator)?;
+    Ok(broker.location_of(topic.id, partition_of(&topic, key)))
 }

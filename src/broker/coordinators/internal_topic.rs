@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::commands::NewTopic;
 use crate::broker::config::InternalTopicConfig;
-use crate::broker::mail::NewTopic;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Overrides, Topic};
-use crate::broker::node::Node;
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -28,8 +28,8 @@ impl Kind {
         }
     }
 
-    fn config(self, node: &Node) -> InternalTopicConfig {
-        let config = &node.shared.config.coordinators;
+    fn config(self, broker: &BrokerShard) -> InternalTopicConfig {
+        let config = &broker.shared.config.coordinators;
         match self {
             Kind::Groups => config.offsets_topic,
             Kind::Transactions => config.transaction_topic,
@@ -56,8 +56,8 @@ impl Kind {
 }
 
 /// The topic as it is; `None` before somebody needed it.
-pub fn get(node: &Node, kind: Kind) -> Option<Arc<Topic>> {
-    node.image().topic(kind.topic_name()).cloned()
+pub fn get(broker: &BrokerShard, kind: Kind) -> Option<Arc<Topic>> {
+    broker.image().topic(kind.topic_name()).cloned()
 }
 
 /// The topic, made if it isn't there.
@@ -65,16 +65,16 @@ pub fn get(node: &Node, kind: Kind) -> Option<Arc<Topic>> {
 /// # Errors
 /// COORDINATOR_NOT_AVAILABLE when it can't be made; the reason is for the log, and the next
 /// request tries again.
-pub async fn get_or_make(node: &Node, kind: Kind) -> Result<Arc<Topic>, Refusal> {
-    if let Some(topic) = get(node, kind) {
+pub async fn get_or_make(broker: &BrokerShard, kind: Kind) -> Result<Arc<Topic>, Refusal> {
+    if let Some(topic) = get(broker, kind) {
         return Ok(topic);
     }
-    let config = kind.config(node);
+    let config = kind.config(broker);
     let name = TopicName::new(kind.topic_name()).expect("a legal name");
     let overrides = kind.overrides(config);
     let new = NewTopic { name, partitions: config.partitions, overrides };
-    let made = node.create_topics(vec![new]).await.pop().expect("every topic is answered");
-    match (made, get(node, kind)) {
+    let made = broker.create_topics(vec![new]).await.pop().expect("every topic is answered");
+    match (made, get(broker, kind)) {
         // Somebody else may have been faster.
         (Ok(topic), _) | (Err(_), Some(topic)) => Ok(topic),
         (Err(refusal), None) => {

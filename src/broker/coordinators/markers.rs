@@ -5,11 +5,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::coordinators::transactions::Round;
-use crate::broker::homes::{AWAY, Home};
 use crate::broker::metadata::errors;
-use crate::broker::node::Node;
+use crate::broker::routing::{Location, UNRESPONSIVE};
 use crate::coordinator::group;
 use crate::coordinator::transactions::{MarkersDue, Request, TopicPartition};
 use crate::log::producers::Marker;
@@ -24,12 +24,12 @@ pub type Marked = (TopicPartition, Result<(), ErrorCode>);
 
 /// Writes all markers of a decided transaction, then its last record.
 pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
-    let node = round.node().clone();
-    let marker = due.marker(coordinator_epoch(&node, coordinator));
+    let broker = round.broker().clone();
+    let marker = due.marker(coordinator_epoch(&broker, coordinator));
     let mut left = due.partitions.clone();
     while round.is_current() {
-        let marked = write(&node, marker, std::mem::take(&mut left)).await;
-        let is_over = |(it, outcome): &Marked| is_settled(&node, &due, it, *outcome);
+        let marked = write(&broker, marker, std::mem::take(&mut left)).await;
+        let is_over = |(it, outcome): &Marked| is_done(&broker, &due, it, *outcome);
         let (done, again): (Vec<_>, Vec<_>) = marked.into_iter().partition(is_over);
         left = again.into_iter().map(|(it, _)| it).collect();
         if left.is_empty() {
@@ -38,12 +38,12 @@ pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
         // Whoever describes the transaction sees what is left.
         let partitions = done.into_iter().map(|(it, _)| it).collect();
         let request = Request::Marked { id: due.id.clone(), partitions };
-        let _ = node.coordinators.transactions.ask_partition(coordinator, request).await;
+        let _ = broker.coordinators.transactions.ask_partition(coordinator, request).await;
         tokio::time::sleep(AGAIN_AFTER).await;
     }
     while round.is_current() {
         let request = Request::Finish(due.complete.clone());
-        match node.coordinators.transactions.ask_partition(coordinator, request).await {
+        match broker.coordinators.transactions.ask_partition(coordinator, request).await {
             // The topic is gone, and the transactions with it.
             Ok(_) | Err(ErrorCode::NotCoordinator) => return,
             // When the coordinator has been loaded again the markers are somebody else's.
@@ -53,15 +53,15 @@ pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
 }
 
 /// The leader epoch of the coordinator's partition.
-fn coordinator_epoch(node: &Node, partition: PartitionId) -> LeaderEpoch {
-    let topic = internal_topic::get(node, Kind::Transactions);
-    let open = topic.and_then(|topic| node.open_partition(topic.id, partition));
+fn coordinator_epoch(broker: &BrokerShard, partition: PartitionId) -> LeaderEpoch {
+    let topic = internal_topic::get(broker, Kind::Transactions);
+    let open = topic.and_then(|topic| broker.open_partition(topic.id, partition));
     open.map_or(LeaderEpoch(0), |open| open.leader_epoch())
 }
 
 /// Whether nothing more is to be done for a partition.
-fn is_settled(
-    node: &Node,
+fn is_done(
+    broker: &BrokerShard,
     due: &MarkersDue,
     partition: &TopicPartition,
     outcome: Result<(), ErrorCode>,
@@ -79,7 +79,7 @@ fn is_settled(
             true
         }
         Err(code) => {
-            node.mention(|| format!("transaction {:?}: marker for {partition}: {code}", due.id));
+            broker.mention(|| format!("transaction {:?}: marker for {partition}: {code}", due.id));
             false
         }
     }
@@ -87,25 +87,31 @@ fn is_settled(
 
 /// Writes a marker to partitions of any shard, to all at the same time, and waits until it is as
 /// durable as they promise. The outcomes come in the order of the partitions.
-pub async fn write(node: &Node, marker: Marker, partitions: Vec<TopicPartition>) -> Vec<Marked> {
-    let image = node.image();
+pub async fn write(
+    broker: &BrokerShard,
+    marker: Marker,
+    partitions: Vec<TopicPartition>,
+) -> Vec<Marked> {
+    let image = broker.image();
     let ask = |it: &TopicPartition| {
         let topic = image.topic(it.topic.as_str())?;
         topic.leader_epoch(it.partition)?;
-        let home = node.home_of(topic.id, it.partition);
+        let location = broker.location_of(topic.id, it.partition);
         Some(match it.topic.as_str() == Kind::Groups.topic_name() {
-            true => {
-                node.peers.ask(home.shard, move |node| tell_groups(node, marker, home.partition))
-            }
-            false => node.peers.ask(home.shard, move |node| append_in_turn(&node, marker, home)),
+            true => broker
+                .peers
+                .ask(location.shard, move |broker| tell_groups(broker, marker, location.partition)),
+            false => broker
+                .peers
+                .ask(location.shard, move |broker| append_when_open(&broker, marker, location)),
         })
     };
-    let under_way: Vec<_> = partitions.iter().map(ask).collect();
+    let in_flight: Vec<_> = partitions.iter().map(ask).collect();
     let mut marked = Vec::with_capacity(partitions.len());
-    for (partition, asked) in partitions.into_iter().zip(under_way) {
+    for (partition, asked) in partitions.into_iter().zip(in_flight) {
         let outcome = match asked {
             // A second try comes behind the first, and a partition takes a marker twice.
-            Some(asked) => asked.await.unwrap_or(Err(AWAY)),
+            Some(asked) => asked.await.unwrap_or(Err(UNRESPONSIVE)),
             None => Err(ErrorCode::UnknownTopicOrPartition),
         };
         marked.push((partition, outcome));
@@ -114,25 +120,25 @@ pub async fn write(node: &Node, marker: Marker, partitions: Vec<TopicPartition>)
 }
 
 /// Appends as soon as the partition is open, behind the batches that wait for that.
-fn append_in_turn(
-    node: &Node,
+fn append_when_open(
+    broker: &BrokerShard,
     marker: Marker,
-    home: Home,
+    location: Location,
 ) -> Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>> {
-    if !node.is_pending(home.topic, home.partition) {
-        return Box::pin(append(node, &marker, home));
+    if !broker.is_pending(location.topic, location.partition) {
+        return Box::pin(append(broker, &marker, location));
     }
-    let appended = node.when_open(home, move |node| append(node, &marker, home));
+    let appended = broker.when_open(location, move |broker| append(broker, &marker, location));
     Box::pin(async { appended.await.expect("every opening ends").await })
 }
 
 /// Appends now; the future is the acknowledgement.
 fn append(
-    node: &Node,
+    broker: &BrokerShard,
     marker: &Marker,
-    home: Home,
+    location: Location,
 ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-    let appended = node.partition(home).and_then(|partition| {
+    let appended = broker.partition(location).and_then(|partition| {
         let appended = partition.append_marker(marker).map_err(|error| errors::of_append(&error));
         Ok(partition.wait_for_high_watermark(appended?.due))
     });
@@ -143,12 +149,12 @@ fn append(
 /// producer's offsets count. One that isn't ready is NOT_LEADER_OR_FOLLOWER, as in Kafka: whoever
 /// writes the marker tries again.
 async fn tell_groups(
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     marker: Marker,
     partition: PartitionId,
 ) -> Result<(), ErrorCode> {
     let request = group::Request::EndTransaction(marker);
-    match node.coordinators.groups.ask_partition(partition, request).await {
+    match broker.coordinators.groups.ask_partition(partition, request).await {
         Ok(_) => Ok(()),
         Err(
             ErrorCode::CoordinatorNotAvailable

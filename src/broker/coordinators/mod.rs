@@ -31,11 +31,11 @@ pub use store::Store;
 use std::rc::Weak;
 use std::sync::Arc;
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::config::CoordinatorConfig;
 use crate::broker::coordinators::topics::ImageTopics;
-use crate::broker::coordinators::transactions::TransactionDesk;
+use crate::broker::coordinators::transactions::TransactionStore;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request, Topics};
 
 /// The coordinators of one shard.
@@ -43,32 +43,32 @@ pub struct Coordinators {
     /// Those of groups.
     pub groups: Store<GroupCoordinator>,
     /// Transactions.
-    pub transactions: TransactionDesk,
+    pub transactions: TransactionStore,
 }
 
 impl Coordinators {
-    /// Coordinators without partitions, for a node that is about to be made.
-    pub fn new(node: &Weak<Node>, config: &CoordinatorConfig) -> Coordinators {
+    /// Coordinators without partitions, for a shard that is about to be made.
+    pub fn new(broker: &Weak<BrokerShard>, config: &CoordinatorConfig) -> Coordinators {
         let nothing: Arc<dyn Topics> = Arc::new(ImageTopics::default());
         let context = GroupContext { settings: config.groups.clone(), topics: nothing };
         Coordinators {
             groups: Store::new(
-                (Kind::Groups, |node| &node.coordinators.groups),
+                (Kind::Groups, |broker| &broker.coordinators.groups),
                 context,
                 |_, effect| match effect {},
             ),
-            transactions: TransactionDesk::new(node.clone(), &config.transactions),
+            transactions: TransactionStore::new(broker.clone(), &config.transactions),
         }
     }
 
-    /// Follows the image that the node shows now.
-    pub fn follow(&self, node: &Node) {
-        let settings = node.shared.config.coordinators.groups.clone();
-        let authorizer = node.shared.config.authorizer.clone();
-        let topics = Arc::new(ImageTopics { image: node.image(), authorizer });
+    /// Follows the image that the shard shows now.
+    pub fn follow(&self, broker: &BrokerShard) {
+        let settings = broker.shared.config.coordinators.groups.clone();
+        let authorizer = broker.shared.config.authorizer.clone();
+        let topics = Arc::new(ImageTopics { image: broker.image(), authorizer });
         self.groups.configure(GroupContext { settings, topics });
-        self.groups.follow(node);
-        self.transactions.follow(node);
+        self.groups.follow(broker);
+        self.transactions.follow(broker);
     }
 
     /// These topics are gone: groups forget their offsets.

@@ -4,20 +4,20 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::driver::{Act, Driver};
 use crate::broker::coordinators::find;
 use crate::broker::coordinators::internal_topic::{self, Kind};
-use crate::broker::node::Node;
 use crate::coordinator::Coordinator;
 use crate::shard::runtime;
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
-/// What a client hears of a coordinator whose shard is away.
-pub const AWAY: ErrorCode = ErrorCode::CoordinatorNotAvailable;
+/// What a client hears of a coordinator whose shard is unresponsive.
+pub const UNRESPONSIVE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
 
 /// Where each shard has its store of one kind.
-type Of<C> = fn(&Node) -> &Store<C>;
+type Of<C> = fn(&BrokerShard) -> &Store<C>;
 
 /// All coordinators of one kind that this shard has.
 pub struct Store<C: Coordinator> {
@@ -48,8 +48,8 @@ impl<C: Coordinator> Store<C> {
 
     /// Follows the image: begins to load partitions of the internal topic that are new on this
     /// shard, and drops those that are gone.
-    pub fn follow(&self, node: &Node) {
-        let topic = internal_topic::get(node, self.kind);
+    pub fn follow(&self, broker: &BrokerShard) {
+        let topic = internal_topic::get(broker, self.kind);
         let mut drivers = self.drivers.borrow_mut();
         drivers.retain(|_, driver| {
             let stays = topic.as_ref().is_some_and(|it| it.id == driver.topic_id());
@@ -60,7 +60,7 @@ impl<C: Coordinator> Store<C> {
         });
         let Some(topic) = topic else { return };
         for id in topic.partitions() {
-            let Some(partition) = node.open_partition(topic.id, id) else { continue };
+            let Some(partition) = broker.open_partition(topic.id, id) else { continue };
             drivers.entry(id).or_insert_with(|| {
                 let name = format!("{}-{id}", topic.name);
                 let settings = self.settings.borrow().clone();
@@ -80,16 +80,16 @@ impl<C: Coordinator> Store<C> {
     /// for transactional writes what the log says of the producer.
     pub async fn ask(
         &self,
-        node: &Node,
+        broker: &BrokerShard,
         key: &str,
         request: C::Request,
     ) -> Result<C::Answer, ErrorCode> {
-        let (home, of) = (find::home_of(node, self.kind, key)?, self.of);
-        let errand = move |node: Rc<Node>| async move {
-            node.open_all([home]).await;
-            of(&node).ask_partition(home.partition, request).await
+        let (location, of) = (find::location_of(broker, self.kind, key)?, self.of);
+        let call = move |broker: Rc<BrokerShard>| async move {
+            broker.open_all([location]).await;
+            of(&broker).ask_partition(location.partition, request).await
         };
-        node.peers.ask(home.shard, errand).await.unwrap_or(Err(AWAY))
+        broker.peers.ask(location.shard, call).await.unwrap_or(Err(UNRESPONSIVE))
     }
 
     /// The same for a partition of this shard.
@@ -113,32 +113,33 @@ impl<C: Coordinator> Store<C> {
     /// The first error: COORDINATOR_LOAD_IN_PROGRESS when one isn't loaded.
     pub async fn ask_all(
         &self,
-        node: &Node,
+        broker: &BrokerShard,
         request: impl Fn() -> C::Request + Clone + Send + 'static,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
         let ask = |shard| {
             let (of, request) = (self.of, request.clone());
-            node.peers
-                .ask(shard, move |node| async move { of(&node).ask_own(&node, request).await })
+            broker.peers.ask(shard, move |broker| async move {
+                of(&broker).ask_own(&broker, request).await
+            })
         };
         let mut answers = Vec::new();
-        for asked in Vec::from_iter((0..node.shared.shards).map(ask)) {
-            answers.extend(asked.await.unwrap_or(Err(AWAY))?);
+        for asked in Vec::from_iter((0..broker.shared.shards).map(ask)) {
+            answers.extend(asked.await.unwrap_or(Err(UNRESPONSIVE))?);
         }
         Ok(answers)
     }
 
     async fn ask_own(
         &self,
-        node: &Node,
+        broker: &BrokerShard,
         request: impl Fn() -> C::Request,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
-        let topic = internal_topic::get(node, self.kind);
+        let topic = internal_topic::get(broker, self.kind);
         if let Some(topic) = &topic {
             // Those of other shards are not pending here.
-            node.open_all(topic.partitions().map(|it| node.home_of(topic.id, it))).await;
+            broker.open_all(topic.partitions().map(|it| broker.location_of(topic.id, it))).await;
         }
-        if topic.is_some_and(|topic| topic.partitions().any(|it| node.is_pending(topic.id, it))) {
+        if topic.is_some_and(|topic| topic.partitions().any(|it| broker.is_pending(topic.id, it))) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let drivers: Vec<_> = self.drivers.borrow().values().cloned().collect();

@@ -4,12 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::config::TransactionConfig;
 use crate::broker::coordinators::internal_topic::{self, Kind};
 use crate::broker::coordinators::markers;
 use crate::broker::coordinators::store::Store;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
 use crate::coordinator::transactions::{
     Answer, Effect, Request, Settings, TransactionVersion, TransactionalId, Transactions,
 };
@@ -18,7 +18,7 @@ use crate::units::{PartitionId, ProducerId};
 use crate::wire::error::ErrorCode;
 
 /// The transactions that this shard coordinates.
-pub struct TransactionDesk {
+pub struct TransactionStore {
     store: Store<Transactions>,
     /// Who writes the markers of each decided transaction. After a coordinator was loaded again
     /// somebody else does, and the former one must not go on: the producer may be in its next
@@ -29,20 +29,20 @@ pub struct TransactionDesk {
 
 /// The right to write the markers of a transaction, as long as nobody else has it.
 pub struct Round {
-    node: Rc<Node>,
+    broker: Rc<BrokerShard>,
     id: TransactionalId,
     number: u64,
 }
 
 impl Round {
     /// The shard that it is on.
-    pub fn node(&self) -> &Rc<Node> {
-        &self.node
+    pub fn broker(&self) -> &Rc<BrokerShard> {
+        &self.broker
     }
 
     /// Whether it still counts.
     pub fn is_current(&self) -> bool {
-        let rounds = self.node.coordinators.transactions.rounds.borrow();
+        let rounds = self.broker.coordinators.transactions.rounds.borrow();
         rounds.get(&self.id) == Some(&self.number)
     }
 }
@@ -50,14 +50,14 @@ impl Round {
 impl Drop for Round {
     fn drop(&mut self) {
         if self.is_current() {
-            self.node.coordinators.transactions.rounds.borrow_mut().remove(&self.id);
+            self.broker.coordinators.transactions.rounds.borrow_mut().remove(&self.id);
         }
     }
 }
 
-impl TransactionDesk {
-    /// A desk without partitions, for a node that is about to be made.
-    pub fn new(node: Weak<Node>, config: &TransactionConfig) -> TransactionDesk {
+impl TransactionStore {
+    /// A store without partitions, for a shard that is about to be made.
+    pub fn new(broker: Weak<BrokerShard>, config: &TransactionConfig) -> TransactionStore {
         let settings = Settings {
             timeout_ms_max: config.timeout_ms_max,
             id_expiration_ms: config.id_expiration_ms,
@@ -66,13 +66,13 @@ impl TransactionDesk {
             version: TransactionVersion::Two,
         };
         let act = move |partition, effect| {
-            if let Some(node) = node.upgrade() {
-                act(&node, partition, effect);
+            if let Some(broker) = broker.upgrade() {
+                act(&broker, partition, effect);
             }
         };
-        TransactionDesk {
+        TransactionStore {
             store: Store::new(
-                (Kind::Transactions, |node| &node.coordinators.transactions.store),
+                (Kind::Transactions, |broker| &broker.coordinators.transactions.store),
                 settings,
                 act,
             ),
@@ -81,20 +81,25 @@ impl TransactionDesk {
         }
     }
 
-    /// Follows the image that the node shows now.
-    pub fn follow(&self, node: &Node) {
-        self.store.follow(node);
+    /// Follows the image that the shard shows now.
+    pub fn follow(&self, broker: &BrokerShard) {
+        self.store.follow(broker);
     }
 
     /// Puts a request to the coordinator of an id.
     ///
     /// # Errors
     /// INVALID_REQUEST for no id (Kafka's `TransactionCoordinator`); as [`Store::ask`].
-    pub async fn ask(&self, node: &Node, id: &str, request: Request) -> Result<Answer, ErrorCode> {
+    pub async fn ask(
+        &self,
+        broker: &BrokerShard,
+        id: &str,
+        request: Request,
+    ) -> Result<Answer, ErrorCode> {
         if id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
-        self.store.ask(node, id, request).await
+        self.store.ask(broker, id, request).await
     }
 
     /// Puts a request to the coordinator of one partition.
@@ -115,45 +120,45 @@ impl TransactionDesk {
     /// As [`Store::ask_all`].
     pub async fn ask_all(
         &self,
-        node: &Node,
+        broker: &BrokerShard,
         request: impl Fn() -> Request + Clone + Send + 'static,
     ) -> Result<Vec<Answer>, ErrorCode> {
-        self.store.ask_all(node, request).await
+        self.store.ask_all(broker, request).await
     }
 
-    fn round(&self, node: &Rc<Node>, id: TransactionalId) -> Round {
+    fn round(&self, broker: &Rc<BrokerShard>, id: TransactionalId) -> Round {
         let number = self.next_round.get();
         self.next_round.set(number + 1);
         self.rounds.borrow_mut().insert(id.clone(), number);
-        Round { node: node.clone(), id, number }
+        Round { broker: broker.clone(), id, number }
     }
 }
 
-fn act(node: &Rc<Node>, partition: PartitionId, effect: Effect) {
+fn act(broker: &Rc<BrokerShard>, partition: PartitionId, effect: Effect) {
     match effect {
         Effect::Markers(due) => {
-            let round = node.coordinators.transactions.round(node, due.id.clone());
+            let round = broker.coordinators.transactions.round(broker, due.id.clone());
             runtime::spawn(markers::finish(round, partition, due));
         }
         Effect::NeedsProducerId(id) => {
-            runtime::spawn(time_out(node.clone(), partition, id));
+            runtime::spawn(time_out(broker.clone(), partition, id));
         }
     }
 }
 
 /// Aborts a transaction that is open for too long and takes a new producer id. If that can't be
 /// had the next look comes back to it.
-async fn time_out(node: Rc<Node>, partition: PartitionId, id: TransactionalId) {
-    match node.new_producer_id().await {
+async fn time_out(broker: Rc<BrokerShard>, partition: PartitionId, id: TransactionalId) {
+    match broker.new_producer_id().await {
         Ok(fresh) => {
             let request = Request::TimeOut { id, fresh };
-            let _ = node.coordinators.transactions.ask_partition(partition, request).await;
+            let _ = broker.coordinators.transactions.ask_partition(partition, request).await;
         }
         Err(refusal) => tracing::warn!("transaction {id:?} can't be timed out: {refusal}"),
     }
 }
 
-impl Node {
+impl BrokerShard {
     /// Puts a request to the coordinator of a transactional id on behalf of a partition.
     ///
     /// # Errors
@@ -177,10 +182,10 @@ impl Node {
         request: impl Fn(Option<ProducerId>) -> Request,
     ) -> Result<Answer, Refusal> {
         let refused = |code: ErrorCode| Refusal::new(code, code.name());
-        let desk = &self.coordinators.transactions;
+        let store = &self.coordinators.transactions;
         let mut fresh = None;
         loop {
-            match desk.ask(self, id, request(fresh)).await.map_err(refused)? {
+            match store.ask(self, id, request(fresh)).await.map_err(refused)? {
                 Answer::NeedsProducerId => fresh = Some(self.new_producer_id().await?),
                 answer => return Ok(answer),
             }

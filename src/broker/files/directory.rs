@@ -611,9 +611,10 @@ mod tests {
         let id = TopicId([5; 16]);
         fs::write(root.path().join("flights-2/partition.metadata"), partition_metadata::print(id))
             .expect("written");
-        let past =
-            crate::broker::files::past::Past::of(&directory, &Default::default()).expect("listed");
-        let found = past.found(directory.path()).clone();
+        let startup_state =
+            crate::broker::files::startup_state::StartupState::of(&directory, &Default::default())
+                .expect("listed");
+        let found = startup_state.found(directory.path()).clone();
         assert_eq!(
             found,
             [(key("flights", 2), Found { topic_id: Some(id), has_records: false })].into()

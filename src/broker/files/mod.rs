@@ -8,11 +8,11 @@ pub mod checkpoints;
 
 pub mod directory;
 
-pub mod points;
+pub mod recovery_checkpoints;
 
-pub(crate) mod doubt;
+pub(crate) mod unclean_shutdown;
 
-pub mod past;
+pub mod startup_state;
 
 pub(crate) mod reserve;
 

@@ -7,15 +7,15 @@ use std::collections::HashMap;
 use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::broker::broker_shard::Shared;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::DirectoryError;
-use crate::broker::node::Shared;
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
 use crate::units::Offset;
 
 /// The checkpoints of the start, less what has proven stale.
-pub struct Standing(Mutex<State>);
+pub struct StartupCheckpoints(Mutex<State>);
 
 struct State {
     checkpoints: Checkpoints,
@@ -23,10 +23,10 @@ struct State {
     unwritten: HashMap<PartitionKey, Offset>,
 }
 
-impl Standing {
+impl StartupCheckpoints {
     /// As the files have them.
-    pub fn new(checkpoints: Checkpoints) -> Standing {
-        Standing(Mutex::new(State { checkpoints, unwritten: HashMap::new() }))
+    pub fn new(checkpoints: Checkpoints) -> StartupCheckpoints {
+        StartupCheckpoints(Mutex::new(State { checkpoints, unwritten: HashMap::new() }))
     }
 
     /// See [`Checkpoints::topics`].
@@ -69,15 +69,15 @@ impl Standing {
 /// # Errors
 /// The file that could not be replaced: the partition must not serve.
 pub fn cut(shared: &Shared, key: &PartitionKey, end: Offset) -> Result<(), DirectoryError> {
-    let standing = &shared.past().checkpoints;
-    if !standing.cut(key, end) {
+    let checkpoints = &shared.startup_state().checkpoints;
+    if !checkpoints.cut(key, end) {
         return Ok(());
     }
     let _alone = shared.checkpointing.lock();
-    let ends = standing.state().unwritten.clone();
+    let ends = checkpoints.state().unwritten.clone();
     if ends.contains_key(key) {
         shared.root.cut_checkpoints(&ends)?;
-        standing.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
+        checkpoints.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
     }
     Ok(())
 }
@@ -85,9 +85,12 @@ pub fn cut(shared: &Shared, key: &PartitionKey, end: Offset) -> Result<(), Direc
 /// Kafka and release 0.1.0 make a topic anew without writing checkpoints first. Their crash then
 /// leaves the namesake's `-delete` folder, and a partition younger than the checkpoint of its log
 /// start. Where a copy has mixed up the times, records before that start are readable again.
-pub fn doubt_namesakes(shared: &Shared) {
-    let (past, Some(written)) = (shared.past(), shared.root.log_starts_written()) else { return };
-    if past.was_clean {
+pub fn distrust_recreated(shared: &Shared) {
+    let (startup_state, Some(written)) = (shared.startup_state(), shared.root.log_starts_written())
+    else {
+        return;
+    };
+    if startup_state.was_clean {
         return;
     }
     let deleted = shared.root.deleted_partitions().unwrap_or_default();
@@ -95,7 +98,7 @@ pub fn doubt_namesakes(shared: &Shared) {
         let name = format!("{}-{}", it.topic, it.partition);
         let id = shared.directory.join(&name).join(partition_metadata::FILE_NAME);
         if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
-            && past.checkpoints.cut(&(it.topic, it.partition), Offset(0))
+            && startup_state.checkpoints.cut(&(it.topic, it.partition), Offset(0))
         {
             tracing::info!("{name} is younger than its checkpoints, which are not used");
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::broker::config::{ConfigFault, ListenerConfig, ServerConfig};
 use crate::broker::metadata::settings::Settings;
 use crate::format::kraft_users::ScramRecord;
-use crate::net::{ConnectionLimits, Entrance};
+use crate::net::{ConnectionLimits, ListenerPolicy};
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
 use mechanisms::{Enabled, Verifier};
@@ -38,7 +38,7 @@ pub struct Listener {
     /// In upper case.
     pub name: String,
     /// What the network does for it.
-    pub entrance: Arc<Entrance>,
+    pub policy: Arc<ListenerPolicy>,
     /// Empty without SASL.
     pub mechanisms: Vec<Enabled>,
 }
@@ -60,9 +60,9 @@ impl Listeners {
     /// # Errors
     /// A provider doesn't answer, or there is no thread.
     pub fn watch(&self, config: &ServerConfig) -> Result<(), ConfigFault> {
-        for Listener { name, entrance, mechanisms } in &self.all {
+        for Listener { name, policy, mechanisms } in &self.all {
             let settings = config.of_listener(name);
-            if let Some(tls) = &entrance.tls {
+            if let Some(tls) = &policy.tls {
                 certificates::watch(name, tls).map_err(|it| settings.fault(it))?;
             }
             for Enabled { mechanism, verifier, .. } in mechanisms {
@@ -79,7 +79,7 @@ impl Listeners {
     /// # Errors
     /// The first setting that couldn't.
     pub fn check(&self, before: &ServerConfig, after: &ServerConfig) -> Result<(), ConfigFault> {
-        for listener in self.all.iter().filter(|it| it.entrance.tls.is_some()) {
+        for listener in self.all.iter().filter(|it| it.policy.tls.is_some()) {
             let [before, after] = [before, after].map(|it| it.of_listener(&listener.name));
             let [old, new] = [before, after].map(|it| it.tls(!listener.mechanisms.is_empty()));
             if old != new {
@@ -105,7 +105,7 @@ impl Listeners {
                  it with kafka-configs while Kafka serves this directory"
             ));
         }
-        for listener in self.all.iter().filter(|it| it.entrance.tls.is_some()) {
+        for listener in self.all.iter().filter(|it| it.policy.tls.is_some()) {
             let [fixed, wanted] = [config, &changed]
                 .map(|it| it.of_listener(&listener.name).tls(!listener.mechanisms.is_empty()));
             if !wanted.has_trust_store_of(&fixed) {
@@ -131,8 +131,8 @@ impl Listeners {
                  file"
             );
         }
-        for Listener { name, entrance, mechanisms } in &self.all {
-            if let Some(tls) = &entrance.tls {
+        for Listener { name, policy, mechanisms } in &self.all {
+            if let Some(tls) = &policy.tls {
                 let wanted = config.of_listener(name).tls(!mechanisms.is_empty());
                 certificates::tell(name, tls.reload(Some(wanted)));
             }
@@ -145,13 +145,13 @@ impl Listeners {
 
     /// Whether any has TLS or SASL.
     pub fn have_locks(&self) -> bool {
-        self.all.iter().any(|it| it.entrance.tls.is_some() || !it.mechanisms.is_empty())
+        self.all.iter().any(|it| it.policy.tls.is_some() || !it.mechanisms.is_empty())
     }
 
     /// Looks at the files of certificates now.
     pub fn reload(&self) {
-        for Listener { name, entrance, .. } in &self.all {
-            certificates::tell(name, entrance.tls.as_ref().and_then(|tls| tls.reload(None)));
+        for Listener { name, policy, .. } in &self.all {
+            certificates::tell(name, policy.tls.as_ref().and_then(|tls| tls.reload(None)));
         }
     }
 }
@@ -165,15 +165,15 @@ impl Listener {
         let tls = protocol.has_tls.then(|| ServerTls::load(settings.tls(protocol.has_sasl)));
         let login_bytes_max = ByteCount(settings.number("sasl.server.max.receive.size"));
         let span = |name| Duration::from_millis(settings.number(name));
-        let entrance = Entrance {
+        let policy = ListenerPolicy {
             number,
             tls: tls.transpose().map_err(|it| settings.fault(it))?.map(Arc::new),
             login_bytes_max: protocol.has_sasl.then_some(login_bytes_max),
             timeout: span("uringlog.login.timeout.ms"),
             refusal_delay: span("connection.failed.authentication.delay.ms"),
-            ..Entrance::default()
+            ..ListenerPolicy::default()
         };
         let mechanisms = if protocol.has_sasl { mechanisms::load(settings)? } else { Vec::new() };
-        Ok(Listener { name: name.clone(), entrance: Arc::new(entrance), mechanisms })
+        Ok(Listener { name: name.clone(), policy: Arc::new(policy), mechanisms })
     }
 }

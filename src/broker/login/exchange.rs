@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::steps::Visit;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::listeners::jwks::Jwks;
 use crate::broker::listeners::mechanisms::{Enabled, Passwords, Verifier};
-use crate::broker::node::Node;
 use crate::security::jwt::{Claims, TokenError};
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Challenge, Scram};
@@ -42,7 +42,7 @@ impl Exchange {
     /// The reply to a token, and the user when it was the last.
     pub async fn step(
         &mut self,
-        Visit { node, connection, .. }: Visit<'_>,
+        Visit { broker, connection, .. }: Visit<'_>,
         enabled: &Enabled,
         token: &[u8],
     ) -> Result<(String, Option<User>), Denial> {
@@ -62,7 +62,7 @@ impl Exchange {
                 Ok((String::new(), lasting(plain(known, token)?)))
             }
             (Exchange::First, Verifier::Credentials(scram)) => {
-                let challenge = challenge(node, *scram, token).await.map_err(invalid)?;
+                let challenge = challenge(broker, *scram, token).await.map_err(invalid)?;
                 let reply = challenge.message.clone();
                 *self = Exchange::Proof(Box::new(challenge));
                 Ok((reply, None))
@@ -78,7 +78,7 @@ impl Exchange {
                     Ok(claims) => Ok((String::new(), Some(holder(claims, acts_as)?))),
                     Err(error) => {
                         // Told now: some clients leave without another word.
-                        node.complain(|| format!("{}: OAUTHBEARER: {error}", connection.peer));
+                        broker.complain(|| format!("{}: OAUTHBEARER: {error}", connection.peer));
                         *self = Exchange::Acknowledgement;
                         Ok((INVALID_TOKEN.to_owned(), None))
                     }
@@ -112,9 +112,13 @@ fn plain<'a>(known: &Passwords, token: &'a str) -> Result<&'a str, Denial> {
 }
 
 /// An unknown user is challenged too. Kafka refuses it here, which tells who exists.
-async fn challenge(node: &Node, scram: Scram, first: &str) -> Result<Challenge, &'static str> {
-    node.served().await;
-    let image = node.image();
+async fn challenge(
+    broker: &BrokerShard,
+    scram: Scram,
+    first: &str,
+) -> Result<Challenge, &'static str> {
+    broker.served().await;
+    let image = broker.image();
     let known = image.settings().credentials();
     Challenge::new(scram, (first, &scram::random_word()), |user| {
         let decoy = scram.decoy(user, known.values().find(|it| it.mechanism == scram.code()));

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 
-use crate::broker::node::Node;
+use crate::broker::broker_shard::BrokerShard;
 use crate::net::{Admission, Answer, ConnectionInfo, Reply};
 use crate::security::quoted;
 use crate::wire::frame;
@@ -38,22 +38,22 @@ pub fn passes(frame: &[u8], connection: &ConnectionInfo) -> bool {
 
 /// Takes a login one step on, or ends the connection.
 #[cold]
-pub fn answer(node: &Rc<Node>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
+pub fn answer(broker: &Rc<BrokerShard>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
     match connection.admission() {
         Admission::Pending(_) => {}
         Admission::Until(_) if is_renewal(&frame, connection) => {
             let now = Instant::now();
             connection.login::<Login>().renewed = Some(now);
-            connection.admit(Admission::Pending(now + connection.entrance().timeout));
+            connection.admit(Admission::Pending(now + connection.policy().timeout));
         }
         Admission::Until(_) | Admission::Granted | Admission::Refused => {
             connection.admit(Admission::Refused);
-            connection.entrance().expired_sessions.count();
+            connection.policy().expired_sessions.count();
             let user = quoted(&connection.principal());
             return Reply::Ready(Answer::Close(format!("the session of {user} has expired")));
         }
     }
-    Reply::Later(Box::pin(step(node.clone(), frame, connection.clone())))
+    Reply::Later(Box::pin(step(broker.clone(), frame, connection.clone())))
 }
 
 fn is_renewal(frame: &[u8], connection: &ConnectionInfo) -> bool {
@@ -61,10 +61,11 @@ fn is_renewal(frame: &[u8], connection: &ConnectionInfo) -> bool {
         && connection.login::<Login>().renewed.is_none_or(|at| RENEWAL_EVERY <= at.elapsed())
 }
 
-async fn step(node: Rc<Node>, frame: BytesMut, connection: ConnectionInfo) -> Answer {
+async fn step(broker: Rc<BrokerShard>, frame: BytesMut, connection: ConnectionInfo) -> Answer {
     let mut login = std::mem::take(&mut *connection.login::<Login>());
-    let listener = &node.shared.listeners.all[connection.entrance().number];
-    let outcome = login.step(Visit { node: &node, listener, connection: &connection }, frame).await;
+    let listener = &broker.shared.listeners.all[connection.policy().number];
+    let outcome =
+        login.step(Visit { broker: &broker, listener, connection: &connection }, frame).await;
     *connection.login() = login;
     let failure = match outcome {
         Ok(frame) => return Answer::bytes(frame),
@@ -74,9 +75,9 @@ async fn step(node: Rc<Node>, frame: BytesMut, connection: ConnectionInfo) -> An
     match failure {
         Failure::Malformed(reason) => Answer::Close(reason),
         Failure::Denied(reason, frame) => {
-            node.complain(|| format!("{}: login failed: {reason}", connection.peer));
+            broker.complain(|| format!("{}: login failed: {reason}", connection.peer));
             // A client that tries in a loop is slowed by its own wait; nobody else is.
-            tokio::time::sleep(listener.entrance.refusal_delay).await;
+            tokio::time::sleep(listener.policy.refusal_delay).await;
             frame.map_or(Answer::Nothing, Answer::bytes)
         }
     }

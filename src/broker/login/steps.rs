@@ -10,8 +10,8 @@ use kafka_protocol::messages::{
 
 use super::exchange::{Denial, Exchange, User};
 use crate::broker::api::{api_versions, sasl_handshake};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::listeners::Listener;
-use crate::broker::node::Node;
 use crate::net::{Admission, ConnectionInfo};
 use crate::security::protocol::Mechanism;
 use crate::security::quoted;
@@ -54,7 +54,7 @@ struct Attempt {
 
 #[derive(Clone, Copy)]
 pub struct Visit<'a> {
-    pub node: &'a Node,
+    pub broker: &'a BrokerShard,
     pub listener: &'a Listener,
     pub connection: &'a ConnectionInfo,
 }
@@ -99,7 +99,7 @@ impl Login {
         }
         let name = match decode(&header, body)? {
             Request::ApiVersions(request) => {
-                let answer = api_versions::answer(&visit.node.image(), &request, version);
+                let answer = api_versions::answer(&visit.broker.image(), &request, version);
                 self.stage = if answer.error_code == 0 { Stage::Greeted } else { Stage::Start };
                 return Ok(encode(&header, answer)?);
             }
@@ -153,7 +153,7 @@ impl Login {
 
     /// Lets the user in, and says for how many milliseconds; 0 is for ever.
     fn admit(&self, visit: Visit<'_>, mechanism: Mechanism, user: &User) -> Result<i64, Denial> {
-        let Visit { node, listener, connection } = visit;
+        let Visit { broker, listener, connection } = visit;
         let (before, principal) = (connection.principal(), format!("User:{}", user.name));
         if self.proved_by.is_some() && *before != principal {
             let message = format!(
@@ -163,7 +163,7 @@ impl Login {
             );
             return Err(Denial { reason: quoted(&message), message });
         }
-        let config = node.config();
+        let config = broker.config();
         let settings = config.of_listener(&listener.name).of_mechanism(mechanism);
         let most = Some(settings.number("connections.max.reauth.ms")).filter(|ms| *ms != 0);
         let lifetime = most.map(Duration::from_millis).into_iter().chain(user.valid_for).min();

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::monitor::segments::Segments;
-use crate::broker::node::Node;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;
@@ -83,17 +83,18 @@ impl Figures {
 }
 
 /// Runs on the shard.
-pub async fn take(node: &Node) -> Census {
-    let (image, now, mut pace) = (node.image(), now(), Pace(Instant::now() + SLICE));
-    let stats = node.engine.stats().with_channel(&node.peers.channel);
-    let (groups, coordinators_loading) = groups(node, &mut pace).await;
+pub async fn take(broker: &BrokerShard) -> Census {
+    let (image, now, mut pace) = (broker.image(), now(), Pace(Instant::now() + SLICE));
+    let stats = broker.engine.stats().with_channel(&broker.peers.channel);
+    let (groups, coordinators_loading) = groups(broker, &mut pace).await;
     let mut partitions = Vec::new();
     for topic in image.topics() {
-        let is_own = |number: &PartitionId| node.home_of(topic.id, *number).shard == node.shard;
+        let is_own =
+            |number: &PartitionId| broker.location_of(topic.id, *number).shard == broker.shard;
         for number in topic.partitions().filter(is_own) {
-            let figures = match node.open_partition(topic.id, number) {
+            let figures = match broker.open_partition(topic.id, number) {
                 Some(partition) => of_open(&partition, now),
-                None => of_closed(node, topic, number),
+                None => of_closed(broker, topic, number),
             };
             partitions.push((topic.id, number, figures));
             pace.keep().await;
@@ -105,12 +106,12 @@ pub async fn take(node: &Node) -> Census {
         partitions,
         groups,
         coordinators_loading,
-        denials: node.denials.borrow().total,
+        denials: broker.denials.borrow().total,
     }
 }
 
-async fn groups(node: &Node, pace: &mut Pace) -> (Vec<Progress>, usize) {
-    let (store, mut groups, mut loading) = (&node.coordinators.groups, Vec::new(), 0);
+async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize) {
+    let (store, mut groups, mut loading) = (&broker.coordinators.groups, Vec::new(), 0);
     for id in store.partitions() {
         loading += usize::from(store.look(id, |_| ()).is_none());
         let mut last = None::<Arc<str>>;
@@ -145,19 +146,21 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
     }
 }
 
-fn of_closed(node: &Node, topic: &Topic, number: PartitionId) -> Figures {
-    if node.image().topic_by_id(topic.id).is_none() {
+fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {
+    if broker.image().topic_by_id(topic.id).is_none() {
         // Deleted during this census.
         return Figures::NONE;
     }
-    let (key, past) = ((topic.name.clone(), number), node.shared.past());
-    if node.is_pending(topic.id, number) {
+    let (key, startup_state) = ((topic.name.clone(), number), broker.shared.startup_state());
+    if broker.is_pending(topic.id, number) {
         // A clean stop leaves the recovery point at the end.
-        let high_watermark = past.checkpoints.recovery_point(&key).filter(|_| past.was_clean);
-        let log_start = past.checkpoints.log_start(&key).or(high_watermark.filter(|it| it.0 == 0));
+        let high_watermark =
+            startup_state.checkpoints.recovery_point(&key).filter(|_| startup_state.was_clean);
+        let log_start =
+            startup_state.checkpoints.log_start(&key).or(high_watermark.filter(|it| it.0 == 0));
         return Figures { state: State::Unopened, log_start, high_watermark, ..Figures::NONE };
     }
-    let cause = node.unopened(&key);
+    let cause = broker.unopened(&key);
     Figures { state: State::Offline, cause, ..Figures::NONE }
 }
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, oneshot};
 
-use crate::broker::mail::ShardOrder;
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::ShardCommand;
 use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::survey::{Shard, Survey};
-use crate::broker::node::{Node, Shared};
 use crate::shard::{Mailbox, ShardStats, now, runtime};
 use crate::units::Timestamp;
 
@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Monitor {
     pub(super) shared: Arc<Shared>,
-    shards: Vec<Mailbox<ShardOrder>>,
+    shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
     asking: Arc<Mutex<Asking>>,
 }
@@ -43,7 +43,7 @@ struct Source<T> {
 }
 
 impl Monitor {
-    pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Monitor {
+    pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Monitor {
         let sources = shards.iter().map(|_| Source::new()).collect();
         let asking = Asking { shards: sources, host: Source::new(), newest: None };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
@@ -56,7 +56,7 @@ impl Monitor {
         let mut all = Vec::with_capacity(self.shards.len());
         for shard in &self.shards {
             let (answer, answered) = oneshot::channel();
-            shard.send(ShardOrder::Stats { answer }).await.ok()?;
+            shard.send(ShardCommand::Stats { answer }).await.ok()?;
             all.push(answered.await.ok()?);
         }
         Some(all)
@@ -87,10 +87,10 @@ impl Monitor {
     }
 }
 
-fn order(answer: oneshot::Sender<Arc<Census>>) -> ShardOrder {
-    ShardOrder::Look(Box::new(|node: &Rc<Node>| {
-        let node = node.clone();
-        runtime::spawn(async move { drop(answer.send(Arc::new(census::take(&node).await))) });
+fn order(answer: oneshot::Sender<Arc<Census>>) -> ShardCommand {
+    ShardCommand::Look(Box::new(|broker: &Rc<BrokerShard>| {
+        let broker = broker.clone();
+        runtime::spawn(async move { drop(answer.send(Arc::new(census::take(&broker).await))) });
     }))
 }
 

@@ -160,7 +160,7 @@ async fn report(
     }
 }
 
-/// By the pulses: probes that sent messages would fill the mailbox of a shard that hangs.
+/// By the watchdogs: probes that sent messages would fill the mailbox of a shard that hangs.
 async fn alive(State(sources): State<Sources>) -> Response {
     let mut watchdogs = sources.monitor.get().into_iter().flat_map(|it| &it.shared.watchdogs);
     match watchdogs.all(|watchdog| watchdog.silence() <= SILENCE_MAX) {

@@ -15,14 +15,12 @@ pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&S
     let family = ("uringlog_login_failures_total", "SASL logins that were refused.");
     out.family(family, &mechanisms, |it| Some(it.failures.get()));
     let family = ("uringlog_sessions_expired_total", "Connections closed after their session.");
-    out.family(family, &all, |it| {
-        it.mechanisms.first().map(|_| it.entrance.expired_sessions.get())
-    });
+    out.family(family, &all, |it| it.mechanisms.first().map(|_| it.policy.expired_sessions.get()));
     let family = ("uringlog_tls_handshake_failures_total", "Handshakes that failed or timed out.");
     out.family(family, &all, |it| {
-        it.entrance.tls.as_ref().map(|_| it.entrance.failed_handshakes.get())
+        it.policy.tls.as_ref().map(|_| it.policy.failed_handshakes.get())
     });
-    let own = all.into_iter().map(|(labels, it)| (labels, it.entrance.tls.as_deref()));
+    let own = all.into_iter().map(|(labels, it)| (labels, it.policy.tls.as_deref()));
     let certificates = Vec::from_iter(own.chain([(Labels::of("listener", HTTP_LISTENER), http)]));
     let family = ("uringlog_certificate_expiry_timestamp_seconds", "When the certificate expires.");
     out.family(family, &certificates, |tls| tls.map(ServerTls::expires));

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::ShardCommand;
 use crate::broker::control::controller::epoch_change;
-use crate::broker::mail::ShardOrder;
 use crate::broker::metadata::placement::shard_of;
-use crate::broker::node::{Node, Shared};
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::SegmentInfo;
 use crate::shard::losses::LossReport;
@@ -46,14 +46,14 @@ struct Target {
 /// Its methods return `None` when the broker stops.
 struct Scrubber {
     shared: Arc<Shared>,
-    shards: Vec<Mailbox<ShardOrder>>,
+    shards: Vec<Mailbox<ShardCommand>>,
     stopped: Receiver<()>,
     /// Bytes that the metrics have yet to count.
     read: Cell<u64>,
 }
 
 /// The thread; ends when the sender of `stopped` goes.
-pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>, stopped: Receiver<()>) {
+pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>, stopped: Receiver<()>) {
     let scrubber = Scrubber { shared, shards, stopped, read: Cell::new(0) };
     let config = &scrubber.shared.config;
     if scrubber.pause(Duration::from_millis(config.first_task_delay_ms)).is_some() {
@@ -67,7 +67,7 @@ impl Scrubber {
     /// From the bookmark to the last partition, and the pause behind that.
     fn pass(&self, bookmark: &mut Bookmark) -> Option<()> {
         let (began, first) = (Instant::now(), bookmark.place().cloned());
-        for topic in self.ask(0, |node| node.image())?.topics() {
+        for topic in self.ask(0, |broker| broker.image())?.topics() {
             for partition in topic.partitions() {
                 let (key, id) = ((topic.name.clone(), partition), (topic.id, partition));
                 let mut from = match &first {
@@ -88,7 +88,7 @@ impl Scrubber {
         }
         bookmark.set(None);
         bookmark.save();
-        self.ask(0, |node| node.engine.core.stats.scrub_passes.add(1))?;
+        self.ask(0, |broker| broker.engine.core.stats.scrub_passes.add(1))?;
         // Nothing says how long ago the part before a bookmark was read.
         let interval_ms = if first.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
         self.pause(Duration::from_millis(interval_ms).saturating_sub(began.elapsed()))
@@ -97,9 +97,9 @@ impl Scrubber {
     /// Where a partition ends, once somebody else has opened it.
     fn end_of(&self, id @ (topic, number): Id) -> Option<Offset> {
         loop {
-            let end = self.ask(self.shard_of(id), move |node| {
-                let end = node.open_partition(topic, number).map(|it| it.cursors().log_end);
-                (!node.is_pending(topic, number)).then(|| end.unwrap_or_default())
+            let end = self.ask(self.shard_of(id), move |broker| {
+                let end = broker.open_partition(topic, number).map(|it| it.cursors().log_end);
+                (!broker.is_pending(topic, number)).then(|| end.unwrap_or_default())
             })?;
             match end {
                 Some(end) => return Some(end),
@@ -110,9 +110,9 @@ impl Scrubber {
 
     fn next(&self, id: Id, from: Offset) -> Option<Option<Target>> {
         let read = self.read.take();
-        self.ask(self.shard_of(id), move |node| {
-            node.engine.core.stats.scrub_bytes.add(read);
-            let partition = node.open_partition(id.0, id.1)?;
+        self.ask(self.shard_of(id), move |broker| {
+            broker.engine.core.stats.scrub_bytes.add(read);
+            let partition = broker.open_partition(id.0, id.1)?;
             let log = partition.cell.log();
             Some(Target {
                 directory: log.directory().clone(),
@@ -132,8 +132,8 @@ impl Scrubber {
         // A read that the stop has cancelled shows nothing.
         self.pause(Duration::ZERO)?;
         let (shard, segment, kind) = (self.shard_of(id), target.segment, loss.kind);
-        let epoch = self.ask(shard, move |node| {
-            let partition = node.open_partition(id.0, id.1)?;
+        let epoch = self.ask(shard, move |broker| {
+            let partition = broker.open_partition(id.0, id.1)?;
             let mut log = partition.cell.log_mut();
             log.resting_segment(segment.base).filter(|it| *it == segment)?;
             // A read error may pass. Consumers wait at it, and skip nothing that may come back.
@@ -148,12 +148,12 @@ impl Scrubber {
             report.add(vec![loss], Some(epoch));
         }
         let (tally, raised) = (report.tally(), report.epoch().filter(|it| epoch < *it));
-        self.ask(shard, move |node| {
-            tally.count(&node.engine.core.stats);
-            let changes = Vec::from_iter(raised.map(|it| epoch_change(&node.shared, id, it)));
-            let node = node.clone();
+        self.ask(shard, move |broker| {
+            tally.count(&broker.engine.core.stats);
+            let changes = Vec::from_iter(raised.map(|it| epoch_change(&broker.shared, id, it)));
+            let broker = broker.clone();
             runtime::spawn(async move {
-                if let Some(Err(refusal)) = node.change(changes, false).await.pop() {
+                if let Some(Err(refusal)) = broker.change(changes, false).await.pop() {
                     tracing::warn!("a leader epoch is raised by the next pass only: {refusal}");
                 }
             });
@@ -179,10 +179,10 @@ impl Scrubber {
     fn ask<T: Send + 'static>(
         &self,
         shard: usize,
-        look: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
+        look: impl FnOnce(&Rc<BrokerShard>) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        let order = ShardOrder::Look(Box::new(move |node| drop(answer.send(look(node)))));
+        let order = ShardCommand::Look(Box::new(move |broker| drop(answer.send(look(broker)))));
         self.shards[shard].send_blocking(order).ok()?;
         answered.blocking_recv().ok()
     }

@@ -8,7 +8,7 @@ pub mod progress;
 
 mod shards;
 
-pub mod chores;
+pub mod background_tasks;
 
 pub mod server;
 

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use crate::broker::config::ListenerConfig;
 use crate::broker::listeners::Listeners;
 use crate::broker::start::server::{ServerOptions, StartError};
-use crate::net::Door;
+use crate::net::ListenSocket;
 use crate::units::BrokerId;
 use crate::wire::topics::NodeEndpoint;
 
@@ -35,12 +35,12 @@ pub struct Listen {
     pub port: u16,
     /// Whether the same broker also answers on port + i for each shard i. Release 0.1.0 showed a
     /// broker there, and clients may have been given these ports.
-    pub has_side_doors: bool,
+    pub has_shard_ports: bool,
 }
 
 impl From<SocketAddr> for Listen {
     fn from(address: SocketAddr) -> Listen {
-        Listen { addresses: vec![address.ip()], port: address.port(), has_side_doors: false }
+        Listen { addresses: vec![address.ip()], port: address.port(), has_shard_ports: false }
     }
 }
 
@@ -56,7 +56,7 @@ impl Listen {
         if addresses.is_empty() {
             return Err(io::Error::other("the host has no address"));
         }
-        Ok(Listen { addresses, port, has_side_doors: false })
+        Ok(Listen { addresses, port, has_shard_ports: false })
     }
 
     /// Listens on a port of every address that this host has; at least one.
@@ -100,8 +100,8 @@ fn is_absent(error: &io::Error) -> bool {
 /// The broker's listeners, and what clients are told. By the default nobody can reach it.
 #[derive(Default)]
 pub(super) struct Ports {
-    pub doors: Vec<Door>,
-    /// Of each door, behind the number of its listener; the first is the one that is announced.
+    pub sockets: Vec<ListenSocket>,
+    /// Of each socket, behind the number of its listener; the first is the one that is announced.
     pub addresses: Vec<(usize, SocketAddr)>,
     /// Of each listener.
     pub endpoints: Vec<NodeEndpoint>,
@@ -127,7 +127,7 @@ impl Ports {
             ports.open(&listen, told.map(|it| (it.host.clone(), it.port)), config.node_id)?;
         }
         let sides = (listen.port..=u16::MAX).zip(0..options.shards).skip(1);
-        for (port, shard) in sides.filter(|_| listen.has_side_doors && config.listeners.len() == 1)
+        for (port, shard) in sides.filter(|_| listen.has_shard_ports && config.listeners.len() == 1)
         {
             match listen.bind(if listen.port == 0 { 0 } else { port }) {
                 Ok(bound) => ports.add(bound, 0, Some(shard)),
@@ -166,9 +166,9 @@ impl Ports {
 
     fn add(&mut self, bound: Bound, number: usize, shard: Option<usize>) {
         for (address, listener) in bound {
-            let entrance = self.listeners.all[number].entrance.clone();
+            let policy = self.listeners.all[number].policy.clone();
             self.addresses.push((number, address));
-            self.doors.push(Door { listener, shard, entrance });
+            self.sockets.push(ListenSocket { listener, shard, policy });
         }
     }
 }
@@ -202,7 +202,7 @@ mod tests {
     fn all_addresses_that_this_host_has_get_the_same_port() {
         let all = ["127.0.0.1", "2001:db8::1", "127.0.0.2"].map(|it| it.parse().expect("legal"));
         let listen = |addresses: &[IpAddr]| {
-            Listen { addresses: addresses.to_vec(), port: 0, has_side_doors: false }.bind(0)
+            Listen { addresses: addresses.to_vec(), port: 0, has_shard_ports: false }.bind(0)
         };
         let bound = Vec::from_iter(listen(&all).expect("two are here").iter().map(|it| it.0));
         assert_eq!(bound, [all[0], all[2]].map(|it| SocketAddr::new(it, bound[0].port())));

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::broker::commands::Opened;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
-use crate::broker::mail::Opened;
 use crate::broker::start::ports::Ports;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
 use crate::format::properties;

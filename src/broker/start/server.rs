@@ -11,27 +11,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use crate::broker::broker_shard::Shared;
 use crate::broker::clients::copies::Copies;
+use crate::broker::commands::{Closed, Opened};
 use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::control::controller::ControllerError;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
-use crate::broker::files::doubt;
-use crate::broker::files::past::Past;
 use crate::broker::files::reserve;
-use crate::broker::mail::{Closed, Opened};
+use crate::broker::files::startup_state::StartupState;
+use crate::broker::files::unclean_shutdown;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
-use crate::broker::node::Shared;
-use crate::broker::start::chores::{self, Chores};
+use crate::broker::start::background_tasks::{self, BackgroundTasks};
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::progress::Progress;
 use crate::broker::start::shards::{Shards, Starting};
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::file_system_type;
 use crate::log::{Durability, JournalError};
-use crate::net::{Acceptor, Dealer};
+use crate::net::{Acceptor, Dispatcher};
 use crate::ring::SetupFlags;
 use crate::ring::probe::probe;
 use crate::shard::journals::{self, Journals, retire_journals};
@@ -158,7 +158,7 @@ pub struct Server {
     acceptor: Acceptor,
     addresses: Vec<(usize, SocketAddr)>,
     shards: Shards,
-    chores: Chores,
+    background_tasks: BackgroundTasks,
     monitor: Monitor,
     lines: Vec<String>,
 }
@@ -207,7 +207,7 @@ impl Server {
                     let bytes_read: u64 = opened.iter().map(|(_, it)| it.checked.0).sum();
                     tracing::warn!(partitions = opened.len(), bytes_read, ms, "recovered");
                 }
-                doubt::settle(self.shared.root.path());
+                unclean_shutdown::record_boot_id(self.shared.root.path());
                 opened.sort_by(|(one, _), (other, _)| one.cmp(other));
                 return Some(opened);
             }
@@ -231,7 +231,7 @@ impl Server {
             DataDirectory,
             impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
         ),
-        Ports { doors, addresses, endpoints, listeners }: Ports,
+        Ports { sockets, addresses, endpoints, listeners }: Ports,
     ) -> Result<Server, StartError> {
         let directory = Arc::new(directory);
         let shared = Arc::new(Shared {
@@ -247,7 +247,7 @@ impl Server {
             cluster_id: directory.identity.cluster_id.clone(),
             directory: options.directory,
             directory_id: directory.id(),
-            past: OnceLock::new(),
+            startup_state: OnceLock::new(),
             progress: Progress::default(),
             is_stopping: AtomicBool::new(false),
             checkpointing: Mutex::default(),
@@ -256,29 +256,38 @@ impl Server {
             log_levels: options.log_levels,
             config: options.config,
         });
-        let (dealer, arrivals) = Dealer::new(&shared.watchdogs);
+        let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
         // in before it is read would stay in.
         if shared.listeners.have_locks() {
             limits.hold();
         }
-        let acceptor = Acceptor::start(doors, dealer, limits).map_err(StartError::Accept)?;
+        let acceptor = Acceptor::start(sockets, dispatcher, limits).map_err(StartError::Accept)?;
         let starting = Starting { chosen, arrivals, faults: options.faults };
         let mut lines = Vec::new();
         let shards = Shards::start(&shared, starting, || {
             let journals = replay(&directory)?;
-            let past = Past::of(&directory, &journals)?;
-            shared.past.get_or_init(|| past);
+            let startup_state = StartupState::of(&directory, &journals)?;
+            shared.startup_state.get_or_init(|| startup_state);
             lines.push(durability_line(&shared, &journals));
             Ok(journals.files)
         })?;
         shared.listeners.limits.release();
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
-        let mail = shards.mailboxes.clone();
-        let chores = chores::start(&shared, mail);
+        let commands = shards.mailboxes.clone();
+        let background_tasks = background_tasks::start(&shared, commands);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
-        Ok(Server { shared, monitor, recovers: false, acceptor, addresses, shards, chores, lines })
+        Ok(Server {
+            shared,
+            monitor,
+            recovers: false,
+            acceptor,
+            addresses,
+            shards,
+            background_tasks,
+            lines,
+        })
     }
 
     /// How acknowledgements are made durable; then broker id, address, cores and engine.
@@ -309,7 +318,7 @@ impl Server {
     pub fn stop(mut self) -> Result<(), StopError> {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         drop(self.acceptor);
-        self.chores.order_stop();
+        self.background_tasks.request_stop();
         reserve::release(self.shared.root.path());
         let mut all = Closed::default();
         for closed in self.shards.stop() {
@@ -324,7 +333,7 @@ impl Server {
         }
         all.reports.sort_by(|one, other| one.key.cmp(&other.key));
         // What it was writing comes before the last word.
-        self.chores.stop();
+        self.background_tasks.stop();
         let (root, _alone) = (&self.shared.root, self.shared.checkpointing.lock());
         // The control thread may have been at it.
         reserve::release(root.path());

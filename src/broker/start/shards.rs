@@ -7,12 +7,12 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
+use crate::broker::broker_shard::{BrokerShard, Shared};
+use crate::broker::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::config::ServerConfig;
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, openings};
-use crate::broker::files::{capacity, points};
-use crate::broker::mail::{Closed, ControllerOrder, ShardOrder};
-use crate::broker::node::{Node, Shared};
+use crate::broker::files::{capacity, recovery_checkpoints};
 use crate::broker::peers::{self, Message};
 use crate::broker::start::cores::{self, Claim};
 use crate::broker::start::server::{Chosen, StartError};
@@ -27,7 +27,7 @@ use crate::units::usize_of;
 
 /// The shards of a broker.
 pub(super) struct Shards {
-    pub mailboxes: Vec<Mailbox<ShardOrder>>,
+    pub mailboxes: Vec<Mailbox<ShardCommand>>,
     pub claims: Vec<Claim>,
     threads: Vec<JoinHandle<io::Result<Result<Closed, EngineError>>>>,
 }
@@ -45,8 +45,8 @@ struct ShardStart {
     shared: Arc<Shared>,
     engine: EngineOptions,
     arrivals: Arrivals,
-    inbox: Inbox<ShardOrder>,
-    controller: Mailbox<ControllerOrder>,
+    inbox: Inbox<ShardCommand>,
+    controller: Mailbox<ControllerCommand>,
     /// Shard 0 only.
     control: Option<Control>,
     /// Passed when no shard has a connection any more.
@@ -55,8 +55,8 @@ struct ShardStart {
 
 /// What the controller starts with.
 struct Control {
-    orders: Inbox<ControllerOrder>,
-    shards: Vec<Mailbox<ShardOrder>>,
+    orders: Inbox<ControllerCommand>,
+    shards: Vec<Mailbox<ShardCommand>>,
     /// Tells when the directory may be used.
     replayed: oneshot::Receiver<()>,
     /// Told when all shards serve.
@@ -123,7 +123,7 @@ impl Shards {
     fn hand_out(&self, journals: Vec<JournalFile>) -> Result<(), StartError> {
         let (answer, answers) = mpsc::channel();
         for (mailbox, file) in self.mailboxes.iter().zip(journals) {
-            let order = ShardOrder::Journal { file, answer: answer.clone() };
+            let order = ShardCommand::Journal { file, answer: answer.clone() };
             mailbox.send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
         }
         drop(answer);
@@ -134,7 +134,7 @@ impl Shards {
     pub fn stop(self) -> Vec<Result<Closed, StartError>> {
         for mailbox in &self.mailboxes {
             // One that has stopped already says so by its result.
-            let _ = mailbox.send_blocking(ShardOrder::Stop);
+            let _ = mailbox.send_blocking(ShardCommand::Stop);
         }
         let ends = self.threads.into_iter().enumerate().map(|(shard, thread)| {
             let reason = match thread.join() {
@@ -159,32 +159,33 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         engine.core.sync_in_pool();
     }
     let options = network_options(&start.shared.config);
-    let node = Node::new(start.shard, start.shared, engine.clone(), (start.controller, channel));
+    let broker =
+        BrokerShard::new(start.shard, start.shared, engine.clone(), (start.controller, channel));
     let stop = Rc::new(Notify::new());
-    runtime::spawn(apply::obey(node.clone(), start.inbox, stop.clone()));
-    runtime::spawn(openings::run(node.clone()));
-    runtime::spawn(points::keep(node.clone()));
-    runtime::spawn(peers::obey(node.clone()));
-    runtime::spawn(peers::watch(node.clone()));
+    runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
+    runtime::spawn(openings::run(broker.clone()));
+    runtime::spawn(recovery_checkpoints::keep(broker.clone()));
+    runtime::spawn(peers::serve_calls(broker.clone()));
+    runtime::spawn(peers::watch(broker.clone()));
     if let Some(control) = start.control {
-        runtime::spawn(control.run(node.clone()));
+        runtime::spawn(control.run(broker.clone()));
     }
-    net::serve(&engine, start.arrivals, node.clone(), (options, stop)).await;
-    if node.is_serving() {
+    net::serve(&engine, start.arrivals, broker.clone(), (options, stop)).await;
+    if broker.is_serving() {
         // What any connection has handed over is appended before a log closes.
-        node.peers.caught_up(0..node.shared.shards).await;
+        broker.peers.caught_up(0..broker.shared.shards).await;
         let _ = tokio::time::timeout(peers::SILENCE_MAX, start.deserted.wait()).await;
         // The reserve has made room, and a read-only log can't be closed in order.
         engine.core.resume_now();
     }
-    Ok(node.close().await)
+    Ok(broker.close().await)
 }
 
 impl Control {
-    async fn run(self, node: Rc<Node>) {
+    async fn run(self, broker: Rc<BrokerShard>) {
         // A failure of either channel is a start given up; the order to stop follows.
         let Ok(()) = self.replayed.await else { return };
-        match Controller::start(node, self.shards, self.orders).await {
+        match Controller::start(broker, self.shards, self.orders).await {
             Ok(controller) => {
                 let _ = self.opened.send(Ok(()));
                 controller.run().await;

@@ -1,4 +1,4 @@
-//! `uringlog bench consume`: one fetch under way at each leader, from the beginning to the end that
+//! `uringlog bench consume`: one fetch in flight at each leader, from the beginning to the end that
 //! the topic has at the start.
 
 use std::time::{Duration, Instant};

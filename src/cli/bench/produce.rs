@@ -43,7 +43,7 @@ struct Run<'a> {
     batches: usize,
     acknowledged: u64,
     latencies: Latencies,
-    under_way: JoinSet<Answered>,
+    requests: JoinSet<Answered>,
     bar: ProgressBar,
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, options: &BenchProduce) -> Result<Summa
         batches: 0,
         acknowledged: 0,
         latencies: Latencies::new(),
-        under_way: JoinSet::new(),
+        requests: JoinSet::new(),
         bar: output::progress(records),
     };
     let result = tokio::select! {
@@ -98,13 +98,15 @@ impl Run<'_> {
             match self.schedule.action(now, self.sent) {
                 Action::Done => break,
                 _ if is_over => break,
-                Action::Send(_) if self.under_way.len() >= in_flight_max => self.settle().await?,
+                Action::Send(_) if self.requests.len() >= in_flight_max => {
+                    self.await_answer().await?
+                }
                 Action::Send(records) => self.send(records),
                 Action::Wait(until) => self.wait(until).await?,
             }
         }
-        while !self.under_way.is_empty() {
-            self.settle().await?;
+        while !self.requests.is_empty() {
+            self.await_answer().await?;
         }
         Ok(())
     }
@@ -114,14 +116,14 @@ impl Run<'_> {
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(until) => Ok(()),
-            answered = self.under_way.join_next(), if !self.under_way.is_empty() => {
+            answered = self.requests.join_next(), if !self.requests.is_empty() => {
                 self.take(answered)
             }
         }
     }
 
-    async fn settle(&mut self) -> Result<(), CommandError> {
-        let answered = self.under_way.join_next().await;
+    async fn await_answer(&mut self) -> Result<(), CommandError> {
+        let answered = self.requests.join_next().await;
         self.take(answered)
     }
 
@@ -155,7 +157,7 @@ impl Run<'_> {
         self.batches += 1;
         let (client, topic) = (self.client.clone(), self.options.topic.clone());
         let (acks, start) = (Acks::from(self.options.acks), self.start);
-        self.under_way.spawn(async move {
+        self.requests.spawn(async move {
             let target = Target { topic: topic.as_str(), partition, acks };
             let result = client.produce(target, batch).await.map(drop);
             (sent, start.elapsed(), result)

@@ -12,7 +12,7 @@ use crate::wire::error::ErrorCode;
 /// Answers that wait to be printed.
 const CHUNKS_MAX: usize = 4;
 
-/// Reading under way; it ends when this is dropped.
+/// Reading in flight; it ends when this is dropped.
 pub(super) struct Reading {
     client: Client,
     source: Source,

@@ -1,11 +1,11 @@
-//! Batches on their way: which partition a record goes to, how many requests are under way, and
+//! Batches on their way: which partition a record goes to, how many requests are in flight, and
 //! what happens when one of them fails.
 //!
-//! With a producer id (every Kafka gives one) up to [`IN_FLIGHT_MAX`] batches are under way. When
+//! With a producer id (every Kafka gives one) up to [`IN_FLIGHT_MAX`] batches are in flight. When
 //! one fails in a way that another try may mend, nothing new is sent until the answers to all are
 //! there; then those that failed are sent again one by one, in their order. The sequence numbers
 //! let the broker tell a batch that it has already, so nothing is stored twice or out of order.
-//! Without an id one batch is under way at a time.
+//! Without an id one batch is in flight at a time.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ use crate::format::record::{BatchBuilder, NewRecord};
 use crate::units::{Sequence, u64_of};
 use crate::wire::error::ErrorCode;
 
-/// Batches under way. A broker remembers five of each producer and partition.
+/// Batches in flight. A broker remembers five of each producer and partition.
 const IN_FLIGHT_MAX: usize = 5;
 
 /// Where records go.

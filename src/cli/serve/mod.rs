@@ -1,7 +1,7 @@
 //! `uringlog serve`: starts a broker, says when it is ready, stops it in order.
 
-pub(super) mod doors;
 mod http_port;
+pub(super) mod listeners;
 mod systemd;
 
 use std::cell::Cell;
@@ -86,7 +86,7 @@ pub fn run(
     let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
     let server = Server::begin(ServerOptions {
         directory,
-        listen: Listen { has_side_doors: options.shards.is_some(), ..resolve(&config.listen)? },
+        listen: Listen { has_shard_ports: options.shards.is_some(), ..resolve(&config.listen)? },
         advertise: advertise.or(own).map(|it| (it.host, it.port)),
         shards: config.shards.unwrap_or_else(default_shards),
         engine: args::serve::engine(&config),
@@ -125,14 +125,14 @@ pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf
 /// Standard output has the lines that scripts wait for, standard error those for people.
 fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     let address = server.addresses().next().expect("a server that was started listens");
-    doors::announce(config, server.listening());
+    listeners::announce(config, server.listening());
     if logging::is_json() {
         server.ready_lines().iter().for_each(|line| say(line));
     }
     // A script that has seen its line may have left.
     let _ = writeln!(io::stdout(), "{}", server.ready_lines().join("\n"));
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
-    if is_new && doors::is_simple(config) {
+    if is_new && listeners::is_simple(config) {
         logging::advise(&first_steps(address));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - `range`: of each topic every member gets a run of neighbouring partitions; the first ones get
 //!   one more when they can't be shared evenly (Kafka's `RangeAssignor`).
-//! - `roundrobin`: all partitions are dealt out in turn (`RoundRobinAssignor`).
+//! - `roundrobin`: all partitions are dispatched out in turn (`RoundRobinAssignor`).
 //! - `cooperative-sticky`: everyone keeps what it has as far as the shares stay even; what goes
 //!   from one to another is handed out in the round after its owner has let go of it (KIP-429).
 

@@ -71,7 +71,9 @@ impl GroupCoordinator {
             return Err(GroupError::RebalanceInProgress);
         }
         let id = known.id.clone();
-        self.turn(&id, now, &mut GroupOutput::nothing(), |turn| turn.heard_of(member));
+        self.transition(&id, now, &mut GroupOutput::nothing(), |transition| {
+            transition.heard_of(member)
+        });
         Ok(id)
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Beat, DescribedConsumerGroup, Joined, Synced};
 use crate::coordinator::group::classic::State;
-use crate::coordinator::group::consumer::{ConsumerGroup, Turn, check_heartbeat, is_valid, leaves};
+use crate::coordinator::group::consumer::{
+    ConsumerGroup, Transition, check_heartbeat, is_valid, leaves,
+};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
 use crate::coordinator::group::request::{
@@ -16,19 +18,19 @@ use crate::units::{Timestamp, TopicId};
 
 impl GroupCoordinator {
     /// Has one event happen to a group, if it is there; writes what has changed.
-    pub(super) fn consumer_turn<T>(
+    pub(super) fn consumer_transition<T>(
         &mut self,
         group: &str,
         now: Timestamp,
         out: &mut GroupOutput,
-        event: impl FnOnce(&mut Turn<'_>) -> T,
+        event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
         let group = self.consumers.get_mut(group)?;
         let (timers, settings, topics) = (&mut self.timers, &self.settings, &*self.topics);
         let records = Vec::new();
-        let mut turn = Turn { group, timers, settings, topics, now, records };
-        let outcome = event(&mut turn);
-        let records = turn.records;
+        let mut transition = Transition { group, timers, settings, topics, now, records };
+        let outcome = event(&mut transition);
+        let records = transition.records;
         self.write_all(out, records);
         Some(outcome)
     }
@@ -51,7 +53,7 @@ impl GroupCoordinator {
         out: &mut GroupOutput,
     ) -> Result<Synced, GroupError> {
         let group = sync.identity.group.as_str();
-        let synced = self.consumer_turn(group, now, out, |turn| turn.sync(sync));
+        let synced = self.consumer_transition(group, now, out, |transition| transition.sync(sync));
         synced.unwrap_or(Err(GroupError::UnknownMemberId))
     }
 
@@ -62,8 +64,8 @@ impl GroupCoordinator {
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<(), GroupError> {
-        let event = |turn: &mut Turn<'_>| turn.classic_heartbeat(identity);
-        let outcome = self.consumer_turn(&identity.group, now, out, event);
+        let event = |transition: &mut Transition<'_>| transition.classic_heartbeat(identity);
+        let outcome = self.consumer_transition(&identity.group, now, out, event);
         outcome.unwrap_or(Err(GroupError::UnknownMemberId))
     }
 
@@ -102,7 +104,8 @@ impl GroupCoordinator {
             }
             self.make_consumer_group(name, now, out)?;
         }
-        let outcome = self.consumer_turn(name, now, out, |turn| turn.heartbeat(beat));
+        let outcome =
+            self.consumer_transition(name, now, out, |transition| transition.heartbeat(beat));
         outcome.expect("the group is there")
     }
 
@@ -158,7 +161,8 @@ impl GroupCoordinator {
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Result<Beat, GroupError> {
-        let outcome = self.consumer_turn(&beat.group, now, out, |turn| turn.leave(beat));
+        let outcome =
+            self.consumer_transition(&beat.group, now, out, |transition| transition.leave(beat));
         if outcome.ok_or(GroupError::GroupIdNotFound)?? {
             self.take_out(&beat.group, &[beat.member.as_str().into()], (now, out));
         }
@@ -177,7 +181,9 @@ impl GroupCoordinator {
         let consumer = &self.settings.consumer;
         let joined = if consumer.can_upgrade || consumer.can_downgrade {
             let had_others = self.has_consumers(&join.group);
-            let joined = self.consumer_turn(&join.group, now, &mut output, |turn| turn.join(join));
+            let joined = self.consumer_transition(&join.group, now, &mut output, |transition| {
+                transition.join(join)
+            });
             let joined = joined.expect("the group was looked up");
             if had_others && joined.is_ok() && self.may_become_classic(&join.group, &[]) {
                 self.downgrade(&join.group, &[], (now, &mut output));
@@ -203,7 +209,9 @@ impl GroupCoordinator {
         now: Timestamp,
         out: &mut GroupOutput,
     ) -> Vec<Result<(), GroupError>> {
-        let left = self.consumer_turn(&leave.group, now, out, |turn| turn.leavers(&leave.members));
+        let left = self.consumer_transition(&leave.group, now, out, |transition| {
+            transition.leavers(&leave.members)
+        });
         let (outcomes, ids) = left.expect("the group was looked up");
         self.take_out(&leave.group, &ids, (now, out));
         outcomes
@@ -223,7 +231,7 @@ impl GroupCoordinator {
         if self.may_become_classic(group, ids) {
             self.downgrade(group, ids, (now, out));
         } else {
-            self.consumer_turn(group, now, out, |turn| turn.fence(ids));
+            self.consumer_transition(group, now, out, |transition| transition.fence(ids));
         }
     }
 

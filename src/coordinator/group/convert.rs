@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::coordinator::group::classic::{self, ClassicGroup};
-use crate::coordinator::group::consumer::{Change, ConsumerGroup, Member, Standing};
+use crate::coordinator::group::consumer::{Change, ConsumerGroup, Member, MemberState};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
 use crate::coordinator::group::topics::Topics;
@@ -44,11 +44,11 @@ impl GroupCoordinator {
             return Err(GroupError::UnknownServerError);
         }
         keep_one_owner(&mut members);
-        self.turn(id, now, out, |turn| turn.send_away());
+        self.transition(id, now, out, |transition| transition.send_away());
         let tombstone = self.remove_group(id);
         out.write(vec![tombstone]);
         self.consumers.insert(id.clone(), ConsumerGroup::new(id.clone()));
-        self.consumer_turn(id, now, out, |turn| turn.begin(generation, members));
+        self.consumer_transition(id, now, out, |transition| transition.begin(generation, members));
         Ok(())
     }
 
@@ -86,14 +86,14 @@ impl GroupCoordinator {
         leaving: &[Arc<str>],
         (now, out): (Timestamp, &mut GroupOutput),
     ) {
-        self.consumer_turn(name, now, out, |turn| turn.stop_timers());
+        self.consumer_transition(name, now, out, |transition| transition.stop_timers());
         let group = self.consumers.remove(name).expect("it was looked up");
         self.write_all(out, group.tombstones());
         let joins_again = !leaving.is_empty() || group.state() != "Stable";
         let id = group.id.clone();
         let classic = self.as_classic(&group, leaving, now);
         self.groups.insert(id.clone(), classic);
-        self.turn(&id, now, out, |turn| turn.converted(joins_again));
+        self.transition(&id, now, out, |transition| transition.converted(joins_again));
     }
 }
 
@@ -139,7 +139,7 @@ fn modern(member: &classic::Member, group: &ClassicGroup, topics: &dyn Topics) -
         },
     );
     (modern.epoch, modern.previous_epoch) = (group.generation, group.generation);
-    modern.standing = Standing::Stable;
+    modern.standing = MemberState::Stable;
     for (name, numbers) in assignment.partitions {
         let Some((topic, _)) = topics.by_name(&name) else { continue };
         let numbers = numbers.into_iter().map(|number| (number, group.generation));

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, Joined};
-use crate::coordinator::group::classic::{ClassicGroup, Timer, Turn, group_record};
+use crate::coordinator::group::classic::{ClassicGroup, Timer, Transition, group_record};
 use crate::coordinator::group::consumer;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
 use crate::coordinator::group::error::GroupError;
@@ -69,21 +69,21 @@ impl GroupCoordinator {
     /// The group and its timers are no more.
     pub(super) fn drop_group(&mut self, id: &Arc<str>) {
         let mut output = GroupOutput::nothing();
-        self.turn(id, Timestamp::NONE, &mut output, |turn| turn.stop_timers());
+        self.transition(id, Timestamp::NONE, &mut output, |transition| transition.stop_timers());
         self.groups.remove(id);
     }
 
     /// Has one event happen to a group, if it is there.
-    pub(super) fn turn<T>(
+    pub(super) fn transition<T>(
         &mut self,
         group: &str,
         now: Timestamp,
         out: &mut GroupOutput,
-        event: impl FnOnce(&mut Turn<'_>) -> T,
+        event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
         let group = self.groups.get_mut(group)?;
         let (timers, settings) = (&mut self.timers, &self.settings);
-        Some(event(&mut Turn { group, timers, settings, now, out }))
+        Some(event(&mut Transition { group, timers, settings, now, out }))
     }
 
     fn join(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
@@ -135,7 +135,7 @@ impl GroupCoordinator {
             }
         }
         let mut output = GroupOutput::nothing();
-        self.turn(&name, now, &mut output, |turn| turn.join(ticket, join));
+        self.transition(&name, now, &mut output, |transition| transition.join(ticket, join));
         if is_new && output.writes.is_empty() {
             let group = self.groups.get(name.as_str()).expect("it was made just now");
             let empty = GroupMetadata {
@@ -156,12 +156,12 @@ impl GroupCoordinator {
         identity: &Identity,
         now: Timestamp,
         out: &mut GroupOutput,
-        event: impl FnOnce(&mut Turn<'_>) -> T,
+        event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> T {
         if identity.group.is_empty() {
             return T::from(Refused(GroupError::InvalidGroupId));
         }
-        let outcome = self.turn(&identity.group, now, out, event);
+        let outcome = self.transition(&identity.group, now, out, event);
         outcome.unwrap_or_else(|| T::from(Refused(GroupError::UnknownMemberId)))
     }
 
@@ -315,11 +315,11 @@ impl Coordinator for GroupCoordinator {
         let mut output = GroupOutput::nothing();
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
-            self.turn(&id, now, &mut output, |turn| turn.loaded());
+            self.transition(&id, now, &mut output, |transition| transition.loaded());
         }
         let ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
         for id in ids {
-            self.consumer_turn(&id, now, &mut output, |turn| turn.loaded());
+            self.consumer_transition(&id, now, &mut output, |transition| transition.loaded());
         }
         self.timers.start(Timer::Retention, now, self.settings.retention_check_ms);
         output
@@ -367,21 +367,22 @@ impl Coordinator for GroupCoordinator {
             Request::Sync(sync) => {
                 let identity = sync.identity.clone();
                 let done: Result<(), GroupError> =
-                    self.of_member(&identity, now, &mut output, |turn| {
-                        turn.sync(ticket, sync);
+                    self.of_member(&identity, now, &mut output, |transition| {
+                        transition.sync(ticket, sync);
                         Ok(())
                     });
                 let Err(error) = done else { return output };
                 Answer::Sync(Err(error))
             }
             Request::Heartbeat(identity) => {
-                Answer::Heartbeat(
-                    self.of_member(&identity, now, &mut output, |turn| turn.heartbeat(&identity)),
-                )
+                Answer::Heartbeat(self.of_member(&identity, now, &mut output, |transition| {
+                    transition.heartbeat(&identity)
+                }))
             }
             Request::Leave(leave) => {
-                let left =
-                    self.turn(&leave.group, now, &mut output, |turn| turn.leave(&leave.members));
+                let left = self.transition(&leave.group, now, &mut output, |transition| {
+                    transition.leave(&leave.members)
+                });
                 let nobody = || vec![Err(GroupError::UnknownMemberId); leave.members.len()];
                 Answer::Leave(left.unwrap_or_else(nobody))
             }
@@ -425,8 +426,10 @@ impl Coordinator for GroupCoordinator {
                     self.member_is_late(&group, &member, (now, &mut output));
                 }
                 Timer::Revoke(group, member) => {
-                    let event = |turn: &mut consumer::Turn<'_>| turn.has_not_revoked(&member);
-                    if self.consumer_turn(&group, now, &mut output, event) == Some(true) {
+                    let event = |transition: &mut consumer::Transition<'_>| {
+                        transition.has_not_revoked(&member)
+                    };
+                    if self.consumer_transition(&group, now, &mut output, event) == Some(true) {
                         self.member_is_late(&group, &member, (now, &mut output));
                     }
                 }
@@ -434,13 +437,19 @@ impl Coordinator for GroupCoordinator {
                     self.member_is_late(&group, &member, (now, &mut output));
                 }
                 Timer::Session(group, member) => {
-                    self.turn(&group, now, &mut output, |turn| turn.session_over(&member));
+                    self.transition(&group, now, &mut output, |transition| {
+                        transition.session_over(&member)
+                    });
                 }
                 Timer::Join(group) => {
-                    self.turn(&group, now, &mut output, |turn| turn.join_time_over());
+                    self.transition(&group, now, &mut output, |transition| {
+                        transition.join_time_over()
+                    });
                 }
                 Timer::Sync(group) => {
-                    self.turn(&group, now, &mut output, |turn| turn.sync_time_over());
+                    self.transition(&group, now, &mut output, |transition| {
+                        transition.sync_time_over()
+                    });
                 }
                 Timer::Retention => {
                     output.append(self.expire_offsets(now));

@@ -20,7 +20,7 @@ use crate::units::{u64_of, usize_of};
 /// Bytes of batches that one thread checks at a time, and how many batches.
 const JOB_BYTES: u64 = 1 << 20;
 const JOB_BATCHES_MAX: usize = 4096;
-/// Jobs for each thread that are under way or checked and not yet printed.
+/// Jobs for each thread that are in flight or checked and not yet printed.
 const JOBS_PER_THREAD: usize = 4;
 /// Threads that check: the page cache gives no more to many.
 const THREADS_MAX: usize = 8;
@@ -63,7 +63,7 @@ pub fn dump(log: &mut LogFile, end: u64, records: &mut Records<'_, '_>) -> Resul
             file: &file,
             next: Batches::new(),
             window: None,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             piece: Piece::default(),
         };
         let outcome = walk.run(log, end, records);
@@ -114,7 +114,7 @@ struct Walk<'a> {
     /// What holds all of these, when they are small.
     window: Option<Window>,
     /// In the order of the file.
-    under_way: VecDeque<Receiver<Checked>>,
+    in_flight: VecDeque<Receiver<Checked>>,
     piece: Piece,
 }
 
@@ -173,7 +173,7 @@ impl Walk<'_> {
             let job = Job { batches, window, back };
             self.jobs.send(job).expect("the threads wait for jobs");
         }
-        self.under_way.push_back(checked);
+        self.in_flight.push_back(checked);
         Ok(())
     }
 
@@ -184,8 +184,8 @@ impl Walk<'_> {
         log: &LogFile,
         records: &mut Records<'_, '_>,
     ) -> Result<(), DumpError> {
-        while left < self.under_way.len() {
-            let Some(checked) = self.under_way.pop_front() else { break };
+        while left < self.in_flight.len() {
+            let Some(checked) = self.in_flight.pop_front() else { break };
             let checked = checked.recv().expect("a thread answers every job");
             for (_, item) in checked.map_err(LogFileError::read(log.path()))? {
                 records.printer.print(&Item::Batch(&item))?;

@@ -32,7 +32,7 @@ pub struct Repaired {
 ///
 /// # Errors
 /// [`RepairError::Io`].
-pub fn settle(
+pub fn clamp_all(
     root: &Path,
     repaired: &[Repaired],
     backup: Option<&Path>,
@@ -48,14 +48,14 @@ pub fn settle(
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             read => read.map_err(failed("read"))?,
         };
-        let settled = checkpoint::parse_offsets(&bytes).map(|lines| clamped(name, lines, repaired));
-        if settled.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
+        let parsed = checkpoint::parse_offsets(&bytes).map(|lines| clamped(name, lines, repaired));
+        if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
             continue;
         }
         if let Some(backup) = backup {
             fs::copy(&path, backup.join(name)).map_err(failed("copy"))?;
         }
-        match settled {
+        match parsed {
             Ok((lines, changes)) => {
                 let text = checkpoint::print_offsets(&lines);
                 fs::write(&path, text).map_err(failed("write"))?;
@@ -115,7 +115,7 @@ mod tests {
         write(LOG_STARTS, "0\n1\nt 0 3\n").expect("written");
         write(NAMES[2], "0\n1\nt 0 50\n").expect("written");
         write(NAMES[3], "nonsense").expect("written");
-        let said = settle(root.path(), &[repaired("t-0", 10, 50)], Some(backup.path()));
+        let said = clamp_all(root.path(), &[repaired("t-0", 10, 50)], Some(backup.path()));
         let said = said.expect("settled");
         assert_eq!(said.len(), 3, "{said:?}");
         let read = |name: &str| fs::read_to_string(root.path().join(name)).unwrap_or_default();

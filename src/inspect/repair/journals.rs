@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{RepairError, copy};
-use crate::broker::files::doubt::Doubt;
+use crate::broker::files::unclean_shutdown::UncleanShutdown;
 use crate::format::properties::{self, DirectoryId};
 use crate::format::{journal, journal_count};
 use crate::inspect::log_file::read_whole;
@@ -41,7 +41,7 @@ pub fn back_up(root: &Path, backup: &Path) -> Result<(), RepairError> {
 pub fn replay(root: &Path) -> Result<JournalReplay, JournalError> {
     let replayed = replay_journals(root, id_of(root), u32::MAX)?;
     if replayed.is_lossy() {
-        Doubt::of(root, false, &replayed);
+        UncleanShutdown::of(root, false, &replayed);
     }
     Ok(replayed)
 }

@@ -168,7 +168,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     let backups = backup_of(&folders[0]);
     let backups = options.to.is_none().then(|| parent(&backups));
     if !is_single {
-        for what in checkpoints::settle(&target, &repaired, backups.as_deref())? {
+        for what in checkpoints::clamp_all(&target, &repaired, backups.as_deref())? {
             writeln!(report, "{what}")?;
         }
     }

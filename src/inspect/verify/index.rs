@@ -57,8 +57,8 @@ struct Checked<T> {
 
 impl<T: Copy> Checked<T> {
     /// The next entry if it is one that a batch passing now settles.
-    fn take(&mut self, is_settled: impl Fn(T) -> bool) -> Option<T> {
-        let entry = self.entries.get(self.next).copied().filter(|it| is_settled(*it))?;
+    fn take(&mut self, is_decided: impl Fn(T) -> bool) -> Option<T> {
+        let entry = self.entries.get(self.next).copied().filter(|it| is_decided(*it))?;
         self.next += 1;
         Some(entry)
     }
@@ -121,9 +121,9 @@ impl Indexes {
             }
         }
         if let Some(times) = &mut self.times {
-            let is_settled =
+            let is_decided =
                 |it: TimeEntry| base + i64::from(it.relative_offset) <= batch.last_offset;
-            while let Some(entry) = times.take(is_settled) {
+            while let Some(entry) = times.take(is_decided) {
                 let offset = base + i64::from(entry.relative_offset);
                 let at = u64_of((times.next - 1) * TIME_ENTRY_BYTES);
                 if offset != batch.last_offset {

@@ -50,7 +50,7 @@ impl Look {
 
     /// Looks again, by `walk`, as long as something is wrong that may come from changes meanwhile.
     /// When they don't end, what has been found twice running is told.
-    pub fn settle(&mut self, cleaned: Option<i64>, mut walk: impl FnMut(&mut Look)) {
+    pub fn recheck(&mut self, cleaned: Option<i64>, mut walk: impl FnMut(&mut Look)) {
         for number in 1..LOOKS_MAX {
             if !self.findings.iter().any(is_wrong) || files(&self.partition.path) == self.files {
                 return;
@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(look.findings.len(), 1, "an index without a log");
         fs::remove_file(folder.join("00000000000000000007.index")).expect("removed");
         let mut looks = 0;
-        look.settle(None, |_| looks += 1);
+        look.recheck(None, |_| looks += 1);
         assert_eq!((looks, look.findings.iter().filter(|it| is_wrong(it)).count()), (1, 0));
     }
 
@@ -128,11 +128,11 @@ mod tests {
     fn what_stays_is_told_at_once_and_what_lasts_in_the_end() {
         let (_root, folder) = folder();
         let mut look = Look::at(&folder);
-        look.settle(None, |_| panic!("nothing has changed"));
+        look.recheck(None, |_| panic!("nothing has changed"));
         assert_eq!(look.findings.len(), 1);
         fs::write(folder.join("00000000000000000009.index"), [1; 8]).expect("written");
         let mut looks = 0_u8;
-        look.settle(None, |again| {
+        look.recheck(None, |again| {
             looks += 1;
             let name = folder.join(format!("{looks:020}.snapshot.deleted"));
             fs::write(name, []).expect("written");

@@ -113,7 +113,7 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
     for look in &mut looks {
         let cleaned = at_root.as_ref().and_then(|it| it.cleaned_up_to(&look.partition));
         look.check(cleaned);
-        look.settle(cleaned, |again| walk(std::slice::from_mut(again), options));
+        look.recheck(cleaned, |again| walk(std::slice::from_mut(again), options));
         findings.append(&mut look.findings);
         let partition = &look.partition;
         counts.segments += partition.segments.len();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Readings;
 use super::share::Reading;
 use crate::broker::authorization::{Caller, Resource};
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
-use crate::broker::node::Node;
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::FetchRequest;
@@ -16,7 +16,7 @@ const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// A topic of the request, if it may be read. Who calls itself a replica needs a broker's right.
 pub fn topic(
-    node: &Node,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: &FetchRequest,
     key: &TopicKey,
@@ -25,7 +25,7 @@ pub fn topic(
         return caller.topic(Operation::Read, key);
     }
     match caller.check(Operation::ClusterAction, Resource::Cluster) {
-        Ok(()) => node.topic(key),
+        Ok(()) => broker.topic(key),
         Err(ErrorCode::ClusterAuthorizationFailed) => Err(DENIED),
         Err(code) => Err(code),
     }
@@ -33,10 +33,15 @@ pub fn topic(
 
 /// A request may have waited for minutes, for records or for a recovery, and must not get what was
 /// written after its right ended.
-pub fn check_again(node: &Node, caller: Caller<'_>, request: &FetchRequest, all: &mut Readings) {
+pub fn check_again(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: &FetchRequest,
+    all: &mut Readings,
+) {
     let mut readings = all.iter_mut();
     for group in &request.topics {
-        let is_denied = topic(node, caller, request, &group.key).err() == Some(DENIED);
+        let is_denied = topic(broker, caller, request, &group.key).err() == Some(DENIED);
         for reading in readings.by_ref().take(group.partitions).filter(|_| is_denied) {
             *reading = Reading::refused(reading.answer.index, DENIED);
         }

@@ -8,9 +8,9 @@ use std::task::Poll;
 use bytes::{Bytes, BytesMut};
 
 use super::gap;
-use crate::broker::homes::Home;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
-use crate::broker::node::Node;
+use crate::broker::routing::Location;
 use crate::log::Cursors;
 use crate::log::producers::Ended;
 use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
@@ -34,7 +34,7 @@ pub struct Share {
 pub struct Wanted {
     /// Where it stands among all partitions of the request.
     pub place: usize,
-    pub home: Home,
+    pub location: Location,
     pub asked: FetchPartition,
 }
 
@@ -52,7 +52,7 @@ pub struct Reading<R> {
 }
 
 /// Records on their way to the shard of the connection.
-pub enum Handed {
+pub enum RemoteRead {
     /// A range of a file, to be spliced there.
     Lent(LentSlice),
     /// So few that they would be copied anyway.
@@ -61,11 +61,11 @@ pub enum Handed {
 
 impl Share {
     /// One pass over the partitions.
-    pub async fn read(&self, node: &Node) -> Vec<Reading<ReadSlice>> {
-        node.open_all(self.wanted.iter().map(|wanted| wanted.home)).await;
+    pub async fn read(&self, broker: &BrokerShard) -> Vec<Reading<ReadSlice>> {
+        broker.open_all(self.wanted.iter().map(|wanted| wanted.location)).await;
         let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
         for wanted in &self.wanted {
-            let reading = self.read_one(node, wanted, limits.of(&wanted.asked)).await;
+            let reading = self.read_one(broker, wanted, limits.of(&wanted.asked)).await;
             let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             limits.take(reading.length());
             readings.push(reading);
@@ -74,27 +74,32 @@ impl Share {
     }
 
     /// The same for another shard. While the request may go on waiting, records are only counted.
-    pub async fn read_for_other(&self, node: &Node, is_last: bool) -> Vec<Reading<Handed>> {
-        let readings = self.read(node).await;
+    pub async fn read_for_other(
+        &self,
+        broker: &BrokerShard,
+        is_last: bool,
+    ) -> Vec<Reading<RemoteRead>> {
+        let readings = self.read(broker).await;
         if !is_last && !self.limits.is_due(&readings) {
             return readings.into_iter().map(|reading| reading.map(|_| None)).collect();
         }
-        let left = ByteCount(node.shared.copies.allowance() / u64_of(node.shared.shards - 1));
-        let (mut copies, mut handed) = (Limits { left, ..self.limits }, Vec::new());
+        let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
+        let (mut copies, mut remote) = (Limits { left, ..self.limits }, Vec::new());
         for (wanted, reading) in self.wanted.iter().zip(readings) {
-            let one = self.hand_over(node, (wanted, reading), &mut copies).await;
-            handed.push(one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code)));
+            let one = self.prepare_for_remote(broker, (wanted, reading), &mut copies).await;
+            remote.push(one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code)));
         }
-        handed
+        remote
     }
 
     /// Waits until a partition is beyond the end that it had.
-    pub async fn changed(&self, node: &Node, ends: Vec<Offset>) {
-        let change = async |(wanted, end): (&Wanted, Offset)| match node.partition(wanted.home) {
-            Ok(partition) if self.is_committed => partition.changed_stable(end).await,
-            Ok(partition) => partition.changed(end).await,
-            Err(_) => {}
-        };
+    pub async fn changed(&self, broker: &BrokerShard, ends: Vec<Offset>) {
+        let change =
+            async |(wanted, end): (&Wanted, Offset)| match broker.partition(wanted.location) {
+                Ok(partition) if self.is_committed => partition.changed_stable(end).await,
+                Ok(partition) => partition.changed(end).await,
+                Err(_) => {}
+            };
         let mut changes =
             Vec::from_iter(self.wanted.iter().zip(ends).map(|it| Box::pin(change(it))));
         poll_fn(|context| {
@@ -106,11 +111,11 @@ impl Share {
 
     async fn read_one(
         &self,
-        node: &Node,
-        Wanted { home, asked, .. }: &Wanted,
+        broker: &BrokerShard,
+        Wanted { location, asked, .. }: &Wanted,
         (bytes_max, at_least_one): (ByteCount, bool),
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
-        let partition = node.partition(*home)?;
+        let partition = broker.partition(*location)?;
         let (cursors, stable) = (partition.cursors(), partition.last_stable());
         let diverging = diverging(asked, &partition);
         // Who has read beyond the log's end hears where the logs part, as from Kafka.
@@ -124,7 +129,7 @@ impl Share {
         } else {
             partition.locate(offset, bytes_max, at_least_one).await
         };
-        let slice = located.map_err(|error| unreadable(node, *home, error))?;
+        let slice = located.map_err(|error| unreadable(broker, *location, error))?;
         let aborted = slice.iter().flat_map(|slice| partition.aborted_in(offset, slice));
         let answer = PartitionAnswer {
             index: asked.index,
@@ -148,30 +153,31 @@ impl Share {
 
     /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
     /// all loans the others go on by copies, with smaller answers.
-    async fn hand_over(
+    async fn prepare_for_remote(
         &self,
-        node: &Node,
+        broker: &BrokerShard,
         (wanted, mut reading): (&Wanted, Reading<ReadSlice>),
         copies: &mut Limits,
-    ) -> Result<Reading<Handed>, ErrorCode> {
+    ) -> Result<Reading<RemoteRead>, ErrorCode> {
         let fits = reading.length() <= copies.left;
         // What goes beyond this shard's part of the request's limit is likely to be cut off.
-        let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(node.shared.shards);
+        let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(broker.shared.shards);
         let to_lend = reading.records.as_ref().filter(|slice| !(pays && slice.is_small()));
-        if let Some(lent) = to_lend.and_then(|slice| slice.lend(node.shared.lent_files_max)) {
-            return Ok(reading.map(|_| Some(Handed::Lent(lent))));
+        if let Some(lent) = to_lend.and_then(|slice| slice.lend(broker.shared.lent_files_max)) {
+            return Ok(reading.map(|_| Some(RemoteRead::Lent(lent))));
         }
         if !fits {
-            reading = self.read_one(node, wanted, copies.of(&wanted.asked)).await?;
+            reading = self.read_one(broker, wanted, copies.of(&wanted.asked)).await?;
             reading.is_final = true;
         }
         copies.take(reading.length());
         let Some(slice) = &reading.records else { return Ok(reading.map(|_| None)) };
         let bytes = BytesMut::zeroed(usize_of(slice.length.0));
-        let bytes = slice.read_into(bytes).await.map_err(|it| unreadable(node, wanted.home, it))?;
-        node.engine.core.stats.slices_copied.add(1);
+        let bytes =
+            slice.read_into(bytes).await.map_err(|it| unreadable(broker, wanted.location, it))?;
+        broker.engine.core.stats.slices_copied.add(1);
         reading.meter = Some(slice.meter().clone());
-        Ok(reading.map(|_| Some(Handed::Copied(node.shared.copies.charge(bytes)))))
+        Ok(reading.map(|_| Some(RemoteRead::Copied(broker.shared.copies.charge(bytes)))))
     }
 }
 
@@ -201,12 +207,12 @@ impl<R> Reading<R> {
     }
 }
 
-fn unreadable(node: &Node, home: Home, error: ReadError) -> ErrorCode {
-    let partition = match node.partition(home) {
+fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) -> ErrorCode {
+    let partition = match broker.partition(location) {
         Ok(partition) => partition,
         Err(deleted) => return deleted,
     };
-    node.complain(|| format!("{}: {error}", partition.directory().display()));
+    broker.complain(|| format!("{}: {error}", partition.directory().display()));
     errors::of_read(&error)
 }
 

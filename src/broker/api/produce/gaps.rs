@@ -1,13 +1,14 @@
 //! Batches of idempotent producers that a connection has refused in another shard's place.
 //!
 //! A producer that the log doesn't know may begin at any sequence. If its first batch is refused
-//! while a shard is away, and the second is taken when the shard is back, the first is out of order
-//! for good. Only the connection has seen both: on a new one the client begins with the first.
+//! while a shard is unresponsive, and the second is taken when the shard is back, the first is out
+//! of order for good. Only the connection has seen both: on a new one the client begins with the
+//! first.
 
 use std::collections::BTreeMap;
 
-use super::parcel::Pending;
-use crate::broker::homes::Home;
+use super::append::Pending;
+use crate::broker::routing::Location;
 use crate::format::batch::BatchHeader;
 use crate::net::ConnectionInfo;
 use crate::shard::Partition;
@@ -36,9 +37,9 @@ struct Gaps {
 
 impl Sequenced {
     /// `None` for a producer that is not idempotent.
-    pub fn of(home: Home, header: &BatchHeader) -> Option<Sequenced> {
+    pub fn of(location: Location, header: &BatchHeader) -> Option<Sequenced> {
         (ProducerId::NONE < header.producer_id).then_some(Sequenced {
-            sender: Sender(home.topic, home.partition, header.producer_id),
+            sender: Sender(location.topic, location.partition, header.producer_id),
             at: (header.producer_epoch, header.base_sequence),
         })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::coordinator::group::answer::{DescribedGroup, DescribedMember, JoinedMember};
-use crate::coordinator::group::classic::turn::group_record;
+use crate::coordinator::group::classic::transition::group_record;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::{Record, Ticket};
 use crate::format::consumer_protocol;

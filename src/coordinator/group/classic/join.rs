@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::{Member, State, said_bytes};
-use crate::coordinator::group::classic::turn::Turn;
+use crate::coordinator::group::classic::transition::Transition;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::Join;
 use crate::coordinator::group::settings::NEW_MEMBER_TIMEOUT_MS;
@@ -17,7 +17,7 @@ use crate::format::group_records::MemberMetadata;
 /// another.
 const PROTOCOLS_OF_A_MEMBER: usize = 4;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member joins (`classicGroupJoinToClassicGroup`).
     pub fn join(&mut self, ticket: Ticket, join: Join) {
         if !self.accepts(&join.member) {

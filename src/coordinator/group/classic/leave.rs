@@ -1,10 +1,10 @@
 //! LeaveGroup.
 
 use crate::coordinator::group::classic::group::State;
-use crate::coordinator::group::classic::turn::Turn;
+use crate::coordinator::group::classic::transition::Transition;
 use crate::coordinator::group::error::GroupError;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// Members leave (`classicGroupLeaveToClassicGroup`); each has its outcome.
     pub fn leave(&mut self, members: &[(String, Option<String>)]) -> Vec<Result<(), GroupError>> {
         let outcomes: Vec<_> =

@@ -16,7 +16,7 @@ mod join;
 mod leave;
 mod rebalance;
 mod sync;
-mod turn;
+mod transition;
 
 pub(super) use group::{CONSUMER, ClassicGroup, Member, State};
-pub(super) use turn::{Timer, Turn, group_record};
+pub(super) use transition::{Timer, Transition, group_record};

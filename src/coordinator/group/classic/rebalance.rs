@@ -2,10 +2,10 @@
 
 use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::State;
-use crate::coordinator::group::classic::turn::{Timer, Turn};
+use crate::coordinator::group::classic::transition::{Timer, Transition};
 use crate::coordinator::group::error::GroupError;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// `maybePrepareRebalanceOrCompleteJoin`.
     pub(super) fn rebalance_or_complete(&mut self) {
         match self.group.state() {

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Synced};
 use crate::coordinator::group::classic::group::State;
-use crate::coordinator::group::classic::turn::{Timer, Turn};
+use crate::coordinator::group::classic::transition::{Timer, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Identity, Sync};
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member wants its assignment (`classicGroupSyncToClassicGroup`).
     pub fn sync(&mut self, ticket: Ticket, sync: Sync) {
         let member = sync.identity.member.clone();

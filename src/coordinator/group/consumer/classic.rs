@@ -8,14 +8,14 @@ use bytes::Bytes;
 
 use crate::coordinator::group::answer::{Joined, Synced};
 use crate::coordinator::group::classic::{CONSUMER, Timer};
-use crate::coordinator::group::consumer::{Member, Standing, Turn};
+use crate::coordinator::group::consumer::{Member, MemberState, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Identity, Join, Sync};
 use crate::format::consumer_protocol::{Subscription, encode_assignment};
 use crate::format::group_records::{ClassicMember, ModernMember};
 use crate::units::TopicId;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member joins (`classicGroupJoinToConsumerGroup`).
     ///
     /// # Errors
@@ -119,7 +119,7 @@ impl Turn<'_> {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         let is_behind = member.epoch < self.group.target_epoch().epoch;
-        if is_behind && member.standing != Standing::Revoking {
+        if is_behind && member.standing != MemberState::Revoking {
             self.expect_rejoin(&member);
             return Err(GroupError::RebalanceInProgress);
         }
@@ -152,9 +152,9 @@ impl Turn<'_> {
         self.heard_of(&member.id);
         let is_behind = member.epoch < self.group.target_epoch().epoch;
         let may_go_on = match member.standing {
-            Standing::Revoking => true,
-            Standing::Waiting => !self.waits(&member),
-            Standing::Stable | Standing::Unknown => false,
+            MemberState::Revoking => true,
+            MemberState::Waiting => !self.waits(&member),
+            MemberState::Stable | MemberState::Unknown => false,
         };
         if is_behind || may_go_on {
             self.expect_rejoin(&member);

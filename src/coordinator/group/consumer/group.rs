@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::coordinator::Record;
 use crate::coordinator::group::answer::{DescribedConsumer, DescribedConsumerGroup, listed};
 use crate::coordinator::group::consumer::member::without_epochs;
-use crate::coordinator::group::consumer::{Change, Member, Partitions, Standing};
+use crate::coordinator::group::consumer::{Change, Member, MemberState, Partitions};
 use crate::coordinator::group::topics::Topics;
 use crate::format::group_records::{Key, RegularExpression, TargetEpoch};
 use crate::units::{Timestamp, TopicId};
@@ -192,7 +192,7 @@ impl ConsumerGroup {
     /// Kafka's word for what the group is doing.
     pub fn state(&self) -> &'static str {
         let target = self.target_epoch.epoch;
-        let is_there = |it: &Member| it.standing == Standing::Stable && it.epoch == target;
+        let is_there = |it: &Member| it.standing == MemberState::Stable && it.epoch == target;
         match () {
             () if self.members.is_empty() => "Empty",
             () if self.epoch > target => "Assigning",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Beat, listed};
 use crate::coordinator::group::consumer::member::{EPOCH_AWAY, without_epochs};
-use crate::coordinator::group::consumer::{Change, Member, Turn, is_valid};
+use crate::coordinator::group::consumer::{Change, Member, Transition, is_valid};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::settings::OWN_HEARTBEAT_INTERVAL;
@@ -77,7 +77,7 @@ pub(super) enum Who {
     Replaces(Arc<str>),
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member says that it is there, what it subscribes to and what it has; it learns what it is
     /// to have (`consumerGroupHeartbeat`).
     ///

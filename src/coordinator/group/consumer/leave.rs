@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use crate::coordinator::group::consumer::member::EPOCH_AWAY;
-use crate::coordinator::group::consumer::{Change, Member, Standing, Turn};
+use crate::coordinator::group::consumer::{Change, Member, MemberState, Transition};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::ConsumerHeartbeat;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member leaves; a static one may come back and keeps its place until its session ends
     /// (`consumerGroupLeave`). Whether it has to be taken out.
     ///
@@ -77,6 +77,6 @@ impl Turn<'_> {
 
     /// Whether a member has to go that has not given up what it is to give up.
     pub fn has_not_revoked(&self, id: &str) -> bool {
-        self.group.member(id).map(|it: &Member| it.standing) == Some(Standing::Revoking)
+        self.group.member(id).map(|it: &Member| it.standing) == Some(MemberState::Revoking)
     }
 }

@@ -15,7 +15,7 @@ pub const EPOCH_AWAY: i32 = -2;
 
 /// How a member stands to its target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum MemberState {
     /// It has what its epoch's target says, or as much of it as it may.
     Stable,
     /// It is to give something up.
@@ -26,22 +26,22 @@ pub enum Standing {
     Unknown,
 }
 
-impl Standing {
+impl MemberState {
     fn to_record(self) -> i8 {
         match self {
-            Standing::Stable => 0,
-            Standing::Revoking => 1,
-            Standing::Waiting => 2,
-            Standing::Unknown => 127,
+            MemberState::Stable => 0,
+            MemberState::Revoking => 1,
+            MemberState::Waiting => 2,
+            MemberState::Unknown => 127,
         }
     }
 
-    fn from_record(number: i8) -> Standing {
+    fn from_record(number: i8) -> MemberState {
         match number {
-            0 => Standing::Stable,
-            1 => Standing::Revoking,
-            2 => Standing::Waiting,
-            _ => Standing::Unknown,
+            0 => MemberState::Stable,
+            1 => MemberState::Revoking,
+            2 => MemberState::Waiting,
+            _ => MemberState::Unknown,
         }
     }
 }
@@ -56,7 +56,7 @@ pub struct Member {
     pub epoch: i32,
     /// The one before: an answer may have been lost.
     pub previous_epoch: i32,
-    pub standing: Standing,
+    pub standing: MemberState,
     pub assigned: Held,
     /// What it is to give up.
     pub revoking: Held,
@@ -70,7 +70,7 @@ impl Member {
             said,
             epoch: 0,
             previous_epoch: 0,
-            standing: Standing::Stable,
+            standing: MemberState::Stable,
             assigned: Held::new(),
             revoking: Held::new(),
         }
@@ -89,14 +89,14 @@ impl Member {
     /// Takes what a record says that it has; `None` for a tombstone.
     pub fn take(&mut self, current: Option<CurrentAssignment>) {
         let Some(current) = current else {
-            (self.epoch, self.previous_epoch, self.standing) = (-1, -1, Standing::Stable);
+            (self.epoch, self.previous_epoch, self.standing) = (-1, -1, MemberState::Stable);
             self.assigned.clear();
             self.revoking.clear();
             return;
         };
         self.epoch = current.epoch;
         self.previous_epoch = current.previous_epoch;
-        self.standing = Standing::from_record(current.state);
+        self.standing = MemberState::from_record(current.state);
         self.assigned = held(current.assigned, current.epoch);
         self.revoking = held(current.revoking, current.epoch);
     }

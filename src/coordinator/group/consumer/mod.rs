@@ -32,14 +32,14 @@ mod member;
 mod reconcile;
 mod regex;
 mod target;
-mod turn;
+mod transition;
 
 pub(super) use change::{Change, partitions};
 pub(super) use group::ConsumerGroup;
 pub(super) use heartbeat::{check as check_heartbeat, leaves};
-pub(super) use member::{Held, Member, Standing};
+pub(super) use member::{Held, Member, MemberState};
 pub(super) use regex::is_valid;
-pub(super) use turn::Turn;
+pub(super) use transition::Transition;
 
 /// Partitions by topic; no topic is there without one.
 pub(super) type Partitions =

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::coordinator::group::classic::Timer;
-use crate::coordinator::group::consumer::{Change, Held, Member, Partitions, Standing, Turn};
+use crate::coordinator::group::consumer::{
+    Change, Held, Member, MemberState, Partitions, Transition,
+};
 use crate::coordinator::group::error::GroupError;
 use crate::units::TopicId;
 
 /// What a member says that it has; `None` when it doesn't say.
 pub type Owned<'a> = Option<&'a [(TopicId, Vec<i32>)]>;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// Brings a member as far towards its target as others and what it still has allow.
     ///
     /// # Errors
@@ -24,20 +26,22 @@ impl Turn<'_> {
         let member = self.group.member(id).expect("it was looked up or made").clone();
         let target_epoch = self.group.target_epoch().epoch;
         let next = match member.standing {
-            Standing::Stable if member.epoch != target_epoch => {
+            MemberState::Stable if member.epoch != target_epoch => {
                 self.towards_target(member.clone(), owned)
             }
-            Standing::Stable if has_subscribed => self.keep_subscribed(member.clone(), owned),
-            Standing::Stable => member.clone(),
-            Standing::Revoking if owns(owned, &member.revoking) => match has_subscribed {
+            MemberState::Stable if has_subscribed => self.keep_subscribed(member.clone(), owned),
+            MemberState::Stable => member.clone(),
+            MemberState::Revoking if owns(owned, &member.revoking) => match has_subscribed {
                 true => self.keep_subscribed(member.clone(), owned),
                 false => member.clone(),
             },
-            Standing::Revoking | Standing::Waiting => self.towards_target(member.clone(), owned),
-            Standing::Unknown if owned.is_none_or(|it| !it.is_empty()) => {
+            MemberState::Revoking | MemberState::Waiting => {
+                self.towards_target(member.clone(), owned)
+            }
+            MemberState::Unknown if owned.is_none_or(|it| !it.is_empty()) => {
                 return Err(GroupError::FencedMemberEpoch);
             }
-            Standing::Unknown => {
+            MemberState::Unknown => {
                 self.towards_target(Member { epoch: target_epoch, ..member.clone() }, owned)
             }
         };
@@ -52,7 +56,7 @@ impl Turn<'_> {
     /// protocol have other timers.
     pub(super) fn watch_revoking(&mut self, id: &str) {
         let Some(member) = self.group.member(id) else { return };
-        if member.standing == Standing::Revoking && !member.is_classic() {
+        if member.standing == MemberState::Revoking && !member.is_classic() {
             let timeout = member.said.rebalance_timeout_ms;
             self.start(Timer::Revoke, id, timeout);
         } else {
@@ -76,7 +80,7 @@ impl Turn<'_> {
         }
         next.previous_epoch = next.epoch;
         if owns(owned, &revoking) {
-            next.standing = Standing::Revoking;
+            next.standing = MemberState::Revoking;
             next.revoking = revoking;
         }
         next
@@ -88,7 +92,7 @@ impl Turn<'_> {
         if owns(owned, &revoking) {
             return Member {
                 previous_epoch: member.epoch,
-                standing: Standing::Revoking,
+                standing: MemberState::Revoking,
                 assigned: kept,
                 revoking,
                 ..member
@@ -112,7 +116,7 @@ impl Turn<'_> {
         Member {
             previous_epoch: member.epoch,
             epoch,
-            standing: if waits { Standing::Waiting } else { Standing::Stable },
+            standing: if waits { MemberState::Waiting } else { MemberState::Stable },
             assigned,
             revoking: Held::new(),
             ..member

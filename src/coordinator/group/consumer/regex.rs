@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use regex::{Regex, RegexBuilder};
 
-use crate::coordinator::group::consumer::{Change, Turn};
+use crate::coordinator::group::consumer::{Change, Transition};
 use crate::coordinator::group::request::Client;
 use crate::format::group_records::RegularExpression;
 
@@ -28,7 +28,7 @@ fn compile(text: &str) -> Option<Regex> {
     build(&format!(r"\A(?:{text})\z"))
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// A member has changed its regular expression, or has not. Resolves the expressions of the
     /// group when it is time to, and says whether somebody's topics have changed.
     pub(super) fn follow_regexes(

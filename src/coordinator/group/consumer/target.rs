@@ -1,11 +1,11 @@
 //! The target assignment (`TargetAssignmentBuilder`).
 
 use crate::coordinator::group::assignor::{self, Subscriber, Subscribers};
-use crate::coordinator::group::consumer::{Change, Turn};
+use crate::coordinator::group::consumer::{Change, Transition};
 use crate::coordinator::group::settings::OWN_ASSIGNMENT_INTERVAL;
 use crate::format::group_records::TargetEpoch;
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// The group's epoch grows when `must` says so, or when the topics that it looks at are not
     /// those that its last epoch was for.
     pub(super) fn follow_topics(&mut self, must: bool) {

@@ -6,36 +6,44 @@ use std::sync::OnceLock;
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DataDirectory, DirectoryError, FoundPartitions, look_into};
-use crate::broker::files::doubt::Doubt;
-use crate::broker::files::points::Points;
-use crate::broker::files::stale::Standing;
+use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
+use crate::broker::files::stale::StartupCheckpoints;
+use crate::broker::files::unclean_shutdown::UncleanShutdown;
 use crate::shard::journals::Journals;
 
 /// As of the start, when the journals have been replayed.
-pub struct Past {
+pub struct StartupState {
     /// Whether the last run ended in order.
     pub was_clean: bool,
     /// What Kafka's checkpoint files said.
-    pub checkpoints: Standing,
+    pub checkpoints: StartupCheckpoints,
     /// What ours says.
-    pub points: Points,
+    pub points: RecoveryCheckpoints,
     /// The partitions that had a directory.
     pub names: BTreeSet<PartitionKey>,
-    pub(crate) doubt: Doubt,
+    pub(crate) unclean_shutdown: UncleanShutdown,
     found: OnceLock<FoundPartitions>,
 }
 
-impl Past {
+impl StartupState {
     /// One pass over names and checkpoints.
     ///
     /// # Errors
     /// When the directory can't be listed.
-    pub fn of(root: &DataDirectory, journals: &Journals) -> Result<Past, DirectoryError> {
+    pub fn of(root: &DataDirectory, journals: &Journals) -> Result<StartupState, DirectoryError> {
         let was_clean = root.was_clean && journals.were_empty;
-        let doubt = Doubt::of(root.path(), was_clean, &journals.replayed);
-        let (names, checkpoints) = (root.partition_names()?, Standing::new(root.checkpoints()));
-        let points = Points::load(root.path());
-        Ok(Past { was_clean, checkpoints, points, names, doubt, found: OnceLock::new() })
+        let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
+        let (names, checkpoints) =
+            (root.partition_names()?, StartupCheckpoints::new(root.checkpoints()));
+        let points = RecoveryCheckpoints::load(root.path());
+        Ok(StartupState {
+            was_clean,
+            checkpoints,
+            points,
+            names,
+            unclean_shutdown,
+            found: OnceLock::new(),
+        })
     }
 
     /// What is in all these directories; for when one is not what its name says.

@@ -7,15 +7,16 @@
 //! - While the transaction before is still being ended the question is put again for a while
 //!   (`add.partitions.to.txn.retry.backoff.max.ms`).
 //! - Between the answer and the append the transaction may be ended, by its timeout: then the
-//!   partition has a marker that it hadn't before, and the answer counts no longer ([`Word`]).
+//!   partition has a marker that it hadn't before, and the answer counts no longer
+//! ([`VerificationGuard`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::broker::api::transactions::{Joining, Word, members};
+use crate::broker::api::transactions::{Joining, VerificationGuard, members};
 use crate::broker::authorization::{Caller, Resource};
-use crate::broker::homes::Home;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::node::Node;
+use crate::broker::routing::Location;
 use crate::coordinator::transactions::{Producer, TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
 use crate::format::batch::BatchHeader;
@@ -31,22 +32,22 @@ const ADDS_FROM: i16 = 12;
 
 /// What the coordinator says of the partitions that asked; nobody else is in here.
 #[derive(Default, Debug)]
-pub struct Vouched(BTreeMap<TopicPartition, Result<Word, Refusal>>);
+pub struct Verified(BTreeMap<TopicPartition, Result<VerificationGuard, Refusal>>);
 
 /// What the coordinator is asked.
 pub struct Question {
     id: TransactionalId,
     version: i16,
     producer: Producer,
-    partitions: BTreeMap<TopicPartition, Home>,
+    partitions: BTreeMap<TopicPartition, Location>,
 }
 
-impl Vouched {
+impl Verified {
     /// The coordinator's yes for a partition, if it was asked.
     ///
     /// # Errors
     /// Why the partition may not take its batch.
-    pub fn of(&self, partition: &TopicPartition) -> Result<Option<Word>, Refusal> {
+    pub fn of(&self, partition: &TopicPartition) -> Result<Option<VerificationGuard>, Refusal> {
         self.0.get(partition).cloned().transpose()
     }
 }
@@ -59,7 +60,7 @@ impl Question {
     /// INVALID_PRODUCER_ID_MAPPING for batches of more than one producer; as [`Caller::check`] for
     /// the transactional id.
     pub fn of(
-        node: &Node,
+        broker: &BrokerShard,
         caller: Caller<'_>,
         version: i16,
         frame: &ProduceFrame,
@@ -80,14 +81,16 @@ impl Question {
                 if *producer.get_or_insert(its) != its {
                     return Err(ErrorCode::InvalidProducerIdMapping);
                 }
-                let home = node.home(topic.as_deref(), sent.index);
-                let (Ok(topic), Ok(home)) = (&topic, home) else { continue };
-                let is_open_here = home.shard == node.shard
-                    && node.partition(home).is_ok_and(|it| goes_on(it.producer_state(its.id), its));
+                let location = broker.location(topic.as_deref(), sent.index);
+                let (Ok(topic), Ok(location)) = (&topic, location) else { continue };
+                let is_open_here = location.shard == broker.shard
+                    && broker
+                        .partition(location)
+                        .is_ok_and(|it| goes_on(it.producer_state(its.id), its));
                 if !is_open_here {
                     let name =
-                        TopicPartition { topic: topic.name.clone(), partition: home.partition };
-                    asking.insert(name, home);
+                        TopicPartition { topic: topic.name.clone(), partition: location.partition };
+                    asking.insert(name, location);
                 }
             }
         }
@@ -100,23 +103,25 @@ impl Question {
 
     /// Asks the partitions where the producer stands, behind the batches that went there before,
     /// then the coordinator for those that it has no open transaction on.
-    pub async fn put(self, node: &Node) -> Vouched {
+    pub async fn put(self, broker: &BrokerShard) -> Verified {
         let Question { id, version, producer, partitions } = self;
-        let homes = partitions.values().map(|home| (Ok(*home), producer.id));
-        let standings = node.visit(homes, async |_, it, id| Ok(it.producer_state(id))).await;
-        let asking = partitions.into_keys().zip(standings);
-        let asking = asking.filter(|(_, stood)| !stood.is_ok_and(|it| goes_on(it, producer)));
+        let locations = partitions.values().map(|location| (Ok(*location), producer.id));
+        let states = broker.visit(locations, async |_, it, id| Ok(it.producer_state(id))).await;
+        let asking = partitions.into_keys().zip(states);
+        let asking = asking.filter(|(_, before)| !before.is_ok_and(|it| goes_on(it, producer)));
         let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };
         let refused = |code: ErrorCode| Refusal::new(code, code.name());
         let mut words: BTreeMap<_, _> = asking
-            .map(|(it, stood)| (it, stood.map(|it| Word::of(joining, it)).map_err(refused)))
+            .map(|(it, before)| {
+                (it, before.map(|it| VerificationGuard::of(joining, it)).map_err(refused))
+            })
             .collect();
-        let names = words.iter().filter(|(_, stood)| stood.is_ok()).map(|(name, _)| name.clone());
+        let names = words.iter().filter(|(_, before)| before.is_ok()).map(|(name, _)| name.clone());
         let names: BTreeSet<_> = names.collect();
         if names.is_empty() {
-            return Vouched(words);
+            return Verified(words);
         }
-        let answer = members(node, (&id, producer), &names, joining).await;
+        let answer = members(broker, (&id, producer), &names, joining).await;
         for name in names {
             let code = match &answer {
                 Ok(verified) if verified.contains(&name) => continue,
@@ -125,13 +130,13 @@ impl Question {
             };
             words.insert(name, Err(as_produce(code, version)));
         }
-        Vouched(words)
+        Verified(words)
     }
 }
 
 /// Whether the producer has its transaction open there.
-fn goes_on(standing: Option<ProducerState>, producer: Producer) -> bool {
-    standing.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
+fn goes_on(state: Option<ProducerState>, producer: Producer) -> bool {
+    state.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
 }
 
 /// The header of a transaction's batch. What is no batch is refused later.

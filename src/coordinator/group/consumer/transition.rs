@@ -15,7 +15,7 @@ use crate::format::group_records::{ModernMember, TargetEpoch};
 use crate::units::Timestamp;
 
 /// One event for one group.
-pub struct Turn<'a> {
+pub struct Transition<'a> {
     pub group: &'a mut ConsumerGroup,
     pub timers: &'a mut Timers<Timer>,
     pub settings: &'a GroupSettings,
@@ -25,7 +25,7 @@ pub struct Turn<'a> {
     pub records: Vec<Record>,
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     /// Changes the group and says so in a record.
     pub(super) fn write(&mut self, change: Change) {
         self.records.push(change.record(&self.group.id));

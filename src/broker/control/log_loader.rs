@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::broker::broker_shard::Shared;
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::stale;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Shared;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::format::journal::PartitionName;
@@ -18,7 +18,7 @@ use crate::shard::{EngineError, Interruptible, now};
 use crate::units::{LeaderEpoch, Offset};
 
 /// A partition that is wanted.
-pub struct Bringing {
+pub struct LogLoader {
     pub shared: Arc<Shared>,
     pub image: Arc<Image>,
     pub key: PartitionKey,
@@ -32,38 +32,39 @@ pub struct Bringing {
 pub type Recovered = (Option<RecoveryReport>, Tally);
 
 /// Why it is not there.
-pub enum Missed {
+pub enum LoadFailure {
     /// The broker is being stopped; the next start finds it as this one did.
     Stopped,
     /// It stays offline.
     Failed(String),
 }
 
-impl From<EngineError> for Missed {
-    fn from(error: EngineError) -> Missed {
-        Missed::Failed(error.to_string())
+impl From<EngineError> for LoadFailure {
+    fn from(error: EngineError) -> LoadFailure {
+        LoadFailure::Failed(error.to_string())
     }
 }
 
-impl Bringing {
+impl LogLoader {
     /// The log; with what was found, unless it is new.
     pub fn run(
         self,
         disk: &mut PlainDisk,
         spec: LogSpec,
-    ) -> Result<(PartitionLog, Recovered), Missed> {
-        let Bringing { shared, image, key, is_old, .. } = &self;
+    ) -> Result<(PartitionLog, Recovered), LoadFailure> {
+        let LogLoader { shared, image, key, is_old, .. } = &self;
         let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old);
-        let arrival = arrival.map_err(Missed::Failed)?;
+        let arrival = arrival.map_err(LoadFailure::Failed)?;
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
-        let cut = |end| stale::cut(shared, key, end).map_err(|it| Missed::Failed(it.to_string()));
+        let cut =
+            |end| stale::cut(shared, key, end).map_err(|it| LoadFailure::Failed(it.to_string()));
         if !is_old || arrival != Arrival::Open {
             // Before the folder has the topic's id, and looks as if it always had.
             cut(Offset(0))?;
         }
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         // A clean directory must not be left with a partition that is half open.
-        let may_stop = *is_old && !shared.past().was_clean;
+        let may_stop = *is_old && !shared.startup_state().was_clean;
         let opened = match arrival {
             Arrival::Create => {
                 let mut log = create(disk, spec)?;
@@ -76,11 +77,11 @@ impl Bringing {
             }
             _ => self.open(disk, spec, arrival),
         };
-        match opened.and_then(|it| self.compare_with_point(name, &it.0).map(|()| it)) {
+        match opened.and_then(|it| self.compare_with_checkpoint(name, &it.0).map(|()| it)) {
             Err(_) if may_stop && shared.is_stopping.load(Ordering::Relaxed) => {
-                Err(Missed::Stopped)
+                Err(LoadFailure::Stopped)
             }
-            Err(error) => Err(Missed::Failed(error.to_string())),
+            Err(error) => Err(LoadFailure::Failed(error.to_string())),
             Ok(opened) => cut(opened.0.cursors().log_end).map(|()| opened),
         }
     }
@@ -91,17 +92,17 @@ impl Bringing {
         spec: LogSpec,
         arrival: Arrival,
     ) -> Result<(PartitionLog, Recovered), OpenError> {
-        let (past, key) = (self.shared.past(), &self.key);
+        let (startup_state, key) = (self.shared.startup_state(), &self.key);
         let is_own = self.is_old && arrival == Arrival::Open;
-        let checkpoints = &past.checkpoints;
+        let checkpoints = &startup_state.checkpoints;
         let opening = Opening {
-            clean: is_own && past.was_clean,
+            clean: is_own && startup_state.was_clean,
             recovery_point: checkpoints.recovery_point(key),
             log_start: checkpoints.log_start(key),
             leader_epoch_bump: false,
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
-        let points = if is_own { past.points.found(name) } else { Vec::new() };
+        let points = if is_own { startup_state.points.found(name) } else { Vec::new() };
         let (mut log, report) = match arrival {
             // A folder of an old topic has only lost its topic id, and its producers are ours.
             Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
@@ -114,24 +115,24 @@ impl Bringing {
         let epoch =
             log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
         let tier = log.config().durability();
-        let is_doubted = is_own && past.doubt.concerns(tier);
+        let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(tier);
         let evidence = Evidence {
             tears_unacknowledged: is_own
-                && !past.was_clean
-                && !is_doubted
+                && !startup_state.was_clean
+                && !may_have_lost
                 && tier == Durability::Device,
             point: points.iter().map(|it| it.next).max(),
             checkpoint: opening.recovery_point,
         };
         let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
-        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(is_doubted)));
+        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(may_have_lost)));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
         Ok((log, (Some(report), losses.tally())))
     }
 
     /// A partition that had records has lost them with its folder.
     fn report_gone(&self, name: PartitionName, log: &mut PartitionLog) -> Tally {
-        let point = self.shared.past().points.found(name).iter().map(|it| it.next).max();
+        let point = self.shared.startup_state().points.found(name).iter().map(|it| it.next).max();
         let (evidence, epoch) = (Evidence { point, ..Evidence::default() }, log.leader_epoch());
         let losses =
             LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
@@ -139,8 +140,12 @@ impl Bringing {
         losses.tally()
     }
 
-    fn compare_with_point(&self, name: PartitionName, log: &PartitionLog) -> Result<(), OpenError> {
-        let (points, end) = (&self.shared.past().points, log.cursors().log_end);
+    fn compare_with_checkpoint(
+        &self,
+        name: PartitionName,
+        log: &PartitionLog,
+    ) -> Result<(), OpenError> {
+        let (points, end) = (&self.shared.startup_state().points, log.cursors().log_end);
         let beyond = points.found(name).iter().map(|it| it.next).find(|next| end < *next);
         if let (Some(next), (topic, partition)) = (beyond, &self.key) {
             tracing::warn!(

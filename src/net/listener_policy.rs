@@ -11,7 +11,7 @@ use crate::units::ByteCount;
 
 /// The network's part of a listener; the default is a first one in plain text, open to all.
 #[derive(Default)]
-pub struct Entrance {
+pub struct ListenerPolicy {
     /// Its place among the listeners.
     pub number: usize,
     /// `None`: plain text.
@@ -58,8 +58,8 @@ pub enum Admission {
 }
 
 /// Who is at the other end. It moves from shard to shard as one value, so no part can be lost.
-pub(super) struct Guest {
-    pub entrance: Arc<Entrance>,
+pub(super) struct PeerState {
+    pub policy: Arc<ListenerPolicy>,
     pub principal: Arc<str>,
     pub admission: Admission,
     /// The service's state of the login.
@@ -68,17 +68,17 @@ pub(super) struct Guest {
     pub notes: Option<Box<dyn Any + Send>>,
 }
 
-impl Guest {
-    pub fn new(entrance: Arc<Entrance>) -> Guest {
-        let pending = |_| Admission::Pending(Instant::now() + entrance.timeout);
-        let admission = entrance.login_bytes_max.map_or(Admission::Granted, pending);
-        Guest { entrance, principal: ANONYMOUS.into(), admission, login: None, notes: None }
+impl PeerState {
+    pub fn new(policy: Arc<ListenerPolicy>) -> PeerState {
+        let pending = |_| Admission::Pending(Instant::now() + policy.timeout);
+        let admission = policy.login_bytes_max.map_or(Admission::Granted, pending);
+        PeerState { policy, principal: ANONYMOUS.into(), admission, login: None, notes: None }
     }
 
     /// For the next shard.
-    pub fn depart(&mut self) -> Guest {
-        let (entrance, principal) = (self.entrance.clone(), self.principal.clone());
+    pub fn depart(&mut self) -> PeerState {
+        let (policy, principal) = (self.policy.clone(), self.principal.clone());
         let (login, notes) = (self.login.take(), self.notes.take());
-        Guest { entrance, principal, admission: self.admission, login, notes }
+        PeerState { policy, principal, admission: self.admission, login, notes }
     }
 }

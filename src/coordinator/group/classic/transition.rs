@@ -31,7 +31,7 @@ pub enum Timer {
 }
 
 /// One event for one classic group.
-pub struct Turn<'a> {
+pub struct Transition<'a> {
     pub group: &'a mut ClassicGroup,
     pub timers: &'a mut Timers<Timer>,
     pub settings: &'a GroupSettings,
@@ -39,7 +39,7 @@ pub struct Turn<'a> {
     pub out: &'a mut Output<Answer, Infallible>,
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     pub(super) fn answer(&mut self, ticket: Ticket, answer: Answer) {
         self.out.answers.push((ticket, answer));
     }

@@ -13,34 +13,34 @@ use tokio::sync::Notify;
 
 use crate::shard::runtime::Socket;
 
-/// More than the five that an idempotent producer may have under way.
+/// More than the five that an idempotent producer may have in flight.
 const UNANSWERED_MIN: usize = 8;
 /// Larger requests are worth a wake-up each.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
-/// So much ends a nap: the shard keeps receiving while the device works. With a mark near the
-/// size of the socket's buffer, some kernels would narrow its window.
+/// So many bytes end the wait: the shard keeps receiving while the device works. With a mark near
+/// the size of the socket's buffer, some kernels would narrow its window.
 const WAKING_BYTES: u16 = 16 << 10;
 /// The answer may be long in coming, and the next request be for another partition. Timers
-/// round up, so a nap may take twice that.
+/// round up, so the wait may take twice that.
 const LENGTH_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
-pub struct Nap {
+pub struct WakeupCoalescing {
     /// How many of the newest requests are small and unanswered.
     unanswered: Cell<usize>,
     /// Whether bytes ended the last wait before the answers were out. Where those come within the
-    /// turn, a nap would only cost its system calls.
+    /// turn, coalescing would only cost its system calls.
     is_woken_early: Cell<bool>,
     answered: Notify,
 }
 
-impl Nap {
+impl WakeupCoalescing {
     pub fn request_taken(&self, bytes: usize) {
         self.unanswered.update(|it| if bytes <= REQUEST_BYTES_MAX { it + 1 } else { 0 });
     }
 
     pub fn answer_left(&self, unsent: usize) {
-        // Only a connection that may be napping pays for the lock.
+        // Only a connection that may be coalescing pays for the lock.
         if UNANSWERED_MIN <= self.unanswered.get() {
             self.answered.notify_waiters();
         }
@@ -71,15 +71,15 @@ mod tests {
     use super::*;
     use crate::shard::runtime::{self, RuntimeKind};
 
-    fn after(requests: &[usize]) -> Nap {
-        let nap = Nap::default();
-        requests.iter().for_each(|it| nap.request_taken(*it));
-        nap.woken();
-        nap
+    fn after(requests: &[usize]) -> WakeupCoalescing {
+        let coalescing = WakeupCoalescing::default();
+        requests.iter().for_each(|it| coalescing.request_taken(*it));
+        coalescing.woken();
+        coalescing
     }
 
     #[test]
-    fn only_many_small_requests_lead_to_a_nap() {
+    fn only_many_small_requests_lead_to_coalescing() {
         assert!(after(&[4096; 8]).is_due());
         assert!(!after(&[4096; 7]).is_due());
         assert!(!after(&[4097; 64]).is_due());
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn few_bytes_wake_nobody_during_a_nap_and_do_after_it() {
+    fn few_bytes_wake_nobody_while_coalescing_and_do_after_it() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut peer = TcpStream::connect(listener.local_addr().expect("one")).expect("it listens");
         peer.set_nodelay(true).expect("an option");
@@ -117,12 +117,12 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_nap_where_answers_come_before_more_requests() {
-        let nap = after(&[100; 64]);
-        nap.answer_left(0);
-        assert!(!nap.is_due());
-        nap.woken();
-        (0..64).for_each(|_| nap.request_taken(100));
-        assert!(!nap.is_due());
+    fn there_is_no_coalescing_where_answers_come_before_more_requests() {
+        let coalescing = after(&[100; 64]);
+        coalescing.answer_left(0);
+        assert!(!coalescing.is_due());
+        coalescing.woken();
+        (0..64).for_each(|_| coalescing.request_taken(100));
+        assert!(!coalescing.is_due());
     }
 }

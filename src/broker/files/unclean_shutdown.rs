@@ -18,16 +18,16 @@ const KERNELS: &str = "/proc/sys/kernel/random/boot_id";
 const JOURNAL_LOST: &str = "journal-lost";
 
 /// Which partitions may end earlier than they did.
-pub(crate) struct Doubt {
+pub(crate) struct UncleanShutdown {
     has_lost_journal: bool,
     has_lost_cache: bool,
     /// Of the data directory's own report.
     pub tally: Tally,
 }
 
-impl Doubt {
+impl UncleanShutdown {
     /// Also reports the journals that could not be used.
-    pub fn of(root: &Path, was_clean: bool, replay: &JournalReplay) -> Doubt {
+    pub fn of(root: &Path, was_clean: bool, replay: &JournalReplay) -> UncleanShutdown {
         let last = read(&root.join(FILE_NAME));
         let has_lost_journal = replay.is_lossy() || last.as_deref() == Some(JOURNAL_LOST);
         let has_lost_cache = !was_clean && last.is_some() && last != read(Path::new(KERNELS));
@@ -45,7 +45,7 @@ impl Doubt {
             kept.map(|it| Loss { kind, kept_in: Some(it), ..Loss::default() }).collect(),
             None,
         );
-        Doubt { has_lost_journal, has_lost_cache, tally: report.tally() }
+        UncleanShutdown { has_lost_journal, has_lost_cache, tally: report.tally() }
     }
 
     /// Whether partitions of this tier are among them.
@@ -55,7 +55,7 @@ impl Doubt {
 }
 
 /// All partitions in doubt have their new epochs.
-pub(crate) fn settle(root: &Path) {
+pub(crate) fn record_boot_id(root: &Path) {
     write(root, &read(Path::new(KERNELS)).unwrap_or_default());
 }
 

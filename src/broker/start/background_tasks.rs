@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use crate::broker::broker_shard::Shared;
+use crate::broker::commands::ShardCommand;
 use crate::broker::config::TopicConfigs;
 use crate::broker::files::directory::{DirectoryError, PartitionReport};
 use crate::broker::files::sweep::Sweep;
 use crate::broker::files::{cache, reserve};
-use crate::broker::mail::ShardOrder;
 use crate::broker::metadata::image::Overrides;
-use crate::broker::node::Shared;
 use crate::broker::scrubber;
 use crate::shard::Mailbox;
 use crate::units::ByteCount;
@@ -28,20 +28,20 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
 
 /// The running thread, and those of the scrubber and the cache budget.
-pub struct Chores {
+pub struct BackgroundTasks {
     stops: Vec<mpsc::Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Chores {
+impl BackgroundTasks {
     /// Has the thread end when it is done with what it is at.
-    pub fn order_stop(&mut self) {
+    pub fn request_stop(&mut self) {
         self.stops.clear();
     }
 
     /// Ends the thread and waits for it.
     pub fn stop(mut self) {
-        self.order_stop();
+        self.request_stop();
         // It ends by itself; a panic in it has been reported by then.
         self.threads.into_iter().for_each(|thread| drop(thread.join()));
     }
@@ -58,7 +58,7 @@ impl Chores {
 }
 
 /// Starts the thread.
-pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
+pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> BackgroundTasks {
     let config = &shared.config;
     // All are written together: they are small, and agree with each other then.
     let checkpoint_ms = config
@@ -88,21 +88,21 @@ pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardOrder>>) -> Chores {
             }
         })
         .expect("a broker that has its shards gets one thread more");
-    let mut chores = Chores { stops: vec![stop], threads: vec![thread] };
+    let mut background_tasks = BackgroundTasks { stops: vec![stop], threads: vec![thread] };
     if 0 < config.scrub_bytes_per_second {
         let shared = shared.clone();
-        chores.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
+        background_tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
     }
     if 0 < config.cache_bytes_max.0 {
         let (root, budget) = (shared.root.path().to_owned(), config.cache_bytes_max);
-        chores.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
+        background_tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
-    chores
+    background_tasks
 }
 
 struct Worker {
     shared: Arc<Shared>,
-    shards: Vec<Mailbox<ShardOrder>>,
+    shards: Vec<Mailbox<ShardCommand>>,
     checkpoint_ms: u64,
     delete_delay_ms: u64,
     checkpointed_ms: u64,
@@ -154,13 +154,13 @@ impl Worker {
 /// partitions would make them recover from the start.
 pub fn checkpoint(
     shared: &Shared,
-    shards: &[Mailbox<ShardOrder>],
+    shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
     let _alone = shared.checkpointing.lock();
     let mut all = Vec::new();
     for shard in shards {
         let (answer, answered) = oneshot::channel();
-        shard.send_blocking(ShardOrder::Report { answer }).ok()?;
+        shard.send_blocking(ShardCommand::Report { answer }).ok()?;
         all.extend(answered.blocking_recv().ok()?);
     }
     all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));

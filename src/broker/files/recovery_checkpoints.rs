@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Image;
-use crate::broker::node::Node;
 use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
 use crate::format::id::CLUSTER_METADATA_ID;
@@ -21,16 +21,16 @@ use crate::shard::{now, runtime};
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The file. Writing blocks, so no shard's own thread does it.
-pub struct Points {
+pub struct RecoveryCheckpoints {
     file: Mutex<CheckpointFile>,
     /// What it said at the start, of partitions that have not been opened.
     found: Mutex<BTreeMap<PartitionName, KeptCheckpoints>>,
     is_failing: AtomicBool,
 }
 
-impl Points {
+impl RecoveryCheckpoints {
     /// Reads it. One that can't be read counts as empty.
-    pub fn load(root: &Path) -> Points {
+    pub fn load(root: &Path) -> RecoveryCheckpoints {
         let mut file = CheckpointFile::new(0, root.into());
         match file.load(&mut disk()) {
             Ok(None) => {}
@@ -41,7 +41,7 @@ impl Points {
             Err(error) => tracing::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
         }
         let found = Mutex::new(file.points().clone());
-        Points { file: Mutex::new(file), found, is_failing: AtomicBool::new(false) }
+        RecoveryCheckpoints { file: Mutex::new(file), found, is_failing: AtomicBool::new(false) }
     }
 
     /// The points of a partition that has not been opened.
@@ -78,16 +78,16 @@ impl Points {
 }
 
 /// The shard's task; ends with its engine.
-pub async fn keep(node: Rc<Node>) {
-    let (Some(policy), core) = (node.shared.config.sync, &node.engine.core) else { return };
-    node.served().await;
-    runtime::spawn(record(node.clone()));
+pub async fn keep(broker: Rc<BrokerShard>) {
+    let (Some(policy), core) = (broker.shared.config.sync, &broker.engine.core) else { return };
+    broker.served().await;
+    runtime::spawn(record(broker.clone()));
     let mut counted = 0;
     while !core.is_stopped() {
         let uptime_ms =
-            u64::try_from(node.shared.started.elapsed().as_millis()).expect("an uptime");
+            u64::try_from(broker.shared.started.elapsed().as_millis()).expect("an uptime");
         // A short recovery has the cores and the device to itself.
-        let (opened, all) = node.shared.progress.counts();
+        let (opened, all) = broker.shared.progress.counts();
         if opened == all || policy.interval_ms <= uptime_ms {
             core.in_turn(|logs| logs.schedule_syncs(policy, uptime_ms, now()));
         }
@@ -104,21 +104,21 @@ pub async fn keep(node: Rc<Node>) {
 }
 
 /// A task of its own: the file's sync may take seconds, and held producers wait for the next look.
-async fn record(node: Rc<Node>) {
-    let core = &node.engine.core;
+async fn record(broker: Rc<BrokerShard>) {
+    let core = &broker.engine.core;
     while !core.is_stopped() {
-        write(&node, core.in_turn(Logs::take_checkpoints)).await;
+        write(&broker, core.in_turn(Logs::take_checkpoints)).await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
 /// Adds points to the file, behind those that this shard has handed in before.
-pub async fn write(node: &Node, mut frames: Vec<Frame>) {
-    let _turn = node.point_writes.lock().await;
-    let (shared, image) = (node.shared.clone(), node.image());
+pub async fn write(broker: &BrokerShard, mut frames: Vec<Frame>) {
+    let _turn = broker.checkpoint_writes.lock().await;
+    let (shared, image) = (broker.shared.clone(), broker.image());
     frames.retain(|(name, _)| is_kept(&image, *name));
     if !frames.is_empty() {
-        node.engine.spawn_blocking(move || shared.past().points.add(frames)).await;
+        broker.engine.spawn_blocking(move || shared.startup_state().points.add(frames)).await;
     }
 }
 

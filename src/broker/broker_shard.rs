@@ -18,13 +18,13 @@ use crate::broker::authorization::cache::Cache;
 use crate::broker::clients::copies::Copies;
 use crate::broker::clients::quota::{Limits, Meters};
 use crate::broker::clients::sessions::Sessions;
+use crate::broker::commands::{ControllerCommand, Decide, NewTopic, ProducerIdBlock};
 use crate::broker::config::ServerConfig;
 use crate::broker::control::openings::Openings;
 use crate::broker::coordinators::Coordinators;
 use crate::broker::files::directory::{DataDirectory, PartitionKey};
-use crate::broker::files::past::Past;
+use crate::broker::files::startup_state::StartupState;
 use crate::broker::listeners::Listeners;
-use crate::broker::mail::{ControllerOrder, Decide, NewTopic, ProducerIdBlock};
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::{Complaints, Refusal};
 use crate::broker::metadata::image::{Image, Topic};
@@ -71,8 +71,8 @@ pub struct Shared {
     pub cluster_id: String,
     /// The data directory's id.
     pub directory_id: DirectoryId,
-    /// What the last run has left; see [`Shared::past`].
-    pub past: OnceLock<Past>,
+    /// What the last run has left; see [`Shared::startup_state`].
+    pub startup_state: OnceLock<StartupState>,
     /// How far the start has come.
     pub progress: Progress,
     /// Whether the broker is being stopped.
@@ -90,15 +90,15 @@ pub struct Shared {
 impl Shared {
     /// A client is told the address of the listener that it came by.
     pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
-        &self.endpoints[connection.entrance().number]
+        &self.endpoints[connection.policy().number]
     }
 
     /// What the last run has left.
     ///
     /// # Panics
     /// While the journals are being replayed: there is no image yet, and no partition.
-    pub fn past(&self) -> &Past {
-        self.past.get().expect("the controller starts when it is known")
+    pub fn startup_state(&self) -> &StartupState {
+        self.startup_state.get().expect("the controller starts when it is known")
     }
 }
 
@@ -106,7 +106,7 @@ impl Shared {
 type Own = FxHashMap<PartitionId, Partition>;
 
 /// One shard's share of the broker; lives on the shard's thread.
-pub struct Node {
+pub struct BrokerShard {
     /// Which shard this is.
     pub shard: usize,
     /// What all shards know.
@@ -121,7 +121,7 @@ pub struct Node {
     /// The settings with what was changed at run time.
     config: RefCell<Arc<ServerConfig>>,
     partitions: RefCell<FxHashMap<TopicId, Own>>,
-    controller: Mailbox<ControllerOrder>,
+    controller: Mailbox<ControllerCommand>,
     serving: Cell<bool>,
     told_serving: Notify,
     /// Held while this shard asks for more producer ids.
@@ -142,24 +142,24 @@ pub struct Node {
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
     /// Held while durable points of this shard are written.
-    pub(crate) point_writes: Mutex<()>,
+    pub(crate) checkpoint_writes: Mutex<()>,
     /// Partitions that are there and could not be opened, with the reason.
     unopened: RefCell<BTreeMap<PartitionKey, String>>,
 }
 
-impl Node {
-    /// A node that knows no topic yet.
+impl BrokerShard {
+    /// A shard that knows no topic yet.
     pub fn new(
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
-        (controller, channel): (Mailbox<ControllerOrder>, Rc<Channel<Message>>),
-    ) -> Rc<Node> {
+        (controller, channel): (Mailbox<ControllerCommand>, Rc<Channel<Message>>),
+    ) -> Rc<BrokerShard> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
         let config = RefCell::new(Arc::new(shared.config.clone()));
-        Rc::new_cyclic(|node| Node {
-            coordinators: Coordinators::new(node, &shared.config.coordinators),
-            peers: Peers::new(shard, node.clone(), channel, &shared.watchdogs),
+        Rc::new_cyclic(|broker| BrokerShard {
+            coordinators: Coordinators::new(broker, &shared.config.coordinators),
+            peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             shard,
             config,
             shared,
@@ -178,7 +178,7 @@ impl Node {
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
             openings: Openings::new(),
-            point_writes: Mutex::default(),
+            checkpoint_writes: Mutex::default(),
             unopened: RefCell::default(),
         })
     }
@@ -277,14 +277,14 @@ impl Node {
     /// Asks the controller for topics; every one is answered.
     pub async fn create_topics(&self, topics: Vec<NewTopic>) -> Vec<Result<Arc<Topic>, Refusal>> {
         let count = topics.len();
-        let order = |answer| ControllerOrder::CreateTopics { topics, answer };
+        let order = |answer| ControllerCommand::CreateTopics { topics, answer };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
     /// Asks the controller to delete topics; every one is answered.
     pub async fn delete_topics(&self, topics: Vec<TopicId>) -> Vec<Result<(), Refusal>> {
         let count = topics.len();
-        let order = |answer| ControllerOrder::DeleteTopics { topics, answer };
+        let order = |answer| ControllerCommand::DeleteTopics { topics, answer };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
@@ -294,7 +294,7 @@ impl Node {
         if count == 0 {
             return Vec::new();
         }
-        let order = |answer| ControllerOrder::Change { changes, is_trial, answer };
+        let order = |answer| ControllerCommand::Change { changes, is_trial, answer };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 
@@ -315,7 +315,7 @@ impl Node {
 
     /// Has the checkpoint files written, and waits until they are durable.
     pub(crate) async fn checkpoint(&self) -> Result<(), Refusal> {
-        self.ask(|answer| ControllerOrder::Checkpoint { answer }).await?
+        self.ask(|answer| ControllerCommand::Checkpoint { answer }).await?
     }
 
     /// A producer id that nobody has had.
@@ -330,7 +330,7 @@ impl Node {
                 break block;
             }
             // Of two shards that ask at once, the later one's block stays.
-            let fresh = self.ask(|answer| ControllerOrder::ProducerIds { answer }).await??;
+            let fresh = self.ask(|answer| ControllerCommand::ProducerIds { answer }).await??;
             *at_hand() = fresh;
         };
         let id = block.next;
@@ -350,18 +350,18 @@ impl Node {
 
     async fn ask<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<T>) -> ControllerOrder,
+        order: impl FnOnce(oneshot::Sender<T>) -> ControllerCommand,
     ) -> Result<T, Refusal> {
         let (answer, answered) = oneshot::channel();
         let stopping =
             || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
         let order = order(answer);
-        let needed = if matches!(order, ControllerOrder::ProducerIds { .. }) {
+        let needed = if matches!(order, ControllerCommand::ProducerIds { .. }) {
             1
         } else {
             self.shared.shards
         };
-        if let Some(shard) = (0..needed).find(|it| self.peers.is_away(*it)) {
+        if let Some(shard) = (0..needed).find(|it| self.peers.is_unresponsive(*it)) {
             let message = format!("shard {shard} doesn't answer; nothing was changed");
             return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
         }

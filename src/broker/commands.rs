@@ -20,7 +20,7 @@ pub type Decide = Box<dyn FnOnce(&Image) -> Result<Vec<MetadataRecord>, Refusal>
 
 /// To the controller, which lives on shard 0. It takes one order after the other, so that of two
 /// equal ones the second finds what the first has done.
-pub enum ControllerOrder {
+pub enum ControllerCommand {
     /// Make topics; every topic is answered, in the same order.
     CreateTopics {
         /// Which ones.
@@ -78,7 +78,7 @@ pub struct ProducerIdBlock {
 }
 
 /// To a shard.
-pub enum ShardOrder {
+pub enum ShardCommand {
     /// Open the commit journal; the first order, where there is one.
     Journal {
         /// Made ready.

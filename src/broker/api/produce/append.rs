@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use super::gaps::may_begin_anywhere;
-use crate::broker::api::transactions::Word;
-use crate::broker::homes::{AWAY, Home};
+use crate::broker::api::transactions::VerificationGuard;
+use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
-use crate::broker::node::Node;
-use crate::broker::peers::{Asked, Away};
+use crate::broker::peers::{Asked, Unresponsive};
+use crate::broker::routing::{Location, UNRESPONSIVE};
 use crate::format::batch::RecordBatch;
 use crate::log::{AppendError, AppendOrigin, Appended};
 use crate::shard::{HighWatermarkWait, Partition};
@@ -16,13 +16,13 @@ use crate::wire::error::ErrorCode;
 use crate::wire::produce::{PartitionAnswer, RecordError};
 
 /// A batch whose CRC was checked where it arrived; it is still a slice of its frame.
-pub struct Parcel {
+pub struct PartitionAppend {
     pub index: i32,
-    pub home: Home,
-    /// What is no batch goes along, too: its refusal tells where the log starts.
+    pub location: Location,
+    /// Invalid batches are forwarded too: the error response needs the log start offset.
     pub batch: Result<RecordBatch, AppendError>,
-    /// If the transaction's coordinator has vouched for it.
-    pub word: Option<Word>,
+    /// If the transaction's coordinator has verified it.
+    pub guard: Option<VerificationGuard>,
     /// Whether an earlier batch of its producer was refused, and has yet to come again.
     pub follows_gap: bool,
 }
@@ -38,32 +38,32 @@ enum Due {
     There(Asked<PartitionAnswer>),
 }
 
-impl Parcel {
+impl PartitionAppend {
     /// Appends the batch, or hands it to its shard behind those that went there before.
-    pub fn deliver(self, node: &Node) -> Pending {
-        if self.home.shard == node.shard {
-            return self.append(node);
+    pub fn deliver(self, broker: &BrokerShard) -> Pending {
+        if self.location.shard == broker.shard {
+            return self.append(broker);
         }
         let answer = timed_out(self.index);
-        let asked = node.peers.ask(self.home.shard, |node| self.append(&node).told());
+        let asked = broker.peers.ask(self.location.shard, |broker| self.append(&broker).told());
         Pending { answer, due: Some(Due::There(asked)) }
     }
 
     /// A batch waits for a partition that is being opened, however long: were it refused, the one
     /// behind it might be taken.
-    fn append(self, node: &Node) -> Pending {
-        if !node.is_pending(self.home.topic, self.home.partition) {
-            return self.append_now(node);
+    fn append(self, broker: &BrokerShard) -> Pending {
+        if !broker.is_pending(self.location.topic, self.location.partition) {
+            return self.append_now(broker);
         }
         let answer = timed_out(self.index);
-        let appended = node.when_open(self.home, |node| self.append_now(node));
+        let appended = broker.when_open(self.location, |broker| self.append_now(broker));
         let told = async { appended.await.expect("every opening ends").told().await };
         Pending { answer, due: Some(Due::There(Asked::Here(Box::pin(told)))) }
     }
 
-    fn append_now(self, node: &Node) -> Pending {
-        let Parcel { index, home, batch, word, follows_gap } = self;
-        let partition = match node.partition(home) {
+    fn append_now(self, broker: &BrokerShard) -> Pending {
+        let PartitionAppend { index, location, batch, guard, follows_gap } = self;
+        let partition = match broker.partition(location) {
             Ok(partition) => partition,
             Err(code) => return PartitionAnswer::refused(index, code).into(),
         };
@@ -72,7 +72,7 @@ impl Parcel {
             return timed_out(index).into();
         }
         let appended = batch.and_then(|batch| {
-            let holds = word
+            let holds = guard
                 .is_some_and(|it| it.holds(partition.producer_state(batch.header().producer_id)));
             partition.append_guarded(
                 batch,
@@ -85,7 +85,7 @@ impl Parcel {
                 Pending { answer: accepted(index, &appended), due }
             }
             Err(error) => {
-                node.complain(|| format!("{}: {error}", partition.directory().display()));
+                broker.complain(|| format!("{}: {error}", partition.directory().display()));
                 with_log_start(&partition, failed(index, &error)).into()
             }
         }
@@ -107,11 +107,11 @@ impl Pending {
         self.due.is_none()
     }
 
-    /// Whether the batch was refused in the place of a shard that is away.
+    /// Whether the batch was refused in the place of a shard that is unresponsive.
     pub fn is_unsent(&self) -> bool {
         match &self.due {
             Some(due) => matches!(due, Due::There(Asked::Unsent)),
-            None => matches!(self.answer.error, AWAY | ErrorCode::NotEnoughReplicas),
+            None => matches!(self.answer.error, UNRESPONSIVE | ErrorCode::NotEnoughReplicas),
         }
     }
 }
@@ -135,7 +135,7 @@ impl Future for Pending {
             }
             Some(Due::There(asked)) => {
                 let told = ready!(Pin::new(asked).poll(context));
-                *answer = told.unwrap_or_else(|Away| timed_out(answer.index));
+                *answer = told.unwrap_or_else(|Unresponsive| timed_out(answer.index));
             }
             None => {}
         }

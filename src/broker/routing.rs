@@ -1,0 +1,98 @@
+//! From a partition that a request names to the shard that has it.
+
+use std::collections::BTreeMap;
+
+use crate::broker::broker_shard::BrokerShard;
+use crate::broker::metadata::image::Topic;
+use crate::broker::metadata::placement::shard_of;
+use crate::shard::Partition;
+use crate::units::{PartitionId, TopicId};
+use crate::wire::error::ErrorCode;
+
+/// What a reader hears of a partition whose shard is unresponsive: every client tries again after
+/// it.
+pub const UNRESPONSIVE: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+/// A partition, and where it lives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Location {
+    /// Its topic.
+    pub topic: TopicId,
+    /// Its number.
+    pub partition: PartitionId,
+    /// The shard that owns it.
+    pub shard: usize,
+}
+
+impl BrokerShard {
+    /// Where a partition lives, from what [`BrokerShard::topic`] said and its number on the wire.
+    ///
+    /// # Errors
+    /// The topic's, or UNKNOWN_TOPIC_OR_PARTITION when it has no such partition.
+    pub fn location(
+        &self,
+        topic: Result<&Topic, &ErrorCode>,
+        number: i32,
+    ) -> Result<Location, ErrorCode> {
+        let topic = topic.map_err(|code| *code)?;
+        let number = u32::try_from(number).ok().filter(|_| topic.has(number));
+        Ok(self
+            .location_of(topic.id, PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?)))
+    }
+
+    /// The same for one that is known to exist.
+    pub fn location_of(&self, topic: TopicId, partition: PartitionId) -> Location {
+        Location { topic, partition, shard: shard_of(topic, partition, self.shared.shards) }
+    }
+
+    /// A partition of this shard.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR when it could not be opened, UNKNOWN_TOPIC_OR_PARTITION when its topic
+    /// was deleted meanwhile, NOT_LEADER_OR_FOLLOWER while it is being opened.
+    pub fn partition(&self, location: Location) -> Result<Partition, ErrorCode> {
+        assert_eq!(location.shard, self.shard, "a partition is reached from its own shard only");
+        self.open_partition(location.topic, location.partition).ok_or_else(|| {
+            match self.image().topic_by_id(location.topic) {
+                Some(_) if self.prioritize(location).is_some() => ErrorCode::NotLeaderOrFollower,
+                Some(_) => ErrorCode::KafkaStorageError,
+                None => ErrorCode::UnknownTopicOrPartition,
+            }
+        })
+    }
+
+    /// Calls `visit` for each partition on its own shard, with one call for each shard. The
+    /// outcomes come in the order of `wanted`; what is an error there stays one.
+    pub async fn visit<W: Send + 'static, T: Send + 'static>(
+        &self,
+        wanted: impl IntoIterator<Item = (Result<Location, ErrorCode>, W)>,
+        visit: impl AsyncFn(&Self, Partition, W) -> Result<T, ErrorCode> + Copy + Send + 'static,
+    ) -> std::vec::IntoIter<Result<T, ErrorCode>> {
+        let (mut outcomes, mut shares) = (Vec::new(), BTreeMap::<usize, Vec<_>>::new());
+        for (location, what) in wanted {
+            if let Ok(location) = location {
+                shares.entry(location.shard).or_default().push((outcomes.len(), location, what));
+            }
+            outcomes.push(Err(location.err().unwrap_or(UNRESPONSIVE)));
+        }
+        let ask = |(shard, share): (usize, Vec<(usize, Location, W)>)| {
+            self.peers.ask(shard, move |broker| async move {
+                broker.open_all(share.iter().map(|(_, location, _)| *location)).await;
+                let mut visited = Vec::with_capacity(share.len());
+                for (place, location, what) in share {
+                    visited.push(match broker.partition(location) {
+                        Ok(partition) => (place, visit(&broker, partition, what).await),
+                        Err(code) => (place, Err(code)),
+                    });
+                }
+                visited
+            })
+        };
+        for asked in Vec::from_iter(shares.into_iter().map(ask)) {
+            for (place, outcome) in asked.await.into_iter().flatten() {
+                outcomes[place] = outcome;
+            }
+        }
+        outcomes.into_iter()
+    }
+}

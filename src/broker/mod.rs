@@ -1,14 +1,17 @@
 //! The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 //!
-//! Every shard has a [`broker_shard`]: its partitions and the image that clients are shown. Shard 0
-//! has the [`control::controller`] besides, through which all changes go. [`start`] starts and
-//! stops all of it. The modules stand in the order in which they build on each other.
+//! The modules form five layers. Each module uses only those before it, which the `tidy` test
+//! enforces. ARCHITECTURE.md says what belongs in each.
 //!
 //! This module is not a stable interface.
+
+// 1. Configuration and metadata.
 
 pub mod config;
 
 pub mod metadata;
+
+// 2. A shard's state: its parts, then the whole.
 
 pub mod files;
 
@@ -16,21 +19,23 @@ pub mod clients;
 
 pub mod listeners;
 
-pub mod commands;
-
-pub mod peers;
-
-pub mod broker_shard;
-
-pub mod routing;
-
-mod throttle;
-
 pub mod authorization;
+
+pub mod coordinators;
+
+pub mod state;
+
+// 3. The services on that state.
+
+pub mod coordinator_routing;
+
+pub mod transactions;
+
+pub mod background;
 
 pub mod control;
 
-pub mod coordinators;
+// 4. The APIs.
 
 pub mod api;
 
@@ -38,9 +43,9 @@ mod login;
 
 pub mod service;
 
-pub mod monitor;
+// 5. Monitoring and start.
 
-mod scrubber;
+pub mod monitor;
 
 pub mod start;
 
@@ -51,14 +56,18 @@ pub use start::server::{EngineChoice, Monitor, Server, ServerOptions, StartError
 
 // The paths that release 0.1.0 has.
 #[doc(hidden)]
+pub use background::threads as chores;
+#[doc(hidden)]
 pub use clients::{quota, sessions};
 #[doc(hidden)]
-pub use control::{apply, controller, leftovers, metadata_log, topics};
+pub use control::{apply, controller, leftovers, metadata_log};
 #[doc(hidden)]
 pub use files::{capacity, checkpoints, directory, sweep};
 #[doc(hidden)]
-pub use metadata::{alterations, errors, image, log_levels, placement, settings};
+pub use metadata::{
+    alterations, errors, image, log_levels, new_topics as topics, placement, settings,
+};
 #[doc(hidden)]
 pub use monitor::{http, metrics};
 #[doc(hidden)]
-pub use start::{background_tasks as chores, recover, server};
+pub use start::{recover, server};

@@ -11,11 +11,10 @@ use std::sync::mpsc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use crate::broker::api;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::api::caller::Caller;
 use crate::broker::clients::sessions::Session;
-use crate::broker::login;
+use crate::broker::state::BrokerShard;
+use crate::broker::{api, login};
 use crate::net::{Answer, ConnectionInfo, Reply, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
@@ -44,7 +43,7 @@ impl Service for BrokerShard {
         }
         match header.api_key {
             key::PRODUCE => {
-                let throttle_ms = self.produced(&header, bytes, connection);
+                let throttle_ms = api::throttle::produced(self, &header, bytes, connection);
                 api::produce::answer(self, (header, throttle_ms), connection, body)
             }
             key::FETCH => match FetchRequest::decode(body, header.version) {

@@ -30,6 +30,31 @@ const LAYERS: &[&str] = &[
     "inspect",
     "cli",
 ];
+/// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.
+const BROKER_MODULES: &[&str] = &[
+    // Configuration and metadata.
+    "config",
+    "metadata",
+    // A shard's state.
+    "files",
+    "clients",
+    "listeners",
+    "authorization",
+    "coordinators",
+    "state",
+    // The services on it.
+    "coordinator_routing",
+    "transactions",
+    "background",
+    "control",
+    // The APIs.
+    "api",
+    "login",
+    "service",
+    // Monitoring and start.
+    "monitor",
+    "start",
+];
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
     "src/ring/",
@@ -131,6 +156,13 @@ fn every_rule_finds_its_violation() {
         ("src/log/a.rs", "use crate::{shard::Engine, units};\n", "may not use"),
         ("src/log/a.rs", "use crate::ring::Ring;\n", "may not use"),
         ("src/ring/a.rs", "use crate::log::Cursors;\n", "don't know each other"),
+        ("src/broker/state/a.rs", "use crate::broker::control::opener;\n", "may not use"),
+        ("src/broker/files/a.rs", "use crate::broker::{\n    config, state,\n};\n", "may not use"),
+        ("src/broker/files/a.rs", "use super::super::state::Shared;\n", "may not use"),
+        ("src/broker/service.rs", "fn f() { super::start::g() }\n", "may not use"),
+        ("src/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
+        ("src/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
+        ("src/broker/elsewhere.rs", "", "no layer"),
         ("src/log/a.rs", "unsafe { f() }\n", "unsafe"),
         ("src/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
         ("src/disk/plan.rs", "async fn f() {}\n", "pure"),
@@ -183,6 +215,9 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     }
     if let Some(inside) = place.strip_prefix("src/") {
         layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
+    }
+    if let Some(inside) = place.strip_prefix("src/broker/").filter(|it| *it != "mod.rs") {
+        broker_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
 }
 
@@ -275,4 +310,67 @@ fn used_layers(code: &str) -> Vec<&'static str> {
         direct || grouped
     };
     LAYERS.iter().copied().filter(|layer| uses(layer)).collect()
+}
+
+/// Uses of a module of `broker` that stands above this file's.
+fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
+    let rank_of = |name: &str| BROKER_MODULES.iter().position(|it| *it == name);
+    let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
+    let Some(rank) = rank_of(module) else {
+        return vec![(1, format!("`{module}` is in no layer of the broker"))];
+    };
+    let code = Vec::from_iter(text.lines().map(|it| it.split("//").next().unwrap_or_default()));
+    let mut found = if module == "state" { Vec::new() } else { exported_methods(&code) };
+    let code = code.join("\n");
+    let upwards = "super::".repeat(inside.trim_end_matches("/mod.rs").split('/').count());
+    for root in ["crate::broker::", &upwards] {
+        for (at, _) in code.match_indices(root) {
+            let line = code[..at].matches('\n').count() + 1;
+            for used in first_segments(&code[at + root.len()..]) {
+                let what = match rank_of(used) {
+                    Some(it) if rank < it => "is below it and may not use it",
+                    // In a file's own tests, `super::` ends one module earlier.
+                    None if root != upwards => "must name its module, not a re-export",
+                    _ => continue,
+                };
+                found.push((line, format!("`{used}`: `{module}` {what}")));
+            }
+        }
+    }
+    found
+}
+
+/// The first name of a path, or of each path in a group like `{a::b, c}`.
+fn first_segments(path: &str) -> Vec<&str> {
+    fn name(text: &str) -> &str {
+        let mut names = text.trim_start().split(|it: char| !it.is_alphanumeric() && it != '_');
+        names.next().unwrap_or_default()
+    }
+    if !path.starts_with('{') {
+        return vec![name(path)];
+    }
+    let (mut names, mut depth) = (Vec::new(), 0);
+    for (at, sign) in path.char_indices() {
+        depth += i32::from(sign == '{') - i32::from(sign == '}');
+        match (depth, sign) {
+            (0, _) => break,
+            (1, '{' | ',') => names.push(name(&path[at + 1..])),
+            _ => {}
+        }
+    }
+    names.retain(|it| !it.is_empty());
+    names
+}
+
+/// A lower layer could call such a method without any import.
+fn exported_methods(code: &[&str]) -> Vec<(usize, String)> {
+    let (mut found, mut is_inside) = (Vec::new(), false);
+    for (index, line) in code.iter().enumerate() {
+        is_inside =
+            ["impl BrokerShard {", "impl Shared {"].contains(line) || is_inside && *line != "}";
+        if is_inside && line.starts_with("    pub") {
+            found.push((index + 1, "outside `state`, a method of the state is private".to_owned()));
+        }
+    }
+    found
 }

@@ -8,9 +8,12 @@ use kafka_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest
 use kafka_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::coordinators::{Kind, find, internal_topic};
+use crate::broker::coordinator_routing::ensure_internal_topic;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::of_transaction;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
+use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -35,8 +38,8 @@ pub async fn answer(
 
 async fn add(broker: &BrokerShard, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     // The group may have committed nothing yet.
-    let topic = internal_topic::get_or_make(broker, Kind::Groups).await.map_err(|it| it.code)?;
-    let partition = find::partition_of(&topic, request.group_id.0.as_str());
+    let topic = ensure_internal_topic(broker, Kind::Groups).await.map_err(|it| it.code)?;
+    let partition = partition_for(request.group_id.0.as_str(), topic.partition_count());
     let partition = TopicPartition { topic: topic.name.clone(), partition };
     let id: TransactionalId = request.transactional_id.0.as_str().into();
     let asked = Request::AddPartitions {
@@ -45,7 +48,7 @@ async fn add(broker: &BrokerShard, request: &AddOffsetsToTxnRequest) -> Result<(
         partitions: [partition].into(),
         version: TransactionVersion::Zero,
     };
-    match broker.coordinators.transactions.ask(broker, &id, asked).await? {
+    match transactions::ask(broker, &id, asked).await? {
         Answer::Added => Ok(()),
         Answer::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

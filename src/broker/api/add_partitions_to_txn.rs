@@ -16,11 +16,13 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::shown;
 use crate::broker::api::transactions::{existing, fenced_as, producer};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::of_transaction;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
 use crate::coordinator::transactions::{
     Answer, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -130,7 +132,7 @@ async fn ask(
         let partitions = partitions.clone();
         Request::AddPartitions { id: id.clone(), producer, partitions, version }
     };
-    match broker.coordinators.transactions.ask(broker, &id, request).await? {
+    match transactions::ask(broker, &id, request).await? {
         Answer::Added => Ok(partitions),
         Answer::Verified(verified) => Ok(verified),
         Answer::Refused(refused) => Err(of_transaction(&refused)),

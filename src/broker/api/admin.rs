@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{
     alter_client_quotas, alter_configs, alter_partition_reassignments, alter_replica_log_dirs,
     alter_user_scram_credentials, create_acls, create_partitions, delegation_tokens as tokens,
@@ -10,8 +11,7 @@ use crate::broker::api::{
     incremental_alter_configs, list_config_resources, list_partition_reassignments,
     sasl_authenticate, sasl_handshake, unregister_broker, update_features,
 };
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::wire::admin::{self, AdminRequest as Admin};
 use crate::wire::control;
 use crate::wire::error::WireError;

@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, InitProducerIdRequest};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::denied::Deny;
 use crate::broker::api::{add_partitions_to_txn, sync_group};
-use crate::broker::authorization::Caller;
 use crate::broker::authorization::Resource::{Cluster, Group, Topic, TransactionalId};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation::{
     Alter, AlterConfigs, ClusterAction, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     Write,

@@ -14,12 +14,12 @@ use kafka_protocol::messages::alter_client_quotas_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, part};
-use crate::broker::commands::Decide;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::settings::QUOTAS_MAX;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::commands::Decide;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::{QuotaEntity, QuotaRecord, QuotaValue};
 use crate::wire::error::ErrorCode;

@@ -13,16 +13,16 @@ use kafka_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::Decide;
 use crate::broker::config::ServerConfig;
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::Settings;
+use crate::broker::state::commands::Decide;
+use crate::broker::state::{BrokerShard, Shared};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;

@@ -10,10 +10,10 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 };
 
 use crate::broker::api::{shown, text};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::control::topics;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
+use crate::broker::metadata::new_topics;
+use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
@@ -71,5 +71,5 @@ fn check(
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, message));
     };
     let replicas: Vec<i32> = replicas.iter().map(|id| id.0).collect();
-    topics::check_replicas(&replicas, &[broker.shared.node.0])
+    new_topics::check_replicas(&replicas, &[broker.shared.node.0])
 }

@@ -12,13 +12,13 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::commands::Decide;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::settings::CREDENTIALS_MAX;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::commands::Decide;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
 use crate::security::protocol::Mechanism;

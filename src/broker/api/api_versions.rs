@@ -12,7 +12,7 @@ use kafka_protocol::messages::api_versions_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::control::controller::{
+use crate::broker::metadata::features::{
     GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
     TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
 };

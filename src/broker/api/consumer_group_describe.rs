@@ -11,11 +11,12 @@ use kafka_protocol::messages::consumer_group_describe_response::{
 };
 use uuid::Uuid;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::ask_named;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::{self, DescribedConsumer, DescribedConsumerGroup};
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::broker::api::groups::{ask, code, kept};
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::{Answer, Request};

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use kafka_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_acls::NO_AUTHORIZER;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, CLUSTER_NAME, ResourceType};
 use crate::format::kraft::MetadataRecord;
 use crate::units::TopicId;

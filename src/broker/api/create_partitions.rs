@@ -17,13 +17,14 @@ use kafka_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::Decide;
-use crate::broker::control::topics::{self, TOPIC_PARTITIONS_MAX};
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
+use crate::broker::metadata::new_topics::{self, TOPIC_PARTITIONS_MAX};
+use crate::broker::state::commands::Decide;
+use crate::broker::state::{BrokerShard, Shared};
 use crate::format::acl::Operation;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::units::{PartitionId, u64_of};
@@ -86,7 +87,7 @@ fn decide(
     }
     let before = topic.partition_count();
     let count = check(wanted, before, &[shared.node.0])?;
-    topics::check_total(image, u64::from(count - before), &shared.config)?;
+    new_topics::check_total(image, u64::from(count - before), &shared.config)?;
     let record = |number| {
         let partition = PartitionId(number);
         let (id, directory) = (shared.node, shared.directory_id);
@@ -134,7 +135,7 @@ fn check_assignments(
     let lists = assignments.iter().map(|assignment| &assignment.broker_ids);
     lists.into_iter().try_for_each(|brokers| {
         let brokers: Vec<i32> = brokers.iter().map(|id| id.0).collect();
-        topics::check_replicas(&brokers, ours)
+        new_topics::check_replicas(&brokers, ours)
     })
 }
 

@@ -16,14 +16,14 @@ use kafka_protocol::messages::create_topics_response::{
 };
 use uuid::Uuid;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::commands::NewTopic;
+use crate::broker::authorization::Resource;
 use crate::broker::config;
-use crate::broker::control::topics;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Overrides;
+use crate::broker::metadata::new_topics::{self, NewTopic};
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
@@ -37,7 +37,7 @@ pub async fn answer(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     broker.served().await;
-    let twice = topics::duplicates(&request.topics);
+    let twice = new_topics::duplicates(&request.topics);
     let once = request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str()));
     let may_create = |topic: &&CreatableTopic| {
         caller
@@ -47,7 +47,7 @@ pub async fn answer(
     let allowed: Vec<_> = once.filter(may_create).collect();
     let names: HashSet<_> = allowed.iter().map(|topic| &topic.name).collect();
     let config = broker.config();
-    let fits = topics::check_request(allowed.into_iter(), config.partitions_default);
+    let fits = new_topics::check_request(allowed.into_iter(), config.partitions_default);
     let mut more = 0;
     let check = |topic: &CreatableTopic| {
         if twice.contains(topic.name.as_str()) {
@@ -58,11 +58,11 @@ pub async fn answer(
             return Err(Refusal::denied(ErrorCode::TopicAuthorizationFailed));
         }
         fits.clone()?;
-        let new = topics::check(topic, &config, broker.shared.node)?;
-        topics::admit(&new, &broker.image(), &broker.shared.config)?;
+        let new = new_topics::check(topic, &config, broker.shared.node)?;
+        new_topics::admit(&new, &broker.image(), &broker.shared.config)?;
         // Those before it in the request count, whether they are made or only looked at.
         let total = more + u64::from(new.partitions);
-        topics::check_total(&broker.image(), total, &broker.shared.config)?;
+        new_topics::check_total(&broker.image(), total, &broker.shared.config)?;
         more = total;
         Ok(new)
     };

@@ -11,14 +11,14 @@ use kafka_protocol::messages::delete_acls_response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::create_acls::CHANGES_MAX;
 use crate::broker::api::describe_acls::NO_AUTHORIZER;
 use crate::broker::api::groups::kept;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::acls::{Acls, Entry};
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, AclFilter, unless_any};
 use crate::format::kraft::MetadataRecord;
 use crate::wire::error::ErrorCode;

@@ -5,9 +5,10 @@ use kafka_protocol::messages::delete_groups_response::{
     DeletableGroupResult, DeleteGroupsResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, wire};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
 

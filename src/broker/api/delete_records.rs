@@ -11,8 +11,8 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::api::caller::Caller;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::log::Cursors;
 use crate::shard::Partition;

@@ -13,11 +13,12 @@ use kafka_protocol::messages::delete_topics_response::{
 };
 use uuid::Uuid;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{text, topic_name};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;

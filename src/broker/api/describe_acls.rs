@@ -6,10 +6,10 @@ use kafka_protocol::messages::describe_acls_response::{
     AclDescription, DescribeAclsResource, DescribeAclsResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::kept;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, AclFilter, UnknownCode, unless_any};
 use crate::wire::error::ErrorCode;
 

@@ -13,10 +13,10 @@ use kafka_protocol::messages::describe_client_quotas_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::clients::quota::part;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::settings::Quotas;
+use crate::broker::state::BrokerShard;
 use crate::format::kraft_users::QuotaEntity;
 use crate::wire::error::ErrorCode;
 

@@ -7,9 +7,10 @@ use kafka_protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::Shared;
+use crate::broker::authorization::Resource;
+use crate::broker::state::Shared;
 use crate::wire::error::ErrorCode;
 
 const BROKERS: i8 = 1;

@@ -17,13 +17,14 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsSynonym,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::config::{self, ConfigSource, Described, Synonym};
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;

@@ -10,10 +10,11 @@ use kafka_protocol::messages::describe_groups_response::{
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::ask_named;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;

@@ -13,8 +13,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 
 use crate::broker::api::{text, topic_name};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 

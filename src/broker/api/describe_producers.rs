@@ -8,9 +8,9 @@ use kafka_protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::format::producer_snapshot::ProducerEntry;

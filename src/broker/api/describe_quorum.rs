@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use uuid::Uuid;
 
 use crate::broker::api::{broker_id, text};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::format::names::CLUSTER_METADATA;
 use crate::net::ConnectionInfo;
 use crate::shard::now;

@@ -14,10 +14,11 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use uuid::Uuid;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::units::{PartitionId, u64_of, usize_of};

@@ -7,10 +7,12 @@ use kafka_protocol::messages::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{once, text, topic_name};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::of_transaction;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
 use crate::coordinator::transactions::{Answer, Request, Transaction};
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
@@ -44,7 +46,7 @@ async fn describe(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    match broker.coordinators.transactions.ask(broker, id, Request::Describe(id.into())).await? {
+    match transactions::ask(broker, id, Request::Describe(id.into())).await? {
         Answer::Described(transaction) => Ok(transaction),
         Answer::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

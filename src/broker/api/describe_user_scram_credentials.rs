@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.

@@ -7,9 +7,9 @@ use kafka_protocol::messages::elect_leaders_response::{
 };
 
 use crate::broker::api::{shown, text};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
+use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 /// Preferred and unclean elections.

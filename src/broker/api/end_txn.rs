@@ -9,8 +9,9 @@ use kafka_protocol::messages::end_txn_request::EndTxnRequest;
 use kafka_protocol::messages::end_txn_response::EndTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer, refusal};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
 use crate::coordinator::transactions::{Answer, End, Producer, Request, TransactionVersion};
 use crate::wire::error::ErrorCode;
 
@@ -54,7 +55,7 @@ async fn end(
         },
     };
     let asked = |fresh| Request::End { request: end.clone(), fresh };
-    match broker.ask_with_producer_id(id, asked).await? {
+    match transactions::ask_with_producer_id(broker, id, asked).await? {
         Answer::Producer(producer) => Ok(producer),
         Answer::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

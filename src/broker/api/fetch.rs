@@ -34,11 +34,12 @@ use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::share::check_epoch;
 use self::share::{Limits, Reading, RemoteRead, Share, Wanted};
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::api::caller::Caller;
+use crate::broker::api::throttle;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::clients::sessions::{Context, NONE};
-use crate::broker::routing::UNRESPONSIVE;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::UNRESPONSIVE;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
 use crate::units::{Offset, byte_count};
 use crate::wire::error::ErrorCode;
@@ -267,7 +268,7 @@ impl Asker<'_> {
     /// client's rate can give at once.
     fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
         if let Some(bytes) =
-            self.broker.bytes_at_once(CONSUMER_BYTE_RATE, self.header, self.connection)
+            throttle::bytes_at_once(self.broker, CONSUMER_BYTE_RATE, self.header, self.connection)
         {
             request.bytes_max = request.bytes_max.min(bytes);
         }
@@ -290,7 +291,8 @@ impl Asker<'_> {
         let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
         let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
         let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
-        let throttle_ms = self.broker.fetched(self.header, ANSWER_BYTES + bytes, self.connection);
+        let throttle_ms =
+            throttle::fetched(self.broker, self.header, ANSWER_BYTES + bytes, self.connection);
         if throttle_ms != 0 {
             let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
             return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
@@ -300,7 +302,7 @@ impl Asker<'_> {
             self.broker.engine.core.stats.bytes_out.add(length.0);
         }
         // A random number costs a system call.
-        let new_id = if context == Context::Full { self.broker.new_session_id() } else { NONE };
+        let new_id = if context == Context::Full { new_session_id() } else { NONE };
         let new = (new_id, self.by_id(), self.broker.uptime_ms());
         let session_id =
             self.broker.sessions.borrow_mut().commit(context, (request, &answers), new);
@@ -375,4 +377,10 @@ fn join(answer: &FetchAnswer<'_>, mut records: Vec<Option<AnswerPart>>) -> Answe
         }
     };
     Answer::Parts(parts.into_iter().map(fill).collect())
+}
+
+/// A session id that nobody can guess.
+fn new_session_id() -> i32 {
+    let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
+    i32::try_from(low >> 33).expect("31 bits").max(1)
 }

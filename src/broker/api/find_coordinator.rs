@@ -11,11 +11,13 @@
 use kafka_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{broker_id, text};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::coordinators::{Kind, internal_topic};
+use crate::broker::authorization::Resource;
+use crate::broker::coordinator_routing::ensure_internal_topic;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -117,7 +119,7 @@ async fn endpoint(
     caller: Caller<'_>,
     kind: Kind,
 ) -> Result<NodeEndpoint, Refusal> {
-    internal_topic::get_or_make(broker, kind).await?;
+    ensure_internal_topic(broker, kind).await?;
     Ok(broker.shared.endpoint(caller.connection).clone())
 }
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 use crate::broker::authorization::audit::java_address;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::coordinator_routing::GROUPS;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Client, Identity};
 use crate::coordinator::group::{Answer, GroupError, Request};
 use crate::net::ConnectionInfo;
@@ -15,15 +16,15 @@ use crate::wire::error::ErrorCode;
 /// Puts a request to the coordinator of a group.
 ///
 /// # Errors
-/// As [`Store::ask`](crate::broker::coordinators::Store::ask); INVALID_GROUP_ID for no name, where
-/// one must be.
+/// As [`Router::ask`](crate::broker::coordinator_routing::Router::ask); INVALID_GROUP_ID for no
+/// name, where one must be.
 pub(super) async fn ask(
     broker: &BrokerShard,
     group: &str,
     request: Request,
 ) -> Result<Answer, ErrorCode> {
     broker.served().await;
-    broker.coordinators.groups.ask(broker, group, request).await
+    GROUPS.ask(broker, group, request).await
 }
 
 /// Like [`ask`], for requests that need a group's name.

@@ -8,7 +8,7 @@ use kafka_protocol::messages::heartbeat_request::HeartbeatRequest;
 use kafka_protocol::messages::heartbeat_response::HeartbeatResponse;
 
 use crate::broker::api::groups::{ask_named, identity, wire};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::{Answer, Request};
 use crate::wire::error::ErrorCode;
 

@@ -9,11 +9,11 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 };
 
 use crate::broker::api::alter_configs::{alter, null_values, repeated_keys};
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::alterations::{self, Alteration, Operation};
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 const SET: i8 = 0;

@@ -13,8 +13,9 @@ use kafka_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use kafka_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
 use crate::broker::api::transactions::{fenced_as, refusal};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
 use crate::coordinator::transactions::{Answer, Init, Producer, Request};
 use crate::units::{ProducerEpoch, ProducerId};
 use crate::wire::error::ErrorCode;
@@ -55,7 +56,7 @@ async fn given(broker: &BrokerShard, request: &InitProducerIdRequest) -> Result<
     let init =
         Init { id: id.as_str().into(), timeout_ms: request.transaction_timeout_ms, expected };
     let asked = |fresh| Request::Init { request: init.clone(), fresh };
-    match broker.ask_with_producer_id(id.as_str(), asked).await? {
+    match transactions::ask_with_producer_id(broker, id.as_str(), asked).await? {
         Answer::Producer(producer) => Ok(producer),
         Answer::Refused(refused) => Err(refusal(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),

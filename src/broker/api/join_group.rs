@@ -11,7 +11,7 @@ use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroup
 
 use crate::broker::api::groups::{ask_named, code, kept, own};
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::Joined;
 use crate::coordinator::group::request::{Client, Join};
 use crate::coordinator::group::{Answer, Request};

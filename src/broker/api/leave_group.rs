@@ -7,7 +7,7 @@ use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
 use crate::broker::api::groups::{ask_named, kept, wire};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Leave;
 use crate::coordinator::group::{Answer, Request};
 

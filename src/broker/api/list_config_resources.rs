@@ -13,8 +13,8 @@ use kafka_protocol::messages::list_config_resources_response::{
 };
 
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::alterations::kind;
+use crate::broker::state::BrokerShard;
 use crate::format::kraft::ConfigResource;
 use crate::wire::error::ErrorCode;
 

@@ -7,9 +7,11 @@ use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::list_groups_request::ListGroupsRequest;
 use kafka_protocol::messages::list_groups_response::{self, ListGroupsResponse};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
+use crate::broker::coordinator_routing::GROUPS;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::ListedGroup;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -22,7 +24,7 @@ pub async fn answer(
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     broker.served().await;
-    let answers = match broker.coordinators.groups.ask_all(broker, || Request::List).await {
+    let answers = match GROUPS.ask_all(broker, || Request::List).await {
         Ok(answers) => answers,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };

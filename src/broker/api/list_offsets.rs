@@ -16,10 +16,10 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::fetch::check_epoch;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::shard::{FoundRecord, Partition, ReadError};
 use crate::units::{LeaderEpoch, Offset, Timestamp};

@@ -14,9 +14,11 @@ use kafka_protocol::messages::list_transactions_response::{
 };
 use regex::{Regex, RegexBuilder};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
+use crate::broker::coordinator_routing::TRANSACTIONS;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::transactions::{Answer, Filter, Listed, Request, State};
 use crate::format::acl::Operation;
 use crate::units::ProducerId;
@@ -39,7 +41,7 @@ pub async fn answer(
     };
     let (filter, unknown) = filter(&request);
     let ask = move || Request::List(filter.clone());
-    let answers = match broker.coordinators.transactions.ask_all(broker, ask).await {
+    let answers = match TRANSACTIONS.ask_all(broker, ask).await {
         Ok(answers) => answers,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };

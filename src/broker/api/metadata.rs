@@ -17,11 +17,12 @@ use kafka_protocol::messages::metadata_response::{
 };
 use uuid::Uuid;
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text, topic_name};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::control::topics;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::new_topics;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::units::{PartitionId, TopicId, u64_of};
@@ -133,11 +134,11 @@ async fn create_missing(broker: &BrokerShard, listed: &[MetadataRequestTopic]) {
         return;
     }
     let partitions = u64_of(wanted.len()) * u64::from(broker.shared.config.partitions_default);
-    if let Err(refusal) = topics::check_at_once(partitions) {
+    if let Err(refusal) = new_topics::check_at_once(partitions) {
         broker.complain(|| format!("{} topics are not made: {refusal}", wanted.len()));
         return;
     }
-    let topics = wanted.into_iter().map(|name| topics::automatic(name, &broker.shared.config));
+    let topics = wanted.into_iter().map(|name| new_topics::automatic(name, &broker.shared.config));
     for refusal in broker.create_topics(topics.collect()).await.into_iter().filter_map(Result::err)
     {
         // Of two clients that ask for one new topic at a time, one finds it made.

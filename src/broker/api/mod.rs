@@ -1,6 +1,10 @@
 //! One file per API: what a request means, what it is answered with, what differs by version.
 
+pub(super) mod caller;
+
 pub(super) mod admission;
+
+pub(super) mod throttle;
 
 mod denied;
 

@@ -13,11 +13,11 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, code, identity, kept, wire};
 use crate::broker::api::topic_name;
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Commit, NewOffset};
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;

@@ -8,9 +8,9 @@ use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask_named, code, wire};
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::DeleteOffsets;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;

@@ -20,11 +20,12 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, code};
 use crate::broker::api::{text, topic_name};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::FetchedOffset;
 use crate::coordinator::group::request::{Fetch, WantedOffset};
 use crate::coordinator::group::{Answer, Request};

@@ -8,9 +8,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::fetch::check_epoch;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::shard::Partition;
 use crate::units::{LeaderEpoch, Offset};

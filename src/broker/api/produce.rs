@@ -9,8 +9,7 @@
 //!   `__admin_client`, as in Kafka (`ReplicaManager#appendRecordsToLeader`).
 //! - zstd needs version 7, or it is error 76.
 //! - Batches of a transaction go by `txn_verification`: the first one for a partition waits for the
-//! word of
-//!   the transaction's coordinator, and those behind it on the connection wait with it. Without a
+//!   transaction's coordinator, and later ones on the connection wait with it. Without a
 //!   transactional id they are error 53.
 
 mod txn_verification;
@@ -32,11 +31,11 @@ use tokio::time::{Instant, timeout_at};
 use self::append::{PartitionAppend, Pending};
 use self::gaps::Sequenced;
 use self::txn_verification::{Question, Verified};
-use crate::broker::authorization::Caller;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::api::caller::Caller;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
-use crate::broker::routing::Location;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
 use crate::coordinator::transactions::TopicPartition;
 use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
@@ -81,12 +80,8 @@ pub fn answer(
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
-    match Question::of(
-        broker,
-        Caller::new(broker, connection, PRODUCE),
-        request.header.version,
-        &frame,
-    ) {
+    let caller = Caller::new(broker, connection, PRODUCE);
+    match Question::of(broker, caller, request.header.version, &frame) {
         Ok(None) => request.deliver(frame, &Verified::default(), connection),
         Ok(Some(question)) => {
             let connection = connection.clone();
@@ -116,14 +111,9 @@ impl Request {
     }
 
     /// Takes the request apart: each batch goes to its partition.
-    fn deliver(
-        self,
-        frame: ProduceFrame,
-        verified: &Verified,
-        connection: &ConnectionInfo,
-    ) -> Reply {
+    fn deliver(self, frame: ProduceFrame, txns: &Verified, connection: &ConnectionInfo) -> Reply {
         let broker = self.broker.clone();
-        let verified = frame.transactional_id.is_some().then_some(verified);
+        let verified = frame.transactional_id.is_some().then_some(txns);
         let caller = Caller::new(&broker, connection, PRODUCE);
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let mut pendings = Pendings::with_capacity(frame.partitions.len());

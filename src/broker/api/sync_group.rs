@@ -9,7 +9,7 @@ use kafka_protocol::messages::sync_group_response::SyncGroupResponse;
 
 use crate::broker::api::groups::{ask_named, code, identity, kept, own};
 use crate::broker::api::text;
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Sync;
 use crate::coordinator::group::{Answer, Request};
 use crate::wire::error::ErrorCode;

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors::{Refusal, of_transaction};
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions;
 use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
@@ -102,7 +103,7 @@ impl Joining {
 /// a while (`add.partitions.to.txn.retry.backoff.max.ms`).
 ///
 /// # Errors
-/// What the coordinator refuses, and those of [`BrokerShard::ask_transactions`].
+/// What the coordinator refuses, and those of [`transactions::ask_for_partition`].
 pub async fn members(
     broker: &BrokerShard,
     (id, producer): (&TransactionalId, Producer),
@@ -116,7 +117,8 @@ pub async fn members(
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
         let asked = (id.clone(), partitions.clone());
-        let answer = broker.ask_transactions(id, joining.question(asked, producer)).await?;
+        let answer =
+            transactions::ask_for_partition(broker, id, joining.question(asked, producer)).await?;
         let is_busy = answer == Answer::Refused(Refused::Concurrent);
         if !is_busy || deadline <= Instant::now() {
             return match answer {

@@ -17,13 +17,16 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::groups;
 use crate::broker::api::transactions::{Joining, VerificationGuard, existing, members, producer};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::coordinators::{Kind, find, internal_topic, store};
+use crate::broker::authorization::Resource;
+use crate::broker::coordinator_routing::{self, GROUPS, internal_topic};
+use crate::broker::coordinators::Kind;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{NewOffset, TransactionalCommit};
 use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
 use crate::units::TopicId;
@@ -112,13 +115,13 @@ async fn at_coordinator(
     (version, offsets): (i16, Vec<NewOffset>),
 ) -> Vec<ErrorCode> {
     let (count, location) =
-        (offsets.len(), find::location_of(broker, Kind::Groups, &request.group_id));
+        (offsets.len(), coordinator_routing::locate(broker, Kind::Groups, &request.group_id));
     // What is wrong without a home is found out anywhere.
     let shard = location.map_or(broker.shard, |location| location.shard);
     let asked = broker.peers.ask(shard, move |broker| async move {
         commit(&broker, &request, (version, offsets)).await
     });
-    asked.await.unwrap_or_else(|_| vec![store::UNRESPONSIVE; count])
+    asked.await.unwrap_or_else(|_| vec![coordinator_routing::UNRESPONSIVE; count])
 }
 
 /// The outcome of each offset.
@@ -141,8 +144,7 @@ async fn commit(
         offsets,
     };
     // Nothing is awaited between the last look at the partition and the append.
-    match broker.coordinators.groups.ask(broker, group, Request::CommitTransactional(commit)).await
-    {
+    match GROUPS.ask(broker, group, Request::CommitTransactional(commit)).await {
         Ok(Answer::Commit(Ok(outcomes))) => {
             let code = |it: Result<_, _>| it.err().map_or(ErrorCode::None, groups::code);
             outcomes.into_iter().map(code).collect()
@@ -164,8 +166,8 @@ async fn join(
         return Err(ErrorCode::InvalidGroupId);
     }
     let producer = producer(request.producer_id.0, request.producer_epoch);
-    let topic = internal_topic::get(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
-    let number = find::partition_of(&topic, group);
+    let topic = internal_topic(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
+    let number = partition_for(group, topic.partition_count());
     let open = broker.open_partition(topic.id, number).ok_or(ErrorCode::NotCoordinator)?;
     let before = open.producer_state(producer.id);
     if before.is_some_and(|it| it.is_open && it.epoch == producer.epoch) {

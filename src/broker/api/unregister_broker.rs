@@ -5,7 +5,7 @@ use kafka_protocol::messages::unregister_broker_request::UnregisterBrokerRequest
 use kafka_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 
 use crate::broker::api::text;
-use crate::broker::broker_shard::Shared;
+use crate::broker::state::Shared;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.

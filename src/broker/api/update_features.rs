@@ -10,10 +10,10 @@ use kafka_protocol::messages::update_features_response::{
 };
 
 use crate::broker::api::{api_versions, text};
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::control::controller::METADATA_VERSION;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::features::METADATA_VERSION;
 use crate::broker::metadata::image::Image;
+use crate::broker::state::BrokerShard;
 use crate::format::kraft::MetadataRecord;
 use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
@@ -136,7 +136,7 @@ fn decide(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::control::controller::METADATA_VERSION_LEVEL;
+    use crate::broker::metadata::features::METADATA_VERSION_LEVEL;
 
     fn outcome(name: &str, level: i16, kind: i8) -> Result<Option<MetadataRecord>, String> {
         let mut image = Image::default();

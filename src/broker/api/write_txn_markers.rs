@@ -13,8 +13,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 
 use crate::broker::api::transactions::named;
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::coordinators::markers;
+use crate::broker::state::BrokerShard;
+use crate::broker::transactions::markers;
 use crate::log::producers::Marker;
 use crate::wire::error::ErrorCode;
 use crate::wire::txn_markers::{TxnMarker, WriteTxnMarkersRequest};

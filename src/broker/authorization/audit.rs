@@ -31,7 +31,7 @@ pub struct Denials {
 
 impl Denials {
     /// Whether this one gets a line. The first of a second says how many before it got none.
-    pub(super) fn admit(&mut self, denial: Fingerprint, now_ms: u64) -> bool {
+    pub(crate) fn admit(&mut self, denial: Fingerprint, now_ms: u64) -> bool {
         if self.second != now_ms / 1000 {
             self.second = now_ms / 1000;
             self.logged.clear();
@@ -62,7 +62,7 @@ pub fn announce(config: Option<&AuthorizerConfig>, acls: &Acls) {
 }
 
 /// The line of a decision.
-pub(super) fn line(
+pub(crate) fn line(
     rights: Rights<'_>,
     operation: Operation,
     resource: Resource<'_>,
@@ -93,7 +93,7 @@ pub fn java_address(address: IpAddr) -> String {
 }
 
 /// A user's text can neither end the line, nor steer a terminal, nor pass for one of the fields.
-pub(super) fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let (mut shown, mut rest) = (String::new(), text.chars());
     for character in rest.by_ref().take(TEXT_CHARACTERS_MAX) {
         match character {

@@ -56,7 +56,7 @@ impl Cache {
         self.decisions.len()
     }
 
-    pub(super) fn fingerprint(
+    pub(crate) fn fingerprint(
         &self,
         rights: Rights<'_>,
         operation: Operation,

@@ -1,5 +1,5 @@
 //! Who may do what. [`decide`] has the rules, [`cache`] keeps a shard's decisions, [`audit`] logs
-//! them, and [`Caller`] joins the three for one request. What each API requires stands in
+//! them, and `api::caller` joins the three for one request. What each API requires stands in
 //! `api/admission.rs`.
 
 pub mod decide;
@@ -8,9 +8,6 @@ pub mod cache;
 
 pub mod audit;
 
-mod caller;
-
-pub use caller::Caller;
 pub use decide::Resource;
 
 #[cfg(test)]

@@ -8,15 +8,13 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::commands::{Applied, Closed, Phase, ShardCommand};
-use crate::broker::config::TopicConfigs;
+use crate::broker::background::syncs;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
-use crate::broker::files::recovery_checkpoints;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::disk::Place;
-use crate::log::LogConfig;
 use crate::shard::{Inbox, Partition, runtime};
 use crate::units::{Offset, PartitionId, TopicId};
 
@@ -169,7 +167,7 @@ impl BrokerShard {
         let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
         let gone: Vec<Arc<Topic>> = gone.cloned().collect();
         self.show(image);
-        self.coordinators.follow(self);
+        self.update_coordinators();
         self.coordinators.topics_deleted(&gone);
         for topic in gone {
             self.retire(&topic, &mut applied).await;
@@ -208,18 +206,6 @@ impl BrokerShard {
             let follow = move || shared.listeners.follow(&config, &new);
             tokio::task::spawn_blocking(follow).await.expect("it doesn't panic");
         }
-    }
-
-    /// The partition goes by the topic's configs from now on.
-    pub(super) fn reconfigure(&self, partition: &Partition, topic: &Topic) {
-        let config = self.config_of(topic);
-        if partition.config() != config {
-            partition.reconfigure(config);
-        }
-    }
-
-    pub(super) fn config_of(&self, topic: &Topic) -> LogConfig {
-        TopicConfigs::new(&self.config()).resolve(&topic.overrides)
     }
 
     fn owns(&self, topic: TopicId, partition: PartitionId) -> bool {
@@ -276,25 +262,25 @@ impl BrokerShard {
         let high_watermark = recovery_point;
         PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark }
     }
+}
 
-    /// Clean stop, once no client is connected: closes every partition and says where they stand.
-    /// Those that could not be opened count as not closed: they wait for their recovery still.
-    pub async fn close(&self) -> Closed {
-        let pending = self.openings.drain().await;
-        let open = self.engine.partitions();
-        let failed = self.engine.close().await;
-        let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
-        recovery_checkpoints::write(self, closing.collect()).await;
-        let unrecovered =
-            if 0 < pending && self.shared.startup_state().was_clean { 0 } else { pending };
-        let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
-        let mut closed = Closed { reports: self.reports(), failed: failed.collect(), unrecovered };
-        for topic in self.image().topics() {
-            for number in topic.partitions().filter(|number| self.owns(topic.id, *number)) {
-                let reason = self.unopened(&(topic.name.clone(), number));
-                closed.failed.extend(reason.map(|it| format!("{}-{number}: {it}", topic.name)));
-            }
+/// Clean stop, once no client is connected: closes every partition and says where they stand.
+/// Those that could not be opened count as not closed: they wait for their recovery still.
+pub async fn close(broker: &BrokerShard) -> Closed {
+    let pending = broker.openings.drain().await;
+    let open = broker.engine.partitions();
+    let failed = broker.engine.close().await;
+    let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
+    syncs::write_checkpoints(broker, closing.collect()).await;
+    let unrecovered =
+        if 0 < pending && broker.shared.startup_state().was_clean { 0 } else { pending };
+    let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
+    let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered };
+    for topic in broker.image().topics() {
+        for number in topic.partitions().filter(|number| broker.owns(topic.id, *number)) {
+            let reason = broker.unopened(&(topic.name.clone(), number));
+            closed.failed.extend(reason.map(|it| format!("{}-{number}: {it}", topic.name)));
         }
-        closed
     }
+    closed
 }

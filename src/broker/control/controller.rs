@@ -12,49 +12,23 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::broker::authorization::audit;
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::{
-    Applied, ControllerCommand, Decide, NewTopic, Phase, ProducerIdBlock, ShardCommand,
-};
+use crate::broker::background::checkpoint_files;
 use crate::broker::control::leftovers;
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
-use crate::broker::control::topics;
-use crate::broker::files::stale;
 use crate::broker::listeners::first_user;
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::features::{FEATURES, METADATA_VERSION};
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::start::background_tasks;
-use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
+use crate::broker::metadata::new_topics::{self, NewTopic};
+use crate::broker::state::commands::{
+    Applied, ControllerCommand, Decide, Phase, ProducerIdBlock, ShardCommand,
+};
+use crate::broker::state::{BrokerShard, Shared};
+use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, runtime};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use crate::wire::error::ErrorCode;
-
-/// The feature whose level says which records a metadata log may hold.
-pub const METADATA_VERSION: &str = "metadata.version";
-
-/// The level of Kafka 4.3.
-pub const METADATA_VERSION_LEVEL: i16 = 30;
-
-/// The feature whose level says how transactions are spoken of; from 2 on every end of one raises
-/// the producer's epoch (KIP-890).
-pub const TRANSACTION_VERSION: &str = "transaction.version";
-
-/// The level of Kafka 4.3.
-pub const TRANSACTION_VERSION_LEVEL: i16 = 2;
-
-/// The feature whose level says which protocols groups speak; 1 is the consumer protocol (KIP-848).
-pub const GROUP_VERSION: &str = "group.version";
-
-/// The level of Kafka 4.3.
-pub const GROUP_VERSION_LEVEL: i16 = 1;
-
-/// What a new cluster of Kafka 4.3 has; what is missing is added at the start.
-const FEATURES: [(&str, i16); 3] = [
-    (METADATA_VERSION, METADATA_VERSION_LEVEL),
-    (TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL),
-    (GROUP_VERSION, GROUP_VERSION_LEVEL),
-];
 
 /// Producer ids that are reserved at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -133,7 +107,9 @@ impl Controller {
         }
         controller
             .spawn_blocking(|shared, image| {
-                stale::distrust_recreated(shared);
+                if !shared.startup_state().was_clean {
+                    shared.startup_state().checkpoints.distrust_recreated(&shared.root);
+                }
                 leftovers::reconcile(shared, image);
                 shared.startup_state().points.follow(image);
             })
@@ -203,7 +179,7 @@ impl Controller {
             .epochs
             .iter()
             .map(|(topic, partition, epoch)| {
-                partition_record(&self.broker.shared, (*topic, *partition), *epoch)
+                self.broker.shared.partition_record((*topic, *partition), *epoch)
             })
             .collect();
         let groups: Vec<Vec<MetadataRecord>> =
@@ -225,7 +201,7 @@ impl Controller {
         let mut image = self.log.image().clone();
         for new in &wanted {
             let shared = &self.broker.shared;
-            let outcome = topics::admit(new, &image, &shared.config).and_then(|()| {
+            let outcome = new_topics::admit(new, &image, &shared.config).and_then(|()| {
                 let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
                 made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
             });
@@ -452,7 +428,7 @@ impl Controller {
         let mut records = vec![MetadataRecord::Topic { name: name.clone(), topic_id: id }];
         let partitions = (0..new.partitions).map(PartitionId);
         records.extend(
-            partitions.map(|it| partition_record(&self.broker.shared, (id, it), LeaderEpoch(0))),
+            partitions.map(|it| self.broker.shared.partition_record((id, it), LeaderEpoch(0))),
         );
         records.extend(new.overrides.iter().map(|(key, value)| MetadataRecord::Config {
             resource: ConfigResource::Topic(name.clone()),
@@ -493,7 +469,7 @@ impl Controller {
         let (broker, shards) = (self.broker.clone(), self.shards.clone());
         let shared = broker.shared.clone();
         let writing =
-            broker.engine.spawn_blocking(move || background_tasks::checkpoint(&shared, &shards));
+            broker.engine.spawn_blocking(move || checkpoint_files::write(&shared, &shards));
         let written = self.await_shards(writing).await;
         written
             .ok_or_else(stopping)?
@@ -528,32 +504,6 @@ async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option
         }
     }
     Some(all)
-}
-
-/// The change that gives a partition a higher leader epoch, unless it is gone or has that already.
-pub(crate) fn epoch_change(
-    shared: &Shared,
-    id: (TopicId, PartitionId),
-    epoch: LeaderEpoch,
-) -> Decide {
-    let record = partition_record(shared, id, epoch);
-    Box::new(move |image| {
-        let known = image.topic_by_id(id.0).and_then(|topic| topic.leader_epoch(id.1));
-        Ok(Vec::from_iter(known.is_some_and(|it| it < epoch).then_some(record)))
-    })
-}
-
-fn partition_record(
-    shared: &Shared,
-    (topic, partition): (TopicId, PartitionId),
-    epoch: LeaderEpoch,
-) -> MetadataRecord {
-    let record = PartitionRecord::single(topic, partition, shared.node, shared.directory_id);
-    MetadataRecord::Partition(PartitionRecord {
-        leader_epoch: epoch,
-        partition_epoch: epoch.0,
-        ..record
-    })
 }
 
 /// The block of producer ids that begins here.

@@ -8,11 +8,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::broker::broker_shard::Shared;
 use crate::broker::files::directory::{
     Found, PartitionKey, look_into, name_aside, topic_id_in, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
+use crate::broker::state::Shared;
 use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::partition_metadata;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::broker::broker_shard::Shared;
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::files::checkpoints::PartitionKey;
-use crate::broker::files::stale;
 use crate::broker::metadata::image::Image;
+use crate::broker::state::Shared;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::format::journal::PartitionName;
@@ -56,8 +55,12 @@ impl LogLoader {
         let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old);
         let arrival = arrival.map_err(LoadFailure::Failed)?;
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
-        let cut =
-            |end| stale::cut(shared, key, end).map_err(|it| LoadFailure::Failed(it.to_string()));
+        let checkpoints = &shared.startup_state().checkpoints;
+        let cut = |end| {
+            checkpoints
+                .cut(&shared.root, key, end)
+                .map_err(|it| LoadFailure::Failed(it.to_string()))
+        };
         if !is_old || arrival != Arrival::Open {
             // Before the folder has the topic's id, and looks as if it always had.
             cut(Offset(0))?;

@@ -12,11 +12,11 @@ use std::sync::Arc;
 pub(super) use replay::formatted_users;
 use replay::replay;
 
-use crate::broker::broker_shard::Shared;
-use crate::broker::commands::Opened;
 use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::{Image, ImageError};
+use crate::broker::state::Shared;
+use crate::broker::state::commands::Opened;
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;

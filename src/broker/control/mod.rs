@@ -4,11 +4,9 @@ pub mod leftovers;
 
 mod log_loader;
 
-pub mod openings;
+pub mod opener;
 
 pub mod apply;
-
-pub mod topics;
 
 pub mod metadata_log;
 

@@ -149,7 +149,7 @@ impl<C: Coordinator> Driver<C> {
     /// Puts a request to the coordinator and waits for its answer.
     ///
     /// # Errors
-    /// See [`Store::ask`](super::Store::ask).
+    /// See [`Store::ask_partition`](super::Store::ask_partition).
     pub async fn ask(self: &Rc<Self>, request: C::Request) -> Result<C::Answer, ErrorCode> {
         let (answer, answered) = oneshot::channel();
         self.submit(request, answer)?;

@@ -5,10 +5,9 @@
 //! that its hash names, a partition to its shard, as every partition does; a request goes whole
 //! to that shard, which owns both state and log.
 //!
-//! - [`internal_topic`]: the topics, made when somebody first asks.
-//! - [`find`]: who coordinates a key.
-//! - [`store`]: the partitions of one kind that this shard has.
-//! - `driver`: one partition: loading, requests, records, timers.
+//! This module holds the coordinators of one shard: a [`Store`] for each kind, and in it a driver
+//! for each partition, which loads the state, appends its records and runs its timers.
+//! `coordinator_routing` finds the shard for a request, and `transactions` writes markers.
 //!
 //! The state runs ahead of the log, as the log runs ahead of its files. Answers wait until
 //! everything before them is durable. When a record can't be appended or written the state is
@@ -17,58 +16,71 @@
 
 mod clock;
 mod driver;
-pub mod find;
-pub mod internal_topic;
+mod kind;
 mod load;
-pub mod markers;
-pub mod store;
+mod marker_rounds;
+mod store;
 mod topics;
-pub mod transactions;
 
-pub use internal_topic::Kind;
+pub use kind::Kind;
+pub use marker_rounds::MarkerRounds;
 pub use store::Store;
 
-use std::rc::Weak;
 use std::sync::Arc;
 
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::config::CoordinatorConfig;
+use crate::broker::config::{CoordinatorConfig, ServerConfig};
 use crate::broker::coordinators::topics::ImageTopics;
-use crate::broker::coordinators::transactions::TransactionStore;
-use crate::broker::metadata::image::Topic;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request, Topics};
+use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
+use crate::shard::Partition;
+use crate::units::{PartitionId, TopicId};
 
 /// The coordinators of one shard.
 pub struct Coordinators {
     /// Those of groups.
     pub groups: Store<GroupCoordinator>,
-    /// Transactions.
-    pub transactions: TransactionStore,
+    /// Those of transactions.
+    pub transactions: Store<Transactions>,
+    /// Who writes the markers of each decided transaction.
+    pub marker_rounds: MarkerRounds,
 }
 
 impl Coordinators {
-    /// Coordinators without partitions, for a shard that is about to be made.
-    pub fn new(broker: &Weak<BrokerShard>, config: &CoordinatorConfig) -> Coordinators {
+    /// Coordinators without partitions. `on_effect` carries out the effects of transactions.
+    pub fn new(
+        config: &CoordinatorConfig,
+        on_effect: impl Fn(PartitionId, Effect) + 'static,
+    ) -> Coordinators {
         let nothing: Arc<dyn Topics> = Arc::new(ImageTopics::default());
         let context = GroupContext { settings: config.groups.clone(), topics: nothing };
+        let settings = Settings {
+            timeout_ms_max: config.transactions.timeout_ms_max,
+            id_expiration_ms: config.transactions.id_expiration_ms,
+            abort_interval_ms: config.transactions.abort_interval_ms,
+            expiration_interval_ms: config.transactions.expiration_interval_ms,
+            version: TransactionVersion::Two,
+        };
         Coordinators {
-            groups: Store::new(
-                (Kind::Groups, |broker| &broker.coordinators.groups),
-                context,
-                |_, effect| match effect {},
-            ),
-            transactions: TransactionStore::new(broker.clone(), &config.transactions),
+            groups: Store::new(context, |_, effect| match effect {}),
+            transactions: Store::new(settings, on_effect),
+            marker_rounds: MarkerRounds::default(),
         }
     }
 
-    /// Follows the image that the shard shows now.
-    pub fn follow(&self, broker: &BrokerShard) {
-        let settings = broker.shared.config.coordinators.groups.clone();
-        let authorizer = broker.shared.config.authorizer.clone();
-        let topics = Arc::new(ImageTopics { image: broker.image(), authorizer });
+    /// Follows an image. `open` finds the partitions that are open on this shard.
+    pub fn follow(
+        &self,
+        config: &ServerConfig,
+        image: &Arc<Image>,
+        open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
+    ) {
+        let (settings, authorizer) =
+            (config.coordinators.groups.clone(), config.authorizer.clone());
+        let topics = Arc::new(ImageTopics { image: image.clone(), authorizer });
         self.groups.configure(GroupContext { settings, topics });
-        self.groups.follow(broker);
-        self.transactions.follow(broker);
+        self.groups.follow(image.topic(Kind::Groups.topic_name()), &open);
+        self.transactions.follow(image.topic(Kind::Transactions.topic_name()), &open);
     }
 
     /// These topics are gone: groups forget their offsets.

@@ -3,26 +3,17 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::coordinators::driver::{Act, Driver};
-use crate::broker::coordinators::find;
-use crate::broker::coordinators::internal_topic::{self, Kind};
+use crate::broker::metadata::image::Topic;
 use crate::coordinator::Coordinator;
-use crate::shard::runtime;
-use crate::units::PartitionId;
+use crate::shard::{Partition, runtime};
+use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
-
-/// What a client hears of a coordinator whose shard is unresponsive.
-pub const UNRESPONSIVE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
-
-/// Where each shard has its store of one kind.
-type Of<C> = fn(&BrokerShard) -> &Store<C>;
 
 /// All coordinators of one kind that this shard has.
 pub struct Store<C: Coordinator> {
-    kind: Kind,
-    of: Of<C>,
     settings: RefCell<Rc<C::Settings>>,
     act: Act<C>,
     drivers: RefCell<BTreeMap<PartitionId, Rc<Driver<C>>>>,
@@ -30,13 +21,9 @@ pub struct Store<C: Coordinator> {
 
 impl<C: Coordinator> Store<C> {
     /// A store without partitions. `act` is handed the effects, once what led to them is durable.
-    pub fn new(
-        (kind, of): (Kind, Of<C>),
-        settings: C::Settings,
-        act: impl Fn(PartitionId, C::Effect) + 'static,
-    ) -> Store<C> {
+    pub fn new(settings: C::Settings, act: impl Fn(PartitionId, C::Effect) + 'static) -> Store<C> {
         let (settings, act) = (RefCell::new(Rc::new(settings)), Rc::new(act));
-        Store { kind, of, settings, act, drivers: RefCell::default() }
+        Store { settings, act, drivers: RefCell::default() }
     }
 
     /// All coordinators, those that are to come included, have these settings from now on.
@@ -48,11 +35,14 @@ impl<C: Coordinator> Store<C> {
 
     /// Follows the image: begins to load partitions of the internal topic that are new on this
     /// shard, and drops those that are gone.
-    pub fn follow(&self, broker: &BrokerShard) {
-        let topic = internal_topic::get(broker, self.kind);
+    pub fn follow(
+        &self,
+        topic: Option<&Arc<Topic>>,
+        open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
+    ) {
         let mut drivers = self.drivers.borrow_mut();
         drivers.retain(|_, driver| {
-            let stays = topic.as_ref().is_some_and(|it| it.id == driver.topic_id());
+            let stays = topic.is_some_and(|it| it.id == driver.topic_id());
             if !stays {
                 driver.end();
             }
@@ -60,7 +50,7 @@ impl<C: Coordinator> Store<C> {
         });
         let Some(topic) = topic else { return };
         for id in topic.partitions() {
-            let Some(partition) = broker.open_partition(topic.id, id) else { continue };
+            let Some(partition) = open(topic.id, id) else { continue };
             drivers.entry(id).or_insert_with(|| {
                 let name = format!("{}-{id}", topic.name);
                 let settings = self.settings.borrow().clone();
@@ -72,30 +62,12 @@ impl<C: Coordinator> Store<C> {
         }
     }
 
-    /// Puts a request to the coordinator of a key, on whichever shard, and waits for its answer.
+    /// Puts a request to the coordinator of a partition of this shard, and waits for its answer.
     ///
     /// # Errors
-    /// NOT_COORDINATOR while there is no internal topic (FindCoordinator makes it),
-    /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE when the records can't be written;
-    /// for transactional writes what the log says of the producer.
-    pub async fn ask(
-        &self,
-        broker: &BrokerShard,
-        key: &str,
-        request: C::Request,
-    ) -> Result<C::Answer, ErrorCode> {
-        let (location, of) = (find::location_of(broker, self.kind, key)?, self.of);
-        let call = move |broker: Rc<BrokerShard>| async move {
-            broker.open_all([location]).await;
-            of(&broker).ask_partition(location.partition, request).await
-        };
-        broker.peers.ask(location.shard, call).await.unwrap_or(Err(UNRESPONSIVE))
-    }
-
-    /// The same for a partition of this shard.
-    ///
-    /// # Errors
-    /// As [`Store::ask`].
+    /// NOT_COORDINATOR when the shard lacks the partition, COORDINATOR_LOAD_IN_PROGRESS,
+    /// COORDINATOR_NOT_AVAILABLE when the records can't be written; for transactional writes what
+    /// the log says of the producer.
     pub async fn ask_partition(
         &self,
         id: PartitionId,
@@ -107,41 +79,14 @@ impl<C: Coordinator> Store<C> {
         driver.ask(request).await
     }
 
-    /// Puts a request to every partition, on all shards.
+    /// Puts a request to every coordinator of this shard.
     ///
     /// # Errors
-    /// The first error: COORDINATOR_LOAD_IN_PROGRESS when one isn't loaded.
-    pub async fn ask_all(
+    /// The first error of [`Store::ask_partition`].
+    pub async fn ask_each(
         &self,
-        broker: &BrokerShard,
-        request: impl Fn() -> C::Request + Clone + Send + 'static,
-    ) -> Result<Vec<C::Answer>, ErrorCode> {
-        let ask = |shard| {
-            let (of, request) = (self.of, request.clone());
-            broker.peers.ask(shard, move |broker| async move {
-                of(&broker).ask_own(&broker, request).await
-            })
-        };
-        let mut answers = Vec::new();
-        for asked in Vec::from_iter((0..broker.shared.shards).map(ask)) {
-            answers.extend(asked.await.unwrap_or(Err(UNRESPONSIVE))?);
-        }
-        Ok(answers)
-    }
-
-    async fn ask_own(
-        &self,
-        broker: &BrokerShard,
         request: impl Fn() -> C::Request,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
-        let topic = internal_topic::get(broker, self.kind);
-        if let Some(topic) = &topic {
-            // Those of other shards are not pending here.
-            broker.open_all(topic.partitions().map(|it| broker.location_of(topic.id, it))).await;
-        }
-        if topic.is_some_and(|topic| topic.partitions().any(|it| broker.is_pending(topic.id, it))) {
-            return Err(ErrorCode::CoordinatorLoadInProgress);
-        }
         let drivers: Vec<_> = self.drivers.borrow().values().cloned().collect();
         let mut answers = Vec::with_capacity(drivers.len());
         for driver in drivers {

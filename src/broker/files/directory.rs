@@ -122,6 +122,8 @@ pub type FoundPartitions = BTreeMap<PartitionKey, Found>;
 /// The data directory, held by this process until it is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
+    /// Held from reading the state that goes into the checkpoint files until they are written.
+    pub(crate) checkpointing: std::sync::Mutex<()>,
     path: PathBuf,
     /// Who owns the directory.
     pub identity: MetaProperties,
@@ -148,7 +150,14 @@ impl DataDirectory {
         let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
         let broker_epoch = epoch.unwrap_or(clean_shutdown::EPOCH_NONE);
         let path = path.to_owned();
-        Ok(DataDirectory { path, identity, was_clean, broker_epoch, _lock: lock })
+        Ok(DataDirectory {
+            checkpointing: Default::default(),
+            path,
+            identity,
+            was_clean,
+            broker_epoch,
+            _lock: lock,
+        })
     }
 
     /// From here on until [`DataDirectory::mark_clean`] a stop counts as a crash.

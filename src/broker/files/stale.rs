@@ -7,9 +7,8 @@ use std::collections::HashMap;
 use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::broker::broker_shard::Shared;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
-use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
 use crate::units::Offset;
@@ -49,8 +48,51 @@ impl StartupCheckpoints {
         self.state().checkpoints.first_dirty(key)
     }
 
+    /// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait
+    /// meanwhile share the next write.
+    ///
+    /// # Errors
+    /// The file that could not be replaced: the partition must not serve.
+    pub fn cut(
+        &self,
+        root: &DataDirectory,
+        key: &PartitionKey,
+        end: Offset,
+    ) -> Result<(), DirectoryError> {
+        if !self.cut_in_memory(key, end) {
+            return Ok(());
+        }
+        let _alone = root.checkpointing.lock();
+        let ends = self.state().unwritten.clone();
+        if ends.contains_key(key) {
+            root.cut_checkpoints(&ends)?;
+            self.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
+        }
+        Ok(())
+    }
+
+    /// Kafka and release 0.1.0 make a topic anew without writing checkpoints first. Their crash
+    /// then leaves the namesake's `-delete` folder, and a partition younger than the checkpoint of
+    /// its log start. Where a copy has mixed up the times, records before that start are readable
+    /// again.
+    ///
+    /// For a start after a crash only.
+    pub fn distrust_recreated(&self, root: &DataDirectory) {
+        let Some(written) = root.log_starts_written() else { return };
+        let deleted = root.deleted_partitions().unwrap_or_default();
+        for it in deleted.iter().filter_map(|name| PartitionDirectory::parse(name).ok()) {
+            let name = format!("{}-{}", it.topic, it.partition);
+            let id = root.path().join(&name).join(partition_metadata::FILE_NAME);
+            if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
+                && self.cut_in_memory(&(it.topic, it.partition), Offset(0))
+            {
+                tracing::info!("{name} is younger than its checkpoints, which are not used");
+            }
+        }
+    }
+
     /// Whether the files have to follow.
-    fn cut(&self, key: &PartitionKey, end: Offset) -> bool {
+    fn cut_in_memory(&self, key: &PartitionKey, end: Offset) -> bool {
         let mut state = self.state();
         if state.checkpoints.cut(key, end) {
             state.unwritten.insert(key.clone(), end);
@@ -60,47 +102,5 @@ impl StartupCheckpoints {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait
-/// meanwhile share the next write.
-///
-/// # Errors
-/// The file that could not be replaced: the partition must not serve.
-pub fn cut(shared: &Shared, key: &PartitionKey, end: Offset) -> Result<(), DirectoryError> {
-    let checkpoints = &shared.startup_state().checkpoints;
-    if !checkpoints.cut(key, end) {
-        return Ok(());
-    }
-    let _alone = shared.checkpointing.lock();
-    let ends = checkpoints.state().unwritten.clone();
-    if ends.contains_key(key) {
-        shared.root.cut_checkpoints(&ends)?;
-        checkpoints.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
-    }
-    Ok(())
-}
-
-/// Kafka and release 0.1.0 make a topic anew without writing checkpoints first. Their crash then
-/// leaves the namesake's `-delete` folder, and a partition younger than the checkpoint of its log
-/// start. Where a copy has mixed up the times, records before that start are readable again.
-pub fn distrust_recreated(shared: &Shared) {
-    let (startup_state, Some(written)) = (shared.startup_state(), shared.root.log_starts_written())
-    else {
-        return;
-    };
-    if startup_state.was_clean {
-        return;
-    }
-    let deleted = shared.root.deleted_partitions().unwrap_or_default();
-    for it in deleted.iter().filter_map(|name| PartitionDirectory::parse(name).ok()) {
-        let name = format!("{}-{}", it.topic, it.partition);
-        let id = shared.directory.join(&name).join(partition_metadata::FILE_NAME);
-        if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
-            && startup_state.checkpoints.cut(&(it.topic, it.partition), Offset(0))
-        {
-            tracing::info!("{name} is younger than its checkpoints, which are not used");
-        }
     }
 }

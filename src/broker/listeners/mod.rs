@@ -22,6 +22,9 @@ use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
 use mechanisms::{Enabled, Verifier};
 
+/// Listeners on one port, each with its address.
+pub type Bound = Vec<(std::net::SocketAddr, std::net::TcpListener)>;
+
 /// All listeners of a broker; the default is none.
 #[derive(Default)]
 pub struct Listeners {

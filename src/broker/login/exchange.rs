@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::steps::Visit;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::listeners::jwks::Jwks;
 use crate::broker::listeners::mechanisms::{Enabled, Passwords, Verifier};
+use crate::broker::state::BrokerShard;
 use crate::security::jwt::{Claims, TokenError};
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Challenge, Scram};

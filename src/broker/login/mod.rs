@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::net::{Admission, Answer, ConnectionInfo, Reply};
 use crate::security::quoted;
 use crate::wire::frame;

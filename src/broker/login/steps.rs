@@ -10,8 +10,8 @@ use kafka_protocol::messages::{
 
 use super::exchange::{Denial, Exchange, User};
 use crate::broker::api::{api_versions, sasl_handshake};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::listeners::Listener;
+use crate::broker::state::BrokerShard;
 use crate::net::{Admission, ConnectionInfo};
 use crate::security::protocol::Mechanism;
 use crate::security::quoted;

@@ -6,9 +6,13 @@ pub mod placement;
 
 pub mod image;
 
+pub mod features;
+
 pub mod settings;
 
 pub mod acls;
+
+pub mod new_topics;
 
 pub mod alterations;
 

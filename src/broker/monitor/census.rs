@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::monitor::segments::Segments;
+use crate::broker::state::BrokerShard;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, oneshot};
 
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::ShardCommand;
 use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::survey::{Shard, Survey};
+use crate::broker::state::commands::ShardCommand;
+use crate::broker::state::{BrokerShard, Shared};
 use crate::shard::{Mailbox, ShardStats, now, runtime};
 use crate::units::Timestamp;
 

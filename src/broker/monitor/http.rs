@@ -12,12 +12,12 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use tokio::sync::oneshot;
 
+use crate::broker::listeners::Bound;
 use crate::broker::monitor::exposition::{Exposition, Format};
 use crate::broker::monitor::lock::{Access, Lock};
 use crate::broker::monitor::window::Windows;
 use crate::broker::monitor::{Monitor, connections, logins, metrics, status};
-use crate::broker::peers::SILENCE_MAX;
-use crate::broker::start::ports::Bound;
+use crate::broker::state::peers::SILENCE_MAX;
 use crate::security::tls::ServerTls;
 
 const INDEX: &str = "\

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::broker::broker_shard::Shared;
 use crate::broker::metadata::image::Topic;
 use crate::broker::monitor::census::{Census, Figures, State};
 use crate::broker::monitor::host::Host;
+use crate::broker::state::Shared;
 use crate::units::{PartitionId, Timestamp, usize_of};
 
 /// What the shards and the host have said.

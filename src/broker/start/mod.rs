@@ -1,14 +1,10 @@
-//! The process around the shards: start and stop, ports, the control thread.
+//! The process around the shards: start and stop, ports and cores.
 
 pub mod ports;
 
 pub mod cores;
 
-pub mod progress;
-
 mod shards;
-
-pub mod background_tasks;
 
 pub mod server;
 

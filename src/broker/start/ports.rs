@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 use crate::broker::config::ListenerConfig;
-use crate::broker::listeners::Listeners;
+use crate::broker::listeners::{Bound, Listeners};
 use crate::broker::start::server::{ServerOptions, StartError};
 use crate::net::ListenSocket;
 use crate::units::BrokerId;
@@ -89,9 +89,6 @@ impl Listen {
         absent.filter(|_| bound.is_empty()).map_or(Ok(bound), Err)
     }
 }
-
-/// Listeners on one port, each with its address.
-pub type Bound = Vec<(SocketAddr, TcpListener)>;
 
 fn is_absent(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::broker::commands::Opened;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::start::ports::Ports;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
+use crate::broker::state::commands::Opened;
 use crate::format::properties;
 use crate::log::JournalReplay;
 use crate::shard::journals::{Journals, are_journals_retired, replay_journals};

@@ -11,23 +11,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::broker::broker_shard::Shared;
+use crate::broker::background::threads::{self, BackgroundTasks};
 use crate::broker::clients::copies::Copies;
-use crate::broker::commands::{Closed, Opened};
 use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::control::controller::ControllerError;
-use crate::broker::files::capacity;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
-use crate::broker::files::reserve;
 use crate::broker::files::startup_state::StartupState;
-use crate::broker::files::unclean_shutdown;
+use crate::broker::files::{capacity, reserve, unclean_shutdown};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
-use crate::broker::start::background_tasks::{self, BackgroundTasks};
 use crate::broker::start::ports::{Listen, Ports};
-use crate::broker::start::progress::Progress;
 use crate::broker::start::shards::{Shards, Starting};
+use crate::broker::state::Shared;
+use crate::broker::state::commands::{Closed, Opened};
+use crate::broker::state::progress::Progress;
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::file_system_type;
 use crate::log::{Durability, JournalError};
@@ -250,7 +248,6 @@ impl Server {
             startup_state: OnceLock::new(),
             progress: Progress::default(),
             is_stopping: AtomicBool::new(false),
-            checkpointing: Mutex::default(),
             producer_ids: Mutex::default(),
             root: directory.clone(),
             log_levels: options.log_levels,
@@ -276,7 +273,7 @@ impl Server {
         shared.listeners.limits.release();
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let commands = shards.mailboxes.clone();
-        let background_tasks = background_tasks::start(&shared, commands);
+        let background_tasks = threads::start(&shared, commands);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
         Ok(Server {
             shared,
@@ -334,7 +331,7 @@ impl Server {
         all.reports.sort_by(|one, other| one.key.cmp(&other.key));
         // What it was writing comes before the last word.
         self.background_tasks.stop();
-        let (root, _alone) = (&self.shared.root, self.shared.checkpointing.lock());
+        let (root, _alone) = (&self.shared.root, self.shared.root.checkpointing.lock());
         // The control thread may have been at it.
         reserve::release(root.path());
         root.write_checkpoints(&all.reports)?;

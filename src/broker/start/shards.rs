@@ -7,15 +7,17 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::{Closed, ControllerCommand, ShardCommand};
+use crate::broker::background::syncs;
 use crate::broker::config::ServerConfig;
 use crate::broker::control::controller::{Controller, ControllerError};
-use crate::broker::control::{apply, openings};
-use crate::broker::files::{capacity, recovery_checkpoints};
-use crate::broker::peers::{self, Message};
+use crate::broker::control::{apply, opener};
+use crate::broker::files::capacity;
 use crate::broker::start::cores::{self, Claim};
 use crate::broker::start::server::{Chosen, StartError};
+use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
+use crate::broker::state::peers::{self, Message};
+use crate::broker::state::{BrokerShard, Links, Shared};
+use crate::broker::transactions;
 use crate::disk::faults::FaultHook;
 use crate::net::{self, Arrivals, NetworkOptions};
 use crate::ring::RingOptions;
@@ -159,12 +161,12 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         engine.core.sync_in_pool();
     }
     let options = network_options(&start.shared.config);
-    let broker =
-        BrokerShard::new(start.shard, start.shared, engine.clone(), (start.controller, channel));
+    let links = Links { controller: start.controller, channel, on_effect: transactions::on_effect };
+    let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
     let stop = Rc::new(Notify::new());
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
-    runtime::spawn(openings::run(broker.clone()));
-    runtime::spawn(recovery_checkpoints::keep(broker.clone()));
+    runtime::spawn(opener::run(broker.clone()));
+    runtime::spawn(syncs::run(broker.clone()));
     runtime::spawn(peers::serve_calls(broker.clone()));
     runtime::spawn(peers::watch(broker.clone()));
     if let Some(control) = start.control {
@@ -178,7 +180,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         // The reserve has made room, and a read-only log can't be closed in order.
         engine.core.resume_now();
     }
-    Ok(broker.close().await)
+    Ok(apply::close(&broker).await)
 }
 
 impl Control {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::Readings;
 use super::share::Reading;
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::api::caller::Caller;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::FetchRequest;

@@ -8,9 +8,9 @@ use std::task::Poll;
 use bytes::{Bytes, BytesMut};
 
 use super::gap;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
-use crate::broker::routing::Location;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
 use crate::log::Cursors;
 use crate::log::producers::Ended;
 use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};

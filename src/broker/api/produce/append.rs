@@ -5,10 +5,10 @@ use std::task::{Context, Poll, ready};
 
 use super::gaps::may_begin_anywhere;
 use crate::broker::api::transactions::VerificationGuard;
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::errors;
-use crate::broker::peers::{Asked, Unresponsive};
-use crate::broker::routing::{Location, UNRESPONSIVE};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::peers::{Asked, Unresponsive};
+use crate::broker::state::routing::{Location, UNRESPONSIVE};
 use crate::format::batch::RecordBatch;
 use crate::log::{AppendError, AppendOrigin, Appended};
 use crate::shard::{HighWatermarkWait, Partition};
@@ -74,10 +74,8 @@ impl PartitionAppend {
         let appended = batch.and_then(|batch| {
             let holds = guard
                 .is_some_and(|it| it.holds(partition.producer_state(batch.header().producer_id)));
-            partition.append_guarded(
-                batch,
-                if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified },
-            )
+            let origin = if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified };
+            partition.append_guarded(batch, origin)
         });
         match appended {
             Ok(appended) => {

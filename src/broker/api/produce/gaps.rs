@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::append::Pending;
-use crate::broker::routing::Location;
+use crate::broker::state::routing::Location;
 use crate::format::batch::BatchHeader;
 use crate::net::ConnectionInfo;
 use crate::shard::Partition;

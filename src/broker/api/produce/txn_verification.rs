@@ -8,15 +8,16 @@
 //!   (`add.partitions.to.txn.retry.backoff.max.ms`).
 //! - Between the answer and the append the transaction may be ended, by its timeout: then the
 //!   partition has a marker that it hadn't before, and the answer counts no longer
-//! ([`VerificationGuard`]).
+//!   ([`VerificationGuard`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::broker::api::caller::Caller;
 use crate::broker::api::transactions::{Joining, VerificationGuard, members};
-use crate::broker::authorization::{Caller, Resource};
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::routing::Location;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
 use crate::coordinator::transactions::{Producer, TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
 use crate::format::batch::BatchHeader;

@@ -3,10 +3,8 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::rc::Rc;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -15,95 +13,45 @@ use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
 use crate::broker::authorization::audit::Denials;
 use crate::broker::authorization::cache::Cache;
-use crate::broker::clients::copies::Copies;
-use crate::broker::clients::quota::{Limits, Meters};
+use crate::broker::clients::quota::Limits;
 use crate::broker::clients::sessions::Sessions;
-use crate::broker::commands::{ControllerCommand, Decide, NewTopic, ProducerIdBlock};
-use crate::broker::config::ServerConfig;
-use crate::broker::control::openings::Openings;
+use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::coordinators::Coordinators;
-use crate::broker::files::directory::{DataDirectory, PartitionKey};
-use crate::broker::files::startup_state::StartupState;
-use crate::broker::listeners::Listeners;
+use crate::broker::files::directory::PartitionKey;
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::{Complaints, Refusal};
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::metadata::log_levels::LogLevels;
-use crate::broker::peers::{Message, Peers};
-use crate::broker::start::progress::Progress;
+use crate::broker::metadata::new_topics::NewTopic;
+use crate::broker::state::Shared;
+use crate::broker::state::commands::{ControllerCommand, Decide};
+use crate::broker::state::openings::Openings;
+use crate::broker::state::peers::{Message, Peers};
+use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
-use crate::format::properties::DirectoryId;
-use crate::net::ConnectionInfo;
-use crate::shard::{Channel, Engine, Mailbox, Partition, Watchdog};
-use crate::units::{BrokerId, PartitionId, ProducerId, TopicId, usize_of};
+use crate::log::LogConfig;
+use crate::shard::{Channel, Engine, Mailbox, Partition};
+use crate::units::{PartitionId, ProducerId, TopicId, usize_of};
 use crate::wire::error::ErrorCode;
-use crate::wire::topics::{NodeEndpoint, TopicKey};
+use crate::wire::topics::TopicKey;
 
 /// How long a request waits for the controller before it says REQUEST_TIMED_OUT.
 pub const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What all shards know from the start.
-pub struct Shared {
-    /// The settings.
-    pub config: ServerConfig,
-    /// The data directory.
-    pub directory: PathBuf,
-    /// The broker's id.
-    pub node: BrokerId,
-    /// The broker as clients are told to reach it, for each listener.
-    pub endpoints: Vec<NodeEndpoint>,
-    /// Their certificates, users and limits.
-    pub listeners: Listeners,
-    /// How many shards there are.
-    pub shards: usize,
-    /// Whether each of them runs.
-    pub watchdogs: Vec<Watchdog>,
-    /// Files that one shard lends to others at a time.
-    pub lent_files_max: usize,
-    /// What shards have copied for one another instead.
-    pub copies: Copies,
-    /// When the broker started.
-    pub started: Instant,
-    /// What clients with a quota have sent and fetched, on whichever shard. Nobody else takes this
-    /// lock.
-    pub meters: std::sync::Mutex<Meters>,
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// The data directory's id.
-    pub directory_id: DirectoryId,
-    /// What the last run has left; see [`Shared::startup_state`].
-    pub startup_state: OnceLock<StartupState>,
-    /// How far the start has come.
-    pub progress: Progress,
-    /// Whether the broker is being stopped.
-    pub is_stopping: AtomicBool,
-    /// Held from asking the shards until the checkpoint files say it.
-    pub checkpointing: std::sync::Mutex<()>,
-    /// One block for all shards, so that each has ids while the controller's shard hangs.
-    pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
-    /// The files at the data directory's root.
-    pub root: Arc<DataDirectory>,
-    /// Levels of what this process logs, where they can be changed.
-    pub log_levels: Option<Arc<LogLevels>>,
-}
-
-impl Shared {
-    /// A client is told the address of the listener that it came by.
-    pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
-        &self.endpoints[connection.policy().number]
-    }
-
-    /// What the last run has left.
-    ///
-    /// # Panics
-    /// While the journals are being replayed: there is no image yet, and no partition.
-    pub fn startup_state(&self) -> &StartupState {
-        self.startup_state.get().expect("the controller starts when it is known")
-    }
-}
-
 /// The partitions of one topic that are open on this shard, by number.
 type Own = FxHashMap<PartitionId, Partition>;
+
+/// Carries out what a transaction coordinator has decided, once its records are durable.
+pub type OnEffect = fn(&Rc<BrokerShard>, PartitionId, Effect);
+
+/// How a shard reaches the rest of the broker.
+pub struct Links {
+    /// To the controller.
+    pub controller: Mailbox<ControllerCommand>,
+    /// To the other shards.
+    pub channel: Rc<Channel<Message>>,
+    /// To the service that writes transaction markers.
+    pub on_effect: OnEffect,
+}
 
 /// One shard's share of the broker; lives on the shard's thread.
 pub struct BrokerShard {
@@ -153,12 +101,15 @@ impl BrokerShard {
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
-        (controller, channel): (Mailbox<ControllerCommand>, Rc<Channel<Message>>),
+        Links { controller, channel, on_effect }: Links,
     ) -> Rc<BrokerShard> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|broker| BrokerShard {
-            coordinators: Coordinators::new(broker, &shared.config.coordinators),
+            coordinators: Coordinators::new(
+                &shared.config.coordinators,
+                bind(broker.clone(), on_effect),
+            ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             shard,
             config,
@@ -201,6 +152,29 @@ impl BrokerShard {
     /// Settings that were changed at run time take effect.
     pub(crate) fn set_config(&self, config: ServerConfig) {
         *self.config.borrow_mut() = Arc::new(config);
+    }
+
+    /// The partition goes by the topic's configs from now on.
+    pub(crate) fn reconfigure(&self, partition: &Partition, topic: &Topic) {
+        let config = self.config_of(topic);
+        if partition.config() != config {
+            partition.reconfigure(config);
+        }
+    }
+
+    pub(crate) fn config_of(&self, topic: &Topic) -> LogConfig {
+        TopicConfigs::new(&self.config()).resolve(&topic.overrides)
+    }
+
+    /// Milliseconds since the broker started, for what is only compared.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Has the coordinators follow the image that is shown and the partitions that are open.
+    pub(crate) fn update_coordinators(&self) {
+        let open = |topic, number| self.open_partition(topic, number);
+        self.coordinators.follow(&self.shared.config, &self.image(), open);
     }
 
     /// Waits until all shards know the topics.
@@ -372,6 +346,14 @@ impl BrokerShard {
                 ErrorCode::RequestTimedOut,
                 "the controller is busy; the change may still be made",
             )),
+        }
+    }
+}
+
+fn bind(broker: Weak<BrokerShard>, on_effect: OnEffect) -> impl Fn(PartitionId, Effect) {
+    move |partition, effect| {
+        if let Some(broker) = broker.upgrade() {
+            on_effect(&broker, partition, effect);
         }
     }
 }

@@ -7,8 +7,8 @@ use tracing::Level;
 
 use crate::broker::authorization::audit::{self, TARGET};
 use crate::broker::authorization::decide::{Resource, Rights};
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::net::ConnectionInfo;
 use crate::wire::control::NO_AUTHORIZED_OPERATIONS;

@@ -6,10 +6,10 @@ use tokio::sync::oneshot;
 
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::metadata::image::{Image, Overrides, Topic};
-use crate::broker::peers::Message;
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::new_topics::NewTopic;
+use crate::broker::state::peers::Message;
 use crate::format::kraft::MetadataRecord;
-use crate::format::names::TopicName;
 use crate::log::{JournalError, RecoveryReport};
 use crate::shard::{JournalFile, ShardStats};
 use crate::units::{LeaderEpoch, PartitionId, TopicId};
@@ -55,17 +55,6 @@ pub enum ControllerCommand {
         /// Where the block goes.
         answer: oneshot::Sender<Result<ProducerIdBlock, Refusal>>,
     },
-}
-
-/// A topic to be made, its settings checked already.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NewTopic {
-    /// Its name.
-    pub name: TopicName,
-    /// How many partitions.
-    pub partitions: u32,
-    /// Its configs.
-    pub overrides: Overrides,
 }
 
 /// Producer ids that may be given out.

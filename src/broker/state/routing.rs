@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::broker_shard::BrokerShard;
 use crate::broker::metadata::image::Topic;
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::state::BrokerShard;
 use crate::shard::Partition;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;

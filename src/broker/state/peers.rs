@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::broker::broker_shard::BrokerShard;
+use crate::broker::state::BrokerShard;
 use crate::shard::{Channel, Watchdog, runtime};
 
 /// Longer than any pause of a sound shard, and well within the 30 s that clients wait.

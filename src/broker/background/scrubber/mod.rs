@@ -16,10 +16,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::broker::broker_shard::{BrokerShard, Shared};
-use crate::broker::commands::ShardCommand;
-use crate::broker::control::controller::epoch_change;
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::state::commands::ShardCommand;
+use crate::broker::state::{BrokerShard, Shared};
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::SegmentInfo;
 use crate::shard::losses::LossReport;
@@ -150,7 +149,7 @@ impl Scrubber {
         let (tally, raised) = (report.tally(), report.epoch().filter(|it| epoch < *it));
         self.ask(shard, move |broker| {
             tally.count(&broker.engine.core.stats);
-            let changes = Vec::from_iter(raised.map(|it| epoch_change(&broker.shared, id, it)));
+            let changes = Vec::from_iter(raised.map(|it| broker.shared.epoch_change(id, it)));
             let broker = broker.clone();
             runtime::spawn(async move {
                 if let Some(Err(refusal)) = broker.change(changes, false).await.pop() {

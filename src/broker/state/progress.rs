@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::broker::commands::Opened;
+use crate::broker::state::commands::Opened;
 
 /// Told by the shards, asked by whoever waits for the broker to be ready.
 #[derive(Default)]

@@ -6,13 +6,23 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 
-use crate::broker::commands::NewTopic;
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::format::names::TopicName;
 use crate::units::{BrokerId, u64_of};
 use crate::wire::error::ErrorCode;
+
+/// A topic to be made, its settings checked already.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NewTopic {
+    /// Its name.
+    pub name: TopicName,
+    /// How many partitions.
+    pub partitions: u32,
+    /// Its configs.
+    pub overrides: Overrides,
+}
 
 /// Most partitions of one topic: its records must fit one batch of the metadata log, so that a
 /// topic is made as a whole or not at all.

@@ -8,16 +8,14 @@ use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
-
-use crate::broker::broker_shard::Shared;
-use crate::broker::commands::ShardCommand;
+use crate::broker::background::{checkpoint_files, scrubber};
 use crate::broker::config::TopicConfigs;
-use crate::broker::files::directory::{DirectoryError, PartitionReport};
+use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::sweep::Sweep;
 use crate::broker::files::{cache, reserve};
 use crate::broker::metadata::image::Overrides;
-use crate::broker::scrubber;
+use crate::broker::state::Shared;
+use crate::broker::state::commands::ShardCommand;
 use crate::shard::Mailbox;
 use crate::units::ByteCount;
 
@@ -124,7 +122,7 @@ impl Worker {
             return;
         }
         self.checkpointed_ms = uptime_ms;
-        if let Some(Err(error)) = checkpoint(&self.shared, &self.shards) {
+        if let Some(Err(error)) = checkpoint_files::write(&self.shared, &self.shards) {
             tracing::warn!("writing checkpoints: {error}");
         }
     }
@@ -148,21 +146,4 @@ impl Worker {
         }
         Ok(())
     }
-}
-
-/// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
-/// partitions would make them recover from the start.
-pub fn checkpoint(
-    shared: &Shared,
-    shards: &[Mailbox<ShardCommand>],
-) -> Option<Result<(), DirectoryError>> {
-    let _alone = shared.checkpointing.lock();
-    let mut all = Vec::new();
-    for shard in shards {
-        let (answer, answered) = oneshot::channel();
-        shard.send_blocking(ShardCommand::Report { answer }).ok()?;
-        all.extend(answered.blocking_recv().ok()?);
-    }
-    all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
-    Some(shared.root.write_checkpoints(&all))
 }

@@ -5,14 +5,16 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::broker::broker_shard::BrokerShard;
-use crate::broker::coordinators::internal_topic::{self, Kind};
-use crate::broker::coordinators::transactions::Round;
+use crate::broker::coordinator_routing::internal_topic;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors;
-use crate::broker::routing::{Location, UNRESPONSIVE};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::{Location, UNRESPONSIVE};
+use crate::broker::transactions::LOGGER;
 use crate::coordinator::group;
-use crate::coordinator::transactions::{MarkersDue, Request, TopicPartition};
+use crate::coordinator::transactions::{MarkersDue, Request, TopicPartition, TransactionalId};
 use crate::log::producers::Marker;
+use crate::shard::runtime;
 use crate::units::{LeaderEpoch, PartitionId};
 use crate::wire::error::ErrorCode;
 
@@ -22,14 +24,24 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// What became of a marker on one partition.
 pub type Marked = (TopicPartition, Result<(), ErrorCode>);
 
-/// Writes all markers of a decided transaction, then its last record.
-pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
-    let broker = round.broker().clone();
+/// Starts the task that writes all markers of a decided transaction, then its last record. An
+/// earlier task for the same id stops.
+pub(super) fn start(broker: &Rc<BrokerShard>, coordinator: PartitionId, due: MarkersDue) {
+    let (broker, id) = (broker.clone(), due.id.clone());
+    let round = broker.coordinators.marker_rounds.begin(id.clone());
+    runtime::spawn(async move {
+        finish(broker.clone(), round, coordinator, due).await;
+        broker.coordinators.marker_rounds.end(&id, round);
+    });
+}
+
+async fn finish(broker: Rc<BrokerShard>, round: u64, coordinator: PartitionId, due: MarkersDue) {
+    let is_current = || broker.coordinators.marker_rounds.is_current(&due.id, round);
     let marker = due.marker(coordinator_epoch(&broker, coordinator));
     let mut left = due.partitions.clone();
-    while round.is_current() {
+    while is_current() {
         let marked = write(&broker, marker, std::mem::take(&mut left)).await;
-        let is_over = |(it, outcome): &Marked| is_done(&broker, &due, it, *outcome);
+        let is_over = |(it, outcome): &Marked| is_done(&broker, &due.id, it, *outcome);
         let (done, again): (Vec<_>, Vec<_>) = marked.into_iter().partition(is_over);
         left = again.into_iter().map(|(it, _)| it).collect();
         if left.is_empty() {
@@ -41,7 +53,7 @@ pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
         let _ = broker.coordinators.transactions.ask_partition(coordinator, request).await;
         tokio::time::sleep(AGAIN_AFTER).await;
     }
-    while round.is_current() {
+    while is_current() {
         let request = Request::Finish(due.complete.clone());
         match broker.coordinators.transactions.ask_partition(coordinator, request).await {
             // The topic is gone, and the transactions with it.
@@ -54,7 +66,7 @@ pub async fn finish(round: Round, coordinator: PartitionId, due: MarkersDue) {
 
 /// The leader epoch of the coordinator's partition.
 fn coordinator_epoch(broker: &BrokerShard, partition: PartitionId) -> LeaderEpoch {
-    let topic = internal_topic::get(broker, Kind::Transactions);
+    let topic = internal_topic(broker, Kind::Transactions);
     let open = topic.and_then(|topic| broker.open_partition(topic.id, partition));
     open.map_or(LeaderEpoch(0), |open| open.leader_epoch())
 }
@@ -62,7 +74,7 @@ fn coordinator_epoch(broker: &BrokerShard, partition: PartitionId) -> LeaderEpoc
 /// Whether nothing more is to be done for a partition.
 fn is_done(
     broker: &BrokerShard,
-    due: &MarkersDue,
+    id: &TransactionalId,
     partition: &TopicPartition,
     outcome: Result<(), ErrorCode>,
 ) -> bool {
@@ -71,15 +83,15 @@ fn is_done(
         // The partition knows of a later epoch: this transaction is over there. Kafka gives the
         // whole transaction up until the coordinator is loaded again.
         Err(code @ (ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced)) => {
-            tracing::warn!("transaction {:?}: marker for {partition}: {code}", due.id);
+            tracing::warn!(target: LOGGER, "transaction {id:?}: marker for {partition}: {code}");
             true
         }
         Err(ErrorCode::UnknownTopicOrPartition) => {
-            tracing::info!("transaction {:?}: {partition} has been deleted", due.id);
+            tracing::info!(target: LOGGER, "transaction {id:?}: {partition} has been deleted");
             true
         }
         Err(code) => {
-            broker.mention(|| format!("transaction {:?}: marker for {partition}: {code}", due.id));
+            broker.mention(|| format!("transaction {id:?}: marker for {partition}: {code}"));
             false
         }
     }

@@ -1,0 +1,10 @@
+//! Work that runs on a timer and not for a request: background syncs, checkpoint files, the removal
+//! of deleted partitions, and the scrubber.
+
+pub mod syncs;
+
+pub mod checkpoint_files;
+
+mod scrubber;
+
+pub mod threads;

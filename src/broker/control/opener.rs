@@ -1,0 +1,172 @@
+//! Opens a shard's partitions, in the order that [`crate::broker::state::openings`] gives.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::broker::control::log_loader::{LoadFailure, LogLoader};
+use crate::broker::files::capacity;
+use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::openings::{Id, Pending, Priority, Raised};
+use crate::log::RecoveryReport;
+use crate::shard::{Partition, PartitionSpec, runtime};
+use crate::units::{LeaderEpoch, PartitionId};
+
+/// Between two tries to write leader epochs to the metadata log; the disk may be full.
+const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// The shard's task: begins openings while there is room for them.
+pub async fn run(broker: Rc<BrokerShard>) {
+    broker.served().await;
+    if broker.shard == 0 {
+        broker.shared.startup_state().unclean_shutdown.tally.count(&broker.engine.core.stats);
+    }
+    runtime::spawn(raise_epochs(broker.clone()));
+    runtime::spawn(open_deferred(broker.clone()));
+    let most = capacity::openings_max(broker.shared.shards);
+    loop {
+        while let Some(id) = broker.openings.next(most) {
+            runtime::spawn(open(broker.clone(), id));
+        }
+        broker.engine.core.background.is_opening.set(broker.openings.running.get() != 0);
+        broker.openings.changed.notified().await;
+        runtime::yield_to_reactor().await;
+    }
+}
+
+impl BrokerShard {
+    /// Clients find the partition; returns its leader epoch if that is news.
+    fn register_partition(&self, (id, number): Id, partition: Partition) -> Option<LeaderEpoch> {
+        let (_, image) = self.openings.images();
+        let epoch = partition.leader_epoch();
+        self.keep(id, number, partition.clone());
+        let topic = image.topic_by_id(id)?;
+        // Its settings may have changed while it was being opened.
+        self.reconfigure(&partition, topic);
+        partition.set_first_dirty(partition.first_dirty());
+        partition.catch_up();
+        if topic.name.is_internal() {
+            self.update_coordinators();
+        }
+        (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
+    }
+
+    async fn load_partition(
+        &self,
+        (topic, partition): (&Topic, PartitionId),
+        is_old: bool,
+    ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
+        if is_old && self.shared.is_stopping.load(Ordering::Relaxed) {
+            return Err(LoadFailure::Stopped);
+        }
+        let spec = PartitionSpec {
+            topic: topic.name.clone(),
+            partition,
+            topic_id: topic.id,
+            config: self.config_of(topic),
+            leader_epoch: topic.leader_epoch(partition).expect("a partition of the topic"),
+        };
+        let adopts = Arc::new(AtomicBool::new(false));
+        let loader = LogLoader {
+            shared: self.shared.clone(),
+            image: self.openings.images().1,
+            key: (topic.name.clone(), partition),
+            is_old,
+            adopts: adopts.clone(),
+        };
+        let makers = self.openings.makers.as_ref().filter(|_| !is_old);
+        let on = (spec, makers.unwrap_or(&self.engine.core.workers));
+        let loaded = self.engine.bring(on, |disk, spec| loader.run(disk, spec)).await;
+        if !is_old && adopts.load(Ordering::Relaxed) {
+            self.openings.applied.borrow_mut().adopting.push(topic.id);
+        }
+        let (partition, (report, tally)) = loaded?;
+        tally.count(&self.engine.core.stats);
+        Ok((partition, report))
+    }
+}
+
+async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
+    let (openings, (first, newest)) = (&broker.openings, broker.openings.images());
+    let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
+    let unattended = openings.pending.borrow()[&id].unattended.clone();
+    let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
+    let topic = topic.expect("the controller waits for the others");
+    let loaded = broker.load_partition((topic, number), old.is_some()).await;
+    let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
+    let is_attended = old.is_none() && pending.unattended.is_none();
+    let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
+    match loaded {
+        Ok((partition, report)) => {
+            broker.note_opening(&key, None);
+            raised = broker.register_partition(id, partition);
+            opened = report.filter(|_| pending.is_awaited).map(|report| (key, report));
+        }
+        Err(LoadFailure::Stopped) => {
+            drop(openings.pending.borrow_mut().insert(id, Pending::default()))
+        }
+        Err(LoadFailure::Failed(reason)) => {
+            broker.note_opening(&key, Some(&reason));
+            match is_attended {
+                false => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
+                true => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
+            }
+        }
+    }
+    match (raised, is_attended) {
+        (Some(epoch), true) => openings.applied.borrow_mut().epochs.push((topic_id, number, epoch)),
+        (Some(epoch), false) => {
+            let opened = pending.is_awaited.then_some(opened);
+            openings.raised.borrow_mut().push(Raised { id, epoch, opened });
+            openings.has_raised.notify_one();
+        }
+        (None, _) if pending.is_awaited => broker.shared.progress.done(opened),
+        (None, _) => {}
+    }
+    broker.count_pending();
+    openings.running.set(openings.running.get() - 1);
+    openings.changed.notify_one();
+    pending.waiters.into_iter().for_each(|waiter| waiter(&broker));
+}
+
+/// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.
+async fn raise_epochs(broker: Rc<BrokerShard>) {
+    loop {
+        broker.openings.has_raised.notified().await;
+        let mut raised = broker.openings.raised.take();
+        let changes = raised.iter().map(|it| broker.shared.epoch_change(it.id, it.epoch));
+        let outcomes = broker.change(changes.collect(), false).await;
+        let awaited = raised.iter_mut().filter_map(|it| it.opened.take());
+        awaited.for_each(|opened| broker.shared.progress.done(opened));
+        if let Some(refusal) = outcomes.into_iter().find_map(Result::err) {
+            broker.mention(|| format!("leader epochs can't be raised yet: {refusal}"));
+            tokio::time::sleep(RAISE_AGAIN_AFTER).await;
+            broker.openings.raised.borrow_mut().append(&mut raised);
+            broker.openings.has_raised.notify_one();
+        }
+    }
+}
+
+/// Retention and the cleaner ask for partitions, too.
+async fn open_deferred(broker: Rc<BrokerShard>) {
+    let config = &broker.shared.config;
+    let all_ms = config.first_task_delay_ms;
+    for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
+        let left = Duration::from_millis(after_ms).saturating_sub(broker.shared.started.elapsed());
+        tokio::time::sleep(left).await;
+        for topic in broker.image().topics() {
+            let mut pending =
+                topic.partitions().filter(|it| broker.is_pending(topic.id, *it)).peekable();
+            if pending.peek().is_some()
+                && (is_all || broker.config_of(topic).cleanup_policy.compact)
+            {
+                pending.for_each(|number| {
+                    broker.openings.enqueue(Priority::Upkeep, (topic.id, number))
+                });
+                runtime::yield_to_reactor().await;
+            }
+        }
+    }
+}

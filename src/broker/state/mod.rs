@@ -1,0 +1,22 @@
+//! The state of a running broker, which the services and the APIs work on.
+//!
+//! Each shard has one [`BrokerShard`], and all of them share one [`Shared`]. The other modules are
+//! the ways to reach what another shard has: [`peers`] and [`routing`] for the data path,
+//! [`commands`] for the controller and the background threads.
+
+pub mod commands;
+
+pub mod progress;
+
+mod shared;
+
+mod broker_shard;
+
+pub mod peers;
+
+pub mod routing;
+
+pub mod openings;
+
+pub use broker_shard::{BrokerShard, CONTROLLER_WAIT_MAX, Links, OnEffect};
+pub use shared::Shared;

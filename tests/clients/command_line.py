@@ -291,7 +291,7 @@ def check_groups(cli, report):
     cli.out(f"consume {topic} --group {group} -n 1")
     report.equal("nothing is", lags_of(cli, group)[1], (101, 0))
     check_members(cli, report, topic, group)
-    check_prompt_end(cli, report, topic, group)
+    check_end_with_lag(cli, report, topic, group)
     check_static_members(cli, report, topic)
     check_consumer_protocol(cli, report)
     check_resets(cli, report, topic, group)
@@ -333,17 +333,12 @@ def check_members(cli, report, topic, group):
     report.equal("nobody is left", counts(), [])
 
 
-def check_prompt_end(cli, report, topic, group):
-    """Its last questions once waited behind the fetches that wait for more records, half a second
-    each."""
+def check_end_with_lag(cli, report, topic, group):
     member = cli.start(f"consume {topic} -g {group} -F --lag")
     lib.wait_until(
         lambda: [len(it["assigned"]) for it in members_of(cli, group)] == [4], "a member"
     )
-    began = time.monotonic()
     report.equal("a member that shows lag ends well", end(member)[0], 0)
-    seconds = time.monotonic() - began
-    report.check("and promptly", seconds < 3, f"after {seconds:.1f} s")
     report.equal("having left", members_of(cli, group), [])
 
 

@@ -3,9 +3,12 @@
 use std::io::Read;
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use uringlog::wire::versions::api;
 
-use crate::serving::Serving;
+use crate::proxy::Proxy;
+use crate::serving::{Serving, command};
 use crate::terminal::{check_fits, shown};
 
 #[test]
@@ -46,4 +49,28 @@ fn a_member_that_never_commits_has_no_lag_and_fits_a_terminal() {
     assert!(server.say("group delete fresh --dry-run").failed().contains("NON_EMPTY_GROUP"));
     child.kill().expect("it runs");
     child.wait().expect("it ends");
+}
+
+/// A request after a Fetch that waits for records is answered only when that wait is over, which
+/// would delay the member's end by half a second for each of its last requests.
+#[test]
+fn a_member_asks_about_its_group_on_no_connection_that_fetches() {
+    let (proxy, server) = Proxy::with_server();
+    server.fine("topic create t --partitions 1");
+    server.feed("produce t", b"1\n");
+    let mut member = command("consume t -F --group g --protocol consumer --lag", &proxy.address);
+    let member = member.stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut member = member.spawn().expect("the program is there");
+    member.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("it has fetched");
+    kill_process(Pid::from_child(&member), Signal::INT).expect("it runs");
+    assert!(member.wait().expect("it ends").success());
+
+    let connections = proxy.requests();
+    let from_first_fetch = |keys: &Vec<i16>| {
+        keys.iter().copied().skip_while(|key| *key != api::FETCH).collect::<Vec<_>>()
+    };
+    let delayed: Vec<i16> = connections.iter().flat_map(from_first_fetch).collect();
+    assert!(connections.concat().contains(&api::OFFSET_FETCH), "{connections:?}");
+    assert!(delayed.contains(&api::FETCH), "{connections:?}");
+    assert!(delayed.iter().all(|key| [api::FETCH, api::METADATA].contains(key)), "{connections:?}");
 }

@@ -15,6 +15,7 @@ mod explain;
 mod groups;
 mod manual;
 mod producing;
+mod proxy;
 mod repair;
 mod serving;
 mod starting;

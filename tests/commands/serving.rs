@@ -48,7 +48,7 @@ impl Serving {
         Serving::with_options(&["--set", class, "--set", "super.users=User:ANONYMOUS"])
     }
 
-    fn with_options(options: &[&str]) -> Serving {
+    pub fn with_options(options: &[&str]) -> Serving {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut serve = Command::new(PROGRAM);
         serve.args(["serve", "--listen", "127.0.0.1:0", "--dir"]).arg(directory.path());

@@ -41,11 +41,12 @@ fn described(client: &mut Client) -> Vec<(Option<String>, String, f64)> {
     each.collect()
 }
 
-/// How long the connection is not read.
-fn silence(client: &mut Client) -> Duration {
-    let start = Instant::now();
+/// The connection is not read for the throttle time of a request. The clock runs from before that
+/// request was sent, so a slow machine can only lengthen what it shows.
+fn assert_is_not_read(client: &mut Client, sent: Instant, throttle_time_ms: i32) {
     client.call(&ApiVersionsRequest::default(), 2);
-    start.elapsed()
+    let wait = Duration::from_millis(throttle_time_ms.unsigned_abs().into());
+    assert!(wait * 8 / 10 < sent.elapsed(), "{:?} of {wait:?}", sent.elapsed());
 }
 
 #[test]
@@ -80,11 +81,10 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
         // Ten quiet seconds come before the first request: 20,000 bytes are free, and a thousand
         // more take half a second.
         let request = produce_request("topic", 0, batch::large(1, 20_800).into(), -1);
+        let sent = Instant::now();
         let answer = client.call(&request, PRODUCE);
         assert!((300..5_000).contains(&answer.throttle_time_ms), "{}", answer.throttle_time_ms);
-        let wait = Duration::from_millis(answer.throttle_time_ms.unsigned_abs().into());
-        let silence = silence(&mut client);
-        assert!(wait * 8 / 10 < silence, "{silence:?} of {wait:?}");
+        assert_is_not_read(&mut client, sent, answer.throttle_time_ms);
         assert_eq!(client.end("topic", 0), 1, "the batch itself was taken");
         assert_eq!(alter(&mut client, Some("tests"), ("producer_byte_rate", None)), 0);
         wait::until("nothing limits it any more", || {
@@ -98,8 +98,9 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
     let broker = Launch::new("uring").start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
+    // Two of them exceed the rate at any moment of its window, which is 10 to 11 seconds long.
     for seed in 0..3 {
-        client.accepted("topic", 0, batch::large(seed, 10_000));
+        client.accepted("topic", 0, batch::large(seed, 11_500));
     }
     assert_eq!(alter(&mut client, None, ("consumer_byte_rate", Some(2_000.0))), 0);
     // What the rate can give at once bounds an answer: one batch of the three, and then the next.
@@ -108,12 +109,11 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
     assert_eq!(first.throttle_time_ms, 0);
     let records = first.responses[0].partitions[0].records.clone().expect("records");
     assert_eq!(batch::records(&records).len(), 1);
+    let sent = Instant::now();
     let second = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
     assert!(0 < second.throttle_time_ms, "{second:?}");
     assert_eq!(second.responses.len(), 0, "nothing is read for it");
-    let wait = Duration::from_millis(second.throttle_time_ms.unsigned_abs().into());
-    let silence = silence(&mut client);
-    assert!(wait * 8 / 10 < silence, "{silence:?} of {wait:?}");
+    assert_is_not_read(&mut client, sent, second.throttle_time_ms);
     let rest = wait::for_some("the second batch", || {
         let answer = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
         answer.responses.first()?.partitions[0].records.clone()

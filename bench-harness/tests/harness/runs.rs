@@ -12,14 +12,17 @@ use crate::support::{files, folder, harness, json, run, said, values, whole_repo
 #[test]
 fn the_self_test_finds_the_delay() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["self-test", "--quick", "--set", "delay_ms=300"]);
+    // Without `delay_ms` the delay grows until it stands out, however slow the disk is.
+    let (out, output) = run(folder.path(), &["self-test", "--quick"]);
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
-    let p99: Vec<_> = values(&results, "append_p99", &[]);
-    let max: Vec<_> = values(&results, "append_max", &[]);
-    assert_eq!((p99.len(), max.len()), (2, 2));
-    assert!(p99.iter().all(|it| it.as_u64() < Some(300_000_000)), "{p99:?}");
-    assert!(max.iter().all(|it| Some(299_000_000) <= it.as_u64()), "{max:?}");
+    let [delay, p99, max] = ["delay", "append_p99", "append_max"].map(|figure| {
+        let values = values(&results, figure, &[]);
+        assert_eq!(values.len(), 2, "{figure}");
+        values.iter().map(|it| it.as_u64().expect("nanoseconds")).collect::<Vec<_>>()
+    });
+    let stands_out = |cell: usize| p99[cell] < delay[cell] && delay[cell] <= max[cell];
+    assert!((0..2).all(stands_out), "{p99:?} {delay:?} {max:?}");
     assert_eq!(files(&out, ".svg").len(), 1);
 }
 
@@ -49,6 +52,20 @@ fn keep_run_keeps_the_tables_and_the_chosen_pictures() {
     for option in ["--pictures", "--runs"] {
         let (kept, text) = keep("refused", &[option, "misspelt"]);
         assert!(text.contains("misspelt") && !kept.exists(), "{text}");
+    }
+}
+
+/// CI relies on these tests: only `scripts/test full` runs `all`.
+#[test]
+fn every_experiment_is_run_by_a_test() {
+    let tests = [include_str!("loads.rs"), include_str!("phenomena.rs"), include_str!("runs.rs")];
+    let listing = said(&harness(&["list"]));
+    let names = listing.lines().filter_map(|line| line.split(' ').next());
+    let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
+    assert!(names.contains(&"self-test"), "{listing}");
+    for name in names {
+        let first_argument = format!("[{name:?}");
+        assert!(tests.iter().any(|it| it.contains(&first_argument)), "no test runs {name}");
     }
 }
 
@@ -104,8 +121,7 @@ fn a_failed_cell_leaves_the_others_and_says_why() {
     let folder = folder();
     // Batches of 2 MiB fit no segment of 1 MiB: known only when the cell is carried out.
     let arguments = ["self-test", "roll-by-size", "--quick", "--engines", "plain-file"];
-    // On a busy machine more than one sync in a hundred takes 5 ms by itself.
-    let set = ["--set", "record_size=1048576", "--set", "delay_ms=50", "--durability", "device"];
+    let set = ["--set", "record_size=1048576", "--set", "delays=1", "--durability", "device"];
     let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
     assert_eq!(output.status.code(), Some(1));
     let state = json(&out.join("run.json"));
@@ -160,7 +176,7 @@ fn resumes_with_the_same_command_only(out: &Path) {
 #[test]
 fn a_run_that_was_cut_short_is_completed() {
     let folder = folder();
-    let arguments = ["self-test", "--quick", "--set", "delays=1", "--set", "delay_ms=100"];
+    let arguments = ["self-test", "--quick", "--set", "delays=1"];
     let (out, output) = run(folder.path(), &arguments);
     assert!(output.status.success(), "{}", said(&output));
     let figures = |text: &str| text.lines().filter(|it| it.contains("append_p50")).count();

@@ -78,6 +78,12 @@ client_program() {
 # What `cargo build --release` has made.
 release_binary() { echo "$(target_dir)/release/uringlog"; }
 
+# The commit that is checked out; nothing if there are changes besides.
+clean_commit() { [ -n "$(git -C "$top" status --porcelain 2>&1)" ] || git -C "$top" rev-parse HEAD; }
+
+# The file in which `scripts/test full` notes the commit that has passed.
+full_test_stamp() { echo "$(target_dir)/passed-full-test"; }
+
 target_dir() {
   cargo metadata --format-version 1 --no-deps --manifest-path "$top/Cargo.toml" |
     sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'

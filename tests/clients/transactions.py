@@ -252,7 +252,12 @@ class Copier:
             }
         )
         self.consumer.subscribe([source])
-        self.producer = producer(bootstrap, self.name)
+        self.producer = self.new_producer()
+
+    def new_producer(self):
+        # After a kill, librdkafka's send_offsets_to_transaction may wait without a limit until some
+        # connection changes its state. Closing idle connections ends that wait.
+        return producer(self.bootstrap, self.name, **{"connections.max.idle.ms": 10_000})
 
     def step(self, abort):
         messages = [it for it in self.consumer.consume(PER_TRANSACTION, 0.5) if not it.error()]
@@ -265,7 +270,7 @@ class Copier:
             if error.args[0].txn_requires_abort():
                 patiently(lambda: self.producer.abort_transaction(60))
             else:
-                self.producer = producer(self.bootstrap, self.name)
+                self.producer = self.new_producer()
                 self.renewed += 1
             self.rewind()
             self.aborted += 1

@@ -1,4 +1,4 @@
-"""Power cuts below ext4 and XFS, judged by what clients were told; see docs/dev/power-cuts.md."""
+"""Power cuts below ext4 and XFS, judged by what clients were told; see docs/dev/testing.md."""
 
 import argparse
 import math

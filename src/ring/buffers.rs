@@ -30,7 +30,7 @@ const MAPPINGS_MAX: u16 = 1024;
 /// A smaller mapping is written too rarely to repay a registration.
 const MAPPING_BYTES_MIN: usize = 256 << 10;
 /// Mappings take at most one part in so many of `RLIMIT_MEMLOCK`. The limit is shared by all
-/// processes of the user, and a new ring is refused once it is used up.
+/// processes of the user, and some kernels refuse a new ring once it is used up.
 const MEMLOCK_SHARE: u64 = 4;
 
 /// The bytes of the registered mappings of all rings.

@@ -13,6 +13,7 @@ use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, 
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
+mod direct;
 mod durable;
 mod forget;
 

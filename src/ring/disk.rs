@@ -389,10 +389,10 @@ impl RingDisk {
         let mut entries = std::mem::take(&mut self.entries);
         let scratch = self.files.scratch_of(index);
         let slot = self.slots.get(index);
-        let is_unlinked = slot.plan.tag.lane == Lane::Housekeeping || slot.is_written_inline;
+        let is_background = slot.plan.tag.lane == Lane::Housekeeping;
         let mut means = Means {
-            may_offload_sync: is_unlinked && self.inline.offload.is_some(),
-            may_offload_write: self.inline.takes_durable_writes() && self.inline.is_busy(),
+            may_offload_sync: is_background && self.inline.offload.is_some(),
+            may_offload_write: self.inline.takes_durable_writes(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

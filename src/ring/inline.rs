@@ -3,9 +3,8 @@
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
 //! worker: two switches of threads, for a copy of a few microseconds. XFS does so whenever a file's
 //! time changes, which with many partitions is nearly always. There, a plan that only appends is
-//! written by system call. A plan with a sync stays a chain, since it needs a worker anyway, unless
-//! it is so large that the sync is better done [beside](super::beside) the shard. The price: while
-//! the kernel holds writers back, the whole shard waits.
+//! written by system call. A plan with a sync or a direct write is always a chain, since it needs
+//! a worker anyway. The price: while the kernel throttles writers, the whole shard waits.
 //!
 //! The same descriptors serve reads that the page cache can answer; only the others enter the ring.
 
@@ -23,7 +22,7 @@ use crate::disk::plain::{file_system_type, parts_bytes, write_at};
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
-use crate::ring::offload::{LONG_BYTES, Offload};
+use crate::ring::offload::Offload;
 use crate::ring::{cached, probe};
 use crate::units::Position;
 
@@ -31,7 +30,7 @@ use crate::units::Position;
 /// or process, as it may on NFS and FUSE.
 const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x0102_1994, 0x794c_7630, 0xf2f5_2010];
 
-/// Who writes appends that need no sync, and large ones.
+/// Who writes appends that need no sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Writes {
     /// The ring's thread, by `pwritev`.
@@ -84,11 +83,6 @@ impl Inline {
         self.offload.as_ref().is_some_and(|it| it.takes_writes)
     }
 
-    /// Whether the durable write at hand is large, or follows something large, and is not alone.
-    pub(super) fn is_busy(&self) -> bool {
-        self.offload.as_ref().is_some_and(Offload::is_busy)
-    }
-
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
         self.cached_in_a_row.remove(&Some(file));
@@ -97,8 +91,8 @@ impl Inline {
 }
 
 impl RingDisk {
-    /// Has appends without a sync, and large ones, written on this thread from now on. Each file
-    /// takes a descriptor for that; appends to further files stay chains.
+    /// Has appends without a sync written on this thread from now on. Each file takes a descriptor
+    /// for that; appends to further files stay chains.
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
         // Without a descriptor for it, the ring syncs.
@@ -112,9 +106,9 @@ impl RingDisk {
             return false;
         }
         self.inline.offload.iter_mut().for_each(|it| it.note_written(plan));
-        if let Some(writes) = self.inline_writes(plan) {
+        if plan.tag.lane == Lane::Append && plan.steps.iter().all(|step| written(step).is_some()) {
             let most = self.inline.descriptors_max;
-            let mut files = writes.iter().filter_map(written).map(|(file, _)| file);
+            let mut files = plan.steps.iter().filter_map(written).map(|(file, _)| file);
             return files.all(|file| self.obtain_descriptor(file, most));
         }
         for step in &plan.steps {
@@ -126,7 +120,7 @@ impl RingDisk {
                     }
                     self.inline.forget(file);
                 }
-                // A small one too, while there are descriptors left. Without, the ring writes.
+                // Without a descriptor, the ring writes.
                 Step::WriteDurable { file, .. } if self.inline.takes_durable_writes() => {
                     self.obtain_descriptor(file, self.inline.descriptors_max);
                 }
@@ -138,18 +132,6 @@ impl RingDisk {
             }
         }
         false
-    }
-
-    /// The writes of a plan that only appends, or that appends much and then syncs.
-    fn inline_writes<'a>(&self, plan: &'a Plan) -> Option<&'a [Step]> {
-        let (writes, rest) = plan.steps.split_at(plan.steps.iter().map_while(written).count());
-        let bytes = || writes.iter().filter_map(written).map(|(_, parts)| parts_bytes(parts));
-        let is_inline = match rest {
-            [] => true,
-            [Step::Sync { .. }] => self.inline.offload.is_some() && LONG_BYTES <= bytes().sum(),
-            _ => false,
-        };
-        (is_inline && plan.tag.lane == Lane::Append).then_some(writes)
     }
 
     /// Whether the file has a descriptor, and the page cache had all of these bytes.
@@ -170,33 +152,13 @@ impl RingDisk {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 
-    /// Runs the plans that wait for it, each to its end or to its sync.
+    /// Writes the plans that wait for it.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
-            let writes = self.inline_writes(&plan).expect("only such plans are queued");
-            let has_sync = writes.len() < plan.steps.len();
-            if has_sync && !self.slots.has_free() {
-                self.counters.waited += 1;
-                self.waiting.push_back(plan);
-                continue;
-            }
-            let result = writes.iter().enumerate().try_for_each(|it| self.write_step(it));
+            let result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
             self.counters.inline_plans += 1;
-            match result {
-                Ok(()) if has_sync => self.begin_last_step(plan),
-                _ => self.finished.push_back(Finished { plan, result }),
-            }
+            self.finished.push_back(Finished { plan, result });
         }
-    }
-
-    /// At once, so that the device works while the next plan is written.
-    fn begin_last_step(&mut self, plan: Plan) {
-        let index = self.slots.insert(plan);
-        let slot = self.slots.get(index);
-        (slot.progress.step, slot.is_written_inline) = (slot.plan.steps.len() - 1, true);
-        self.continued.push_back(index);
-        self.push_continued();
-        self.submit_pushed();
     }
 
     fn write_step(&self, (index, step): (usize, &Step)) -> Result<(), StepFailure> {

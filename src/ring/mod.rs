@@ -22,7 +22,7 @@
 //!   in chains), or that the fault hook acts on, stands between two chains.
 //!
 //! A chain is pushed only when all of it fits, so it never is split over two submissions. Appends
-//! that are large or have no sync may bypass the ring ([`Writes`]), and so may their long syncs
+//! that have no sync may bypass the ring ([`Writes`]), and so may their long syncs
 //! and large durable writes ([`needs_flush`]).
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX

@@ -1,17 +1,15 @@
-//! Long syncs and large durable writes, on threads beside the shard.
+//! Background syncs of long page-cache tails, which the ring hands to threads.
 //!
-//! Whoever syncs does the writeback, about 0.4 s of CPU for each GB. The ring's workers share the
-//! shard's core, so a shard that is flat out would lose that time. Tiny syncs stay in the ring.
+//! The thread that syncs a file also does its writeback, about 0.4 s of CPU for each GB. The ring's
+//! workers share the shard's core, so a busy shard would lose that time. Short syncs stay in the
+//! ring, and so does every sync that an acknowledgement waits for.
 //!
-//! Where a durable write [needs a flush](super::needs_flush), the kernel leaves that of a ring's
-//! write to a worker on the core of the device's interrupt. While that core is busy, the flush
-//! waits for a time slice; a thread asks for its own at once. Small writes stay in the ring, where
-//! waking a thread costs more, unless large ones around them show that the machine is busy. The
-//! thread computes little, and stays on the shard's core unless the shard has much left to write.
-//! A producer that sends one batch at a time keeps no core busy, so its writes stay in the ring.
+//! Large journal writes go to a thread too where the device [needs a flush](super::needs_flush).
+//! The kernel leaves the flush of a ring's write to a worker on the core of the device's interrupt,
+//! where it may wait for a time slice; a thread asks for its flush at once.
 
 use std::io;
-use std::mem::{replace, take};
+use std::mem::replace;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, mpsc};
@@ -23,21 +21,15 @@ use rustix::event::{EventfdFlags, PollFlags, eventfd};
 use crate::disk::plain::{parts_bytes, write_durable};
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{Writeback, length_of};
-use crate::disk::{Aligned, DiskError, FileId, Lane, Plan, Step};
+use crate::disk::{Aligned, DiskError, FileId, Plan, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
 use crate::ring::syscall_fallback::classified;
 use crate::ring::writeback::sync_range;
 use crate::units::u64_of;
 
-/// A plan that appends this much is written inline, and its sync is for a thread.
-pub(super) const LONG_BYTES: u64 = 256 << 10;
-/// From here on a durable write is for a thread, and so is the background sync of a file's growth.
+/// A thread takes a step of at least this many bytes.
 const LARGE_BYTES: u64 = 32 << 10;
-/// So many durable writes after a large plan are for threads too. A burst begins with a small one.
-const BUSY_WRITES: u32 = 8;
-/// With no more plans left to write, the shard's core is about to be free for a durable write.
-const NEAR_PLANS_MAX: usize = 4;
 const THREADS_MAX: usize = 32;
 
 /// How a step went, and the buffer that was taken out of it.
@@ -63,12 +55,6 @@ pub(super) struct Offload {
     /// The length that a file had at its last long sync.
     lengths: FxHashMap<FileId, u64>,
     writeback: Arc<Writeback>,
-    /// Durable writes since the last large plan, the one at hand included.
-    writes_since_large: u32,
-    /// Batches appended since the last durable write, which is submitted before those it covers.
-    batches: usize,
-    /// Durable writes in a row before that one that had a single batch.
-    lone_writes: u32,
     /// Whether large durable writes are for these threads.
     pub(super) takes_writes: bool,
 }
@@ -83,9 +69,6 @@ impl Offload {
             in_flight: 0,
             lengths: FxHashMap::default(),
             writeback: Arc::new(Writeback::new(sync_range)),
-            writes_since_large: u32::MAX,
-            batches: 0,
-            lone_writes: 0,
             takes_writes: false,
         })
     }
@@ -100,41 +83,14 @@ impl Offload {
             Step::WriteDurable { buffer, .. } => u64_of(buffer.length()),
             _ => 0,
         });
-        let bytes = bytes.sum();
-        self.writeback.note_appended(bytes);
-        if LARGE_BYTES <= bytes {
-            self.writes_since_large = 0;
-        } else if plan.steps.iter().any(|it| matches!(it, Step::WriteDurable { .. })) {
-            self.writes_since_large = self.writes_since_large.saturating_add(1);
-        }
-        match (plan.tag.lane, &plan.steps[0]) {
-            (Lane::Append, Step::Write { parts, .. }) => self.batches += parts.len(),
-            (_, Step::WriteDurable { .. }) => {
-                let was_lone = take(&mut self.batches) == 1;
-                self.lone_writes = if was_lone { self.lone_writes.saturating_add(1) } else { 0 };
-            }
-            _ => {}
-        }
+        self.writeback.note_appended(bytes.sum());
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        let is_lone = self.batches == 1 && BUSY_WRITES <= self.lone_writes;
-        self.writes_since_large <= BUSY_WRITES && !is_lone
-    }
-
-    /// The file's descriptor and what it has grown by, if its sync is for a thread. One that an
-    /// answer waits for is known to be long, and had better be the ring's than stand in line.
-    fn long(
-        &self,
-        file: FileId,
-        descriptor: &Arc<OwnedFd>,
-        is_awaited: bool,
-    ) -> Option<(Arc<OwnedFd>, Range<u64>)> {
+    /// The file's descriptor and what it has grown by, if its sync is for a thread.
+    fn long(&self, file: FileId, descriptor: &Arc<OwnedFd>) -> Option<(Arc<OwnedFd>, Range<u64>)> {
         let length = length_of(descriptor);
         let before = self.lengths.get(&file).copied().unwrap_or(0);
-        let is_long = LARGE_BYTES <= length.saturating_sub(before);
-        let is_taken = if is_awaited { self.in_flight < THREADS_MAX } else { is_long };
-        is_taken.then(|| (descriptor.clone(), before..length))
+        (LARGE_BYTES <= length.saturating_sub(before)).then(|| (descriptor.clone(), before..length))
     }
 }
 
@@ -168,21 +124,15 @@ impl RingDisk {
     }
 
     fn offload_sync(&mut self, index: usize, file: FileId) -> bool {
-        let is_awaited = self.slots.get(index).is_written_inline;
         let both = self.inline.offload.as_ref().zip(self.descriptor_of(file));
-        let long =
-            both.and_then(|(offload, descriptor)| offload.long(file, descriptor, is_awaited));
+        let long = both.and_then(|(offload, descriptor)| offload.long(file, descriptor));
         let Some(((descriptor, tail), offload)) = long.zip(self.inline.offload.as_mut()) else {
             return false;
         };
         offload.lengths.insert(file, tail.end);
-        let writeback = (!is_awaited).then(|| offload.writeback.clone());
+        let writeback = offload.writeback.clone();
         self.spawn_step(index, Cores::Any, move || {
-            let result = match writeback {
-                Some(writeback) => writeback.sync(&descriptor, tail),
-                None => rustix::fs::fdatasync(&descriptor),
-            };
-            (classified(result), None)
+            (classified(writeback.sync(&descriptor, tail)), None)
         });
         self.counters.syncs += 1;
         self.counters.offloaded_syncs += 1;
@@ -199,9 +149,11 @@ impl RingDisk {
         let Step::WriteDurable { at, buffer, .. } = &mut slot.plan.steps[slot.progress.step] else {
             unreachable!("a durable write")
         };
+        if u64_of(buffer.length()) < LARGE_BYTES {
+            return false;
+        }
         let (at, buffer) = (*at, replace(buffer, Box::new(Aligned::new(0))));
-        let cores = if self.inline.plans.len() <= NEAR_PLANS_MAX { Cores::Own } else { Cores::Any };
-        self.spawn_step(index, cores, move || {
+        self.spawn_step(index, Cores::Own, move || {
             let result = write_durable(&descriptor, at, buffer.bytes());
             (result.map_err(|(_, error)| error), Some(buffer))
         });

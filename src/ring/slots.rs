@@ -31,8 +31,6 @@ pub(crate) struct Slot {
     pub(crate) asked: usize,
     /// The fault hook was asked about the bytes of durable writes before this step.
     pub(crate) asked_bytes: usize,
-    /// It came here for its sync only.
-    pub(crate) is_written_inline: bool,
     /// The step that was offered to a thread last; back here, it is the ring's.
     pub(crate) offered: Option<usize>,
     /// What happens instead of a step, once that step's turn has come.
@@ -103,7 +101,7 @@ pub(crate) enum OffChain {
     Delay(std::time::Duration),
     /// It is carried out by a system call.
     Syscall,
-    /// It is a sync of what was written inline, or a durable write; a thread takes a long one.
+    /// It is offered to a thread, which takes it if it is long.
     Offload,
 }
 
@@ -119,7 +117,6 @@ impl Slot {
             retries: 0,
             asked: 0,
             asked_bytes: 0,
-            is_written_inline: false,
             offered: None,
             off_chain: None,
             cut: None,

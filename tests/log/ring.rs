@@ -527,10 +527,7 @@ fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [1, 0]));
     disk.offload_durable_writes();
     assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
-    // Small ones follow a large one for a while.
-    for by in [[0, 1]; 8].into_iter().chain([[1, 0]; 2]) {
-        assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, by));
-    }
+    assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, [1, 0]));
     assert_eq!(write(&mut disk, 1 << 63, LARGE), (false, 0, [0, 1]), "the kernel refuses");
     hook.fail_sync(1, libc::EIO);
     assert_eq!(write(&mut disk, 4096, LARGE), (false, 0, [0, 0]));
@@ -606,7 +603,7 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
 
 /// Also when there are more such plans than slots, and whichever step fails.
 #[test]
-fn a_large_append_is_written_inline_and_synced_beside() {
+fn an_append_with_a_sync_is_a_chain_however_large() {
     const LARGE: usize = 256 << 10;
     let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
     let options = RingOptions { entries: 8, faults: Some(hook.clone()), ..RingOptions::default() };
@@ -637,17 +634,17 @@ fn a_large_append_is_written_inline_and_synced_beside() {
         let inline = after.inline_plans - before.inline_plans;
         (failed, inline, after.offloaded_syncs - before.offloaded_syncs, after.syncs - before.syncs)
     };
-    assert_eq!(append(1, LARGE), (None, 1, 1, 1));
-    assert_eq!(append(1, LARGE - 1), (None, 0, 0, 1));
-    assert_eq!(append(12, LARGE), (None, 8, 8, 12));
+    assert_eq!(append(1, LARGE), (None, 0, 0, 1));
+    assert_eq!(append(1, 1), (None, 0, 0, 1));
+    assert_eq!(append(12, LARGE), (None, 0, 0, 12));
     for name in 2..14 {
         let stored = std::fs::read(directory.path().join(name.to_string())).expect("the file");
         assert!(stored == contents(LARGE), "{name}");
     }
     hook.fail_write(1, libc::EIO);
-    assert_eq!(append(1, LARGE), (Some(0), 1, 0, 0));
+    assert_eq!(append(1, LARGE), (Some(0), 0, 0, 0));
     hook.fail_sync(1, libc::EIO);
-    assert_eq!(append(1, LARGE), (Some(1), 1, 0, 0));
+    assert_eq!(append(1, LARGE), (Some(1), 0, 0, 0));
 }
 
 #[test]

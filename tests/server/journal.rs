@@ -47,7 +47,7 @@ fn added<const N: usize>(broker: &Broker, names: [&str; N], batches: usize) -> [
 }
 
 #[test]
-fn threads_write_large_records_unless_batches_keep_coming_alone() {
+fn threads_write_large_records() {
     let launch = Launch::new("uring").journal(true).set("uringlog.sync.interval.ms=0");
     let (place, broker) = (launch.place().to_owned(), launch.start());
     let each = u64::from(Writes::best_in(&place) == Writes::Inline && needs_flush(&place));
@@ -66,7 +66,7 @@ fn threads_write_large_records_unless_batches_keep_coming_alone() {
     by_thread(&two, 1);
     for _ in 0..2 {
         let counts = [by_thread(&two, 3), by_thread(&one, 8), by_thread(&one, 5)];
-        assert_eq!(counts, [3 * each, 8 * each, 0]);
+        assert_eq!(counts, [3 * each, 8 * each, 5 * each]);
     }
 }
 

@@ -533,11 +533,10 @@ const BROKER: &[Setting] = &[
         "uringlog.ring.writes",
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
-        "Who writes appends that need no sync, and those of 256 KiB or more: the shard's thread \
-         (`inline`) or io_uring (`chains`). auto: inline on local file systems that hand \
-         io_uring's writes to kernel workers, as ext4 and XFS do. With `chains` a shard goes on \
-         answering while the kernel holds writers back, and io_uring writes all journal records \
-         and splices all large answers.",
+        "Who writes appends that need no sync: the shard's thread (`inline`) or io_uring \
+         (`chains`). auto: inline on local file systems that hand io_uring's writes to kernel \
+         workers, as ext4 and XFS do. With `chains` a shard goes on answering while the kernel \
+         holds writers back.",
     ),
     of(
         "uringlog.plain.syncs",

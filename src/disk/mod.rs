@@ -26,6 +26,8 @@ pub mod faults;
 
 pub mod workers;
 
+pub(crate) mod pool;
+
 pub mod writeback;
 
 pub mod plain;

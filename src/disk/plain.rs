@@ -46,6 +46,8 @@ pub const DIRECTORY_MODE: u32 = 0o755;
 /// Runs plans with ordinary system calls.
 #[derive(Debug)]
 pub struct PlainDisk {
+    /// First, so that its jobs end before the files are closed and their locks are freed.
+    background: Option<background::Background>,
     files: FxHashMap<FileId, Arc<OwnedFd>>,
     /// Never more entries in `files` than this.
     files_max: usize,
@@ -53,7 +55,6 @@ pub struct PlainDisk {
     /// Plans whose next step is a sync that the fault hook holds, and that step's number.
     held: Vec<(Plan, usize)>,
     faults: Option<FaultHook>,
-    background: Option<background::Background>,
     /// The bytes written with `O_DIRECT`; `None` while [`Step::WriteDirect`] is a buffered write.
     direct_bytes: Option<Arc<AtomicU64>>,
 }
@@ -283,19 +284,23 @@ impl PlainDisk {
     }
 
     fn close(&mut self, file: FileId) -> Result<(), DiskError> {
-        self.background.iter_mut().for_each(|it| it.forget(file));
+        if let Some(background) = &mut self.background {
+            background.pool.take_tail(file);
+        }
         self.files.remove(&file).map(drop).ok_or_else(errors::not_open)
     }
 
     fn write(
-        &self,
+        &mut self,
         file: FileId,
         at: Position,
         parts: &[impl AsRef<[u8]>],
         bytes_max: u64,
     ) -> Result<(), (u64, DiskError)> {
-        if let Some(writeback) = self.writeback() {
-            writeback.note_appended(parts_bytes(parts));
+        if let Some(background) = &mut self.background {
+            let bytes = parts_bytes(parts);
+            background.pool.writeback().note_appended(bytes);
+            background.pool.note_dirty(file, at.0..at.0.saturating_add(bytes));
         }
         write_at(self.file(file).map_err(|error| (0, error))?, at, parts, bytes_max)
     }

@@ -108,7 +108,7 @@ impl Writeback {
 }
 
 /// 0 if it can't be told; the sync will say why.
-pub fn length_of(file: &OwnedFd) -> u64 {
+fn length_of(file: &OwnedFd) -> u64 {
     rustix::fs::fstat(file).ok().and_then(|it| u64::try_from(it.st_size).ok()).unwrap_or(0)
 }
 

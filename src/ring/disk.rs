@@ -391,8 +391,8 @@ impl RingDisk {
         let slot = self.slots.get(index);
         let is_background = slot.plan.tag.lane == Lane::Housekeeping;
         let mut means = Means {
-            may_offload_sync: is_background && self.inline.offload.is_some(),
-            may_offload_write: self.inline.takes_durable_writes(),
+            may_offload_sync: is_background && self.inline.pool.is_some(),
+            may_offload_write: self.inline.near.is_some(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

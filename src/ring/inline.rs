@@ -20,11 +20,14 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
 use crate::disk::plan::Parts;
+use crate::disk::pool::Pool;
+use crate::disk::workers::Workers;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
-use crate::ring::offload::Offload;
+use crate::ring::offload::Done;
+use crate::ring::writeback::sync_range;
 use crate::ring::{cached, probe};
-use crate::units::Position;
+use crate::units::{Position, u64_of};
 
 /// ext2 to ext4, XFS, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine
 /// or process, as it may on NFS and FUSE.
@@ -63,11 +66,13 @@ impl Writes {
 #[derive(Default)]
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
+    /// The threads for large journal writes, where they are wanted.
+    pub(super) near: Option<Workers>,
     /// Of files of the table, from their first such plan until they are to be closed.
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
-    /// Who syncs much of what was written here.
-    pub(super) offload: Option<Offload>,
+    /// Syncs long tails of what was written here.
+    pub(super) pool: Option<Pool<Done>>,
     /// Whether [cached](super::cached) ranges are sent from here.
     pub(super) sends_cached: bool,
     /// Of the ranges of each file; the files of other shards count as one.
@@ -79,14 +84,16 @@ impl Inline {
         self.plans.iter().flat_map(|plan| &plan.steps).filter_map(written).any(|it| it.0 == file)
     }
 
-    pub(super) fn takes_durable_writes(&self) -> bool {
-        self.offload.as_ref().is_some_and(|it| it.takes_writes)
-    }
-
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
         self.cached_in_a_row.remove(&Some(file));
-        self.offload.iter_mut().for_each(|it| it.forget(file));
+        self.drop_tail(file);
+    }
+
+    fn drop_tail(&mut self, file: FileId) {
+        if let Some(pool) = &mut self.pool {
+            pool.take_tail(file);
+        }
     }
 }
 
@@ -96,7 +103,9 @@ impl RingDisk {
     pub fn write_inline(&mut self, descriptors_max: usize) {
         self.inline.descriptors_max = descriptors_max;
         // Without a descriptor for it, the ring syncs.
-        self.inline.offload = self.inline.offload.take().or_else(|| Offload::new().ok());
+        let files_max = self.files_max();
+        self.inline.pool =
+            self.inline.pool.take().or_else(|| Pool::new(files_max, sync_range).ok());
         self.inline.sends_cached = cached::can_be_asked();
     }
 
@@ -105,7 +114,9 @@ impl RingDisk {
         if self.inline.descriptors_max == 0 {
             return false;
         }
-        self.inline.offload.iter_mut().for_each(|it| it.note_written(plan));
+        if let Some(writeback) = self.writeback() {
+            writeback.note_appended(plan.steps.iter().map(bytes_written).sum());
+        }
         if plan.tag.lane == Lane::Append && plan.steps.iter().all(|step| written(step).is_some()) {
             let most = self.inline.descriptors_max;
             let mut files = plan.steps.iter().filter_map(written).map(|(file, _)| file);
@@ -121,8 +132,11 @@ impl RingDisk {
                     self.inline.forget(file);
                 }
                 // Without a descriptor, the ring writes.
-                Step::WriteDurable { file, .. } if self.inline.takes_durable_writes() => {
+                Step::WriteDurable { file, .. } if self.inline.near.is_some() => {
                     self.obtain_descriptor(file, self.inline.descriptors_max);
+                }
+                Step::Sync { file } if plan.tag.lane != Lane::Housekeeping => {
+                    self.inline.drop_tail(file)
                 }
                 // For the next one. Sealed segments must leave descriptors for appends.
                 Step::Read { file, .. } if plan.tag.lane == Lane::Read => {
@@ -156,6 +170,12 @@ impl RingDisk {
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
             let result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
+            for step in &plan.steps {
+                if let (Some(pool), Step::Write { file, at, parts }) = (&mut self.inline.pool, step)
+                {
+                    pool.note_dirty(*file, at.0..at.0.saturating_add(parts_bytes(parts)));
+                }
+            }
             self.counters.inline_plans += 1;
             self.finished.push_back(Finished { plan, result });
         }
@@ -188,6 +208,15 @@ impl RingDisk {
 pub(super) fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
     let length = bytes.len();
     preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(length)
+}
+
+fn bytes_written(step: &Step) -> u64 {
+    match step {
+        Step::Write { parts, .. } => parts_bytes(parts),
+        Step::WriteDirect { parts, .. } => parts_bytes(parts),
+        Step::WriteDurable { buffer, .. } => u64_of(buffer.length()),
+        _ => 0,
+    }
 }
 
 fn written(step: &Step) -> Option<(FileId, &Parts)> {

@@ -39,6 +39,7 @@ mod error;
 mod fault_injection;
 mod files;
 mod inline;
+mod journal_thread;
 mod lend;
 mod links;
 mod off_chain;

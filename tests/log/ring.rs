@@ -699,5 +699,6 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
     assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 0);
     assert_eq!(offloaded_syncs(&mut disk, 31 << 10, Lane::Housekeeping), 1, "32 KiB by now");
     assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::Append), 0);
-    assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 1);
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::WriteOut), 0);
+    assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 0, "the rest is synced");
 }

@@ -1,62 +1,29 @@
-//! Syncs, renames and removals of the housekeeping lane, on other threads: each may take seconds,
-//! and no append waits for them. Their plan stands still meanwhile, and goes on at a later reap. On
-//! request the syncs of appends go there too, which costs each two switches of threads.
+//! The steps that the plain-file disk hands to its thread pool. Their plan continues at a later
+//! reap.
 //!
-//! The sync before a file is parked goes to a thread in any lane: one turn may park thousands.
+//! These are direct writes, and the syncs, renames and removals that no acknowledgement waits for.
+//! On request the syncs of appends go there too, which costs each of them two context switches.
+//! The sync before a file is parked goes there in any lane, because one turn may park thousands.
 
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use rustc_hash::FxHashMap;
-use rustix::event::{EventfdFlags, eventfd};
-
 use super::{PlainDisk, direct, outcome, path_of, sync_directory, write_durable};
-use crate::disk::workers::Workers;
-use crate::disk::writeback::{SyncRange, Writeback, length_of};
-use crate::disk::{DiskError, FileId, Lane, Plan, Step, errors};
-
-/// As many as the ring has for its files.
-const THREADS_MAX: usize = 32;
-/// Enough to share the device's flushes.
-const PARKERS_MAX: usize = 8;
-/// Each may hold a directory open, so there are fewer where descriptors are scarce.
-const FILES_PER_THREAD: usize = 8;
+use crate::disk::pool::{Pool, Queue};
+use crate::disk::writeback::{SyncRange, Writeback};
+use crate::disk::{DiskError, Lane, Plan, Step, errors};
 
 /// A plan, the step that it stood at, and how that went.
 type Done = (Plan, usize, Result<(), (u64, DiskError)>);
 
 #[derive(Debug)]
 pub(super) struct Background {
-    workers: Workers,
-    /// Appends and reads wait for these, so they don't queue behind housekeeping.
-    parkers: Workers,
-    done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
-    wakeup: Arc<OwnedFd>,
-    in_flight: usize,
+    pub(super) pool: Pool<Done>,
     has_appends: bool,
-    writeback: Arc<Writeback>,
-    /// The length that a file had at its last housekeeping sync.
-    lengths: FxHashMap<FileId, u64>,
-}
-
-impl Background {
-    pub(super) fn forget(&mut self, file: FileId) {
-        self.lengths.remove(&file);
-    }
-
-    /// What the file has grown by, if the step is a sync that may go in pieces; else nothing.
-    fn tail(&mut self, lane: Lane, step: &Step, descriptor: Option<&OwnedFd>) -> Range<u64> {
-        let (Lane::Housekeeping, Step::Sync { file }, Some(descriptor)) = (lane, step, descriptor)
-        else {
-            return 0..0;
-        };
-        let length = length_of(descriptor);
-        self.lengths.insert(*file, length).unwrap_or(0)..length
-    }
 }
 
 impl PlainDisk {
@@ -66,20 +33,9 @@ impl PlainDisk {
     /// # Errors
     /// When no descriptor is left.
     pub fn work_in_background(&mut self, sync_range: SyncRange) -> io::Result<OwnedFd> {
-        let wakeup = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        self.background = Some(Background {
-            workers: Workers::new(
-                "sync",
-                (self.files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX),
-            ),
-            parkers: Workers::new("park", PARKERS_MAX),
-            done: mpsc::channel(),
-            wakeup: Arc::new(wakeup.try_clone()?),
-            in_flight: 0,
-            has_appends: false,
-            writeback: Arc::new(Writeback::new(sync_range)),
-            lengths: FxHashMap::default(),
-        });
+        let pool = Pool::new(self.files_max, sync_range)?;
+        let wakeup = pool.eventfd().try_clone()?;
+        self.background = Some(Background { pool, has_appends: false });
         Ok(wakeup)
     }
 
@@ -90,7 +46,7 @@ impl PlainDisk {
 
     /// That of its housekeeping syncs, after [`PlainDisk::work_in_background`].
     pub fn writeback(&self) -> Option<&Writeback> {
-        self.background.as_ref().map(|it| &*it.writeback)
+        self.background.as_ref().map(|it| &**it.pool.writeback())
     }
 
     pub(super) fn is_for_background(&self, plan: &Plan, index: usize) -> bool {
@@ -116,32 +72,32 @@ impl PlainDisk {
             | Step::WriteDurable { file, .. } => self.files.get(file).cloned(),
             _ => None,
         };
-        let background = self.background.as_mut().expect("it was asked before");
-        let (done, wakeup) = (background.done.0.clone(), background.wakeup.clone());
-        let tail = background.tail(plan.tag.lane, &plan.steps[index], file.as_deref());
-        let (workers, tail) = match is_parking(&plan) {
-            true => (&background.parkers, 0..0),
-            false => (&background.workers, tail),
+        let pool = &mut self.background.as_mut().expect("it was asked before").pool;
+        let queue = match plan.tag.lane {
+            _ if is_parking(&plan) => Queue::Awaited,
+            Lane::Append | Lane::Read => Queue::Awaited,
+            Lane::WriteOut => Queue::WriteOut,
+            Lane::Housekeeping => Queue::Housekeeping,
         };
-        let writeback = background.writeback.clone();
-        let direct_bytes = self.direct_bytes.clone();
-        background.in_flight += 1;
-        workers.run(move || {
+        let tail = match plan.steps[index] {
+            Step::Sync { file } => pool.take_tail(file),
+            _ => 0..0,
+        };
+        // Only housekeeping has the time to write a tail back in pieces.
+        let tail = if queue == Queue::Housekeeping { tail } else { 0..0 };
+        let (writeback, direct_bytes) = (pool.writeback().clone(), self.direct_bytes.clone());
+        pool.spawn(queue, move || {
             std::thread::sleep(delay);
             let result =
                 carry_out(&plan.steps[index], file, (&writeback, tail), direct_bytes.as_deref());
-            // The disk may be gone; a count of 64 bits never fills.
-            let _ = done.send((plan, index, result));
-            let _ = rustix::io::write(&wakeup, &1_u64.to_ne_bytes());
+            (plan, index, result)
         });
     }
 
     /// Lets one plan go on whose step is over; `false` when there is none.
     pub(super) fn reap_background(&mut self, wait: bool) -> bool {
-        let Some(it) = self.background.as_mut().filter(|it| 0 < it.in_flight) else { return false };
-        let done = if wait { it.done.1.recv().ok() } else { it.done.1.try_recv().ok() };
+        let done = self.background.as_mut().and_then(|it| it.pool.reap(wait));
         let Some((plan, index, result)) = done else { return false };
-        it.in_flight -= 1;
         let step = &plan.steps[index];
         match result.map_err(|(done, error)| errors::failure(index, step, done, error)) {
             Ok(()) => self.run_from(plan, index + 1, false),

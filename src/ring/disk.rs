@@ -16,6 +16,7 @@ use crate::disk::plain::list_directory;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure,
 };
+use crate::ring::admission::{Admission, Class};
 use crate::ring::buffers::Buffers;
 use crate::ring::chain::{self, Means};
 use crate::ring::direct;
@@ -94,6 +95,7 @@ pub struct RingDisk {
     pub(super) inline: Inline,
     pub(super) buffers: Buffers,
     pub(super) slots: Slots,
+    pub(super) admission: Admission,
     /// Plans that no slot was free for, oldest first.
     pub(super) waiting: VecDeque<Plan>,
     /// Slots that [`Disk::enter`] makes a chain of.
@@ -161,6 +163,7 @@ impl RingDisk {
             inline: Inline::default(),
             buffers: Buffers::default(),
             slots: Slots::new(slots_max),
+            admission: Admission::new(usize_of(u64::from(options.workers_bounded))),
             waiting: VecDeque::new(),
             ready: VecDeque::new(),
             continued: VecDeque::new(),
@@ -318,6 +321,9 @@ impl RingDisk {
     fn chain_is_over(&mut self, index: usize) {
         self.update_file_table(index);
         let slot = self.slots.get(index);
+        if let Some(class) = slot.class.take() {
+            self.admission.end(class);
+        }
         let short = slot.members.iter().any(|member| match (member.wanted, member.result) {
             (Some(wanted), Some(result)) => u64::try_from(result).is_ok_and(|it| it < wanted),
             _ => false,
@@ -374,6 +380,18 @@ impl RingDisk {
         }
     }
 
+    /// Pushes the next chain of a slot, or has it wait for a kernel worker. `false`: the completion
+    /// queue has no room for it.
+    fn start(&mut self, index: usize) -> bool {
+        match Class::of(self.slots.get(index)).filter(|_| self.admission.is_limited()) {
+            Some(class) => {
+                self.admission.enqueue(class, index);
+                true
+            }
+            None => self.push_if_room(index),
+        }
+    }
+
     /// Pushes the next chain of a slot, when its completions are sure to find room.
     fn push_if_room(&mut self, index: usize) -> bool {
         let entries_max = self.sq_entries.min(self.cq_entries);
@@ -404,6 +422,8 @@ impl RingDisk {
         let built = chain::build((index, self.slots.get(index)), &mut means, &mut entries);
         match built {
             Ok(()) => {
+                let slot = self.slots.get(index);
+                slot.class = Class::of(slot).inspect(|class| self.admission.begin(*class));
                 self.count_chain(index, &entries);
                 self.in_kernel += entries.len();
                 self.push(&entries);
@@ -428,12 +448,20 @@ impl RingDisk {
         self.counters.linked_sqes += u64_of(entries.len() - 1);
     }
 
-    /// Pushes the plans that go on with another chain.
+    /// Pushes the plans that go on with another chain, and those that a kernel worker is free for.
     pub(super) fn push_continued(&mut self) {
-        // A detour may put a slot back at once: each time round such a plan moves on by a step.
-        while let Some(index) = self.continued.pop_front() {
+        // A step that runs off the chain may put its slot back at once, one step further on.
+        loop {
+            while let Some(index) = self.continued.pop_front() {
+                if !self.start(index) {
+                    return self.continued.push_front(index);
+                }
+            }
+            let Some(index) = self.admission.admit() else { return };
             if !self.push_if_room(index) {
-                return self.continued.push_front(index);
+                let class =
+                    Class::of(self.slots.get(index)).expect("it had one when it was queued");
+                return self.admission.put_back(class, index);
             }
         }
     }
@@ -441,7 +469,7 @@ impl RingDisk {
     fn push_ready(&mut self) {
         self.push_continued();
         while let Some(index) = self.ready.pop_front() {
-            if !self.push_if_room(index) {
+            if !self.start(index) {
                 self.is_short_of_room = true;
                 return self.ready.push_front(index);
             }
@@ -464,6 +492,9 @@ impl Disk for RingDisk {
         // journal's record, which answers wait for.
         if plan.tag.lane == Lane::Housekeeping && !self.inline.plans.is_empty() {
             self.enter();
+        }
+        if matches!(plan.steps[0], Step::WriteDurable { .. }) {
+            self.admission.note_journal();
         }
         self.buffers.register_mappings(&self.ring, &plan);
         if self.prepare_inline(&plan) {

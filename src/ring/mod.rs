@@ -27,6 +27,7 @@
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
+mod admission;
 mod buffers;
 mod cached;
 mod chain;

@@ -21,9 +21,11 @@ pub struct RingOptions {
     /// Pipes of 1 MiB for file ranges on their way to sockets.
     pub pipes_max: usize,
     /// Kernel workers for all work on files: reads, writes, syncs, names. Each sync holds one until
-    /// the device has answered; idle ones go away. 0 leaves the kernel's default.
+    /// the device has answered; idle ones go away. Where there is a journal, one is kept free for
+    /// it. 0 leaves the kernel's default.
     pub workers_bounded: u32,
-    /// Kernel workers for splices into pipes and sockets; 0 leaves the kernel's default.
+    /// Kernel workers for splices into pipes and sockets. One waits for the device, but never for a
+    /// socket. 0 leaves the kernel's default.
     pub workers_unbounded: u32,
     /// Cores that the kernel's workers run on; `None`: where the thread that makes the ring runs.
     pub worker_affinity: Option<Vec<usize>>,
@@ -40,8 +42,8 @@ impl Default for RingOptions {
             cq_entries: 4096,
             files_max: 4096,
             pipes_max: 16,
-            workers_bounded: 32,
-            workers_unbounded: 16,
+            workers_bounded: 6,
+            workers_unbounded: 2,
             worker_affinity: None,
             writes: None,
             faults: None,

@@ -5,6 +5,7 @@ use std::ffi::CString;
 use smallvec::SmallVec;
 
 use crate::disk::{DiskError, Plan, Step};
+use crate::ring::admission::Class;
 use crate::ring::files::FileSlot;
 use crate::units::u64_of;
 
@@ -19,6 +20,8 @@ pub(crate) struct Slot {
     pub(crate) members: SmallVec<[Member; 8]>,
     /// Members whose completion is still to come.
     pub(crate) pending: usize,
+    /// As what the present chain counts against the kernel's workers.
+    pub(super) class: Option<Class>,
     pub(crate) paths: Vec<CString>,
     pub(crate) vectors: Vec<libc::iovec>,
     /// Times that the plan was tried again after a passing failure.
@@ -112,6 +115,7 @@ impl Slot {
             progress: Progress::default(),
             members: SmallVec::new(),
             pending: 0,
+            class: None,
             paths: Vec::new(),
             vectors,
             retries: 0,

@@ -537,6 +537,26 @@ fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
 }
 
 #[test]
+fn chains_leave_a_kernel_worker_to_the_journal() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let options = RingOptions { workers_bounded: 4, ..RingOptions::default() };
+    let mut disk = RingDisk::new(options).expect("io_uring");
+    let file = direct_file(&mut disk, &directory);
+    let (buffer, _) = write_durably(&mut disk, file, filled(2));
+    let before = disk.counters();
+    for (owner, lane) in (2..).zip([Lane::WriteOut, Lane::Append].repeat(10)) {
+        let tag = PlanTag { owner, lane, number: 0 };
+        disk.submit(Plan { tag, ..plan(vec![Step::Sync { file: FILE }]) });
+    }
+    disk.submit(plan(vec![Step::WriteDurable { file, at: Position(4096), buffer }]));
+    disk.enter();
+    let after = disk.counters();
+    assert_eq!((after.syncs - before.syncs, after.durable_writes - before.durable_writes), (3, 1));
+    let outcomes = Vec::from_iter(std::iter::from_fn(|| disk.reap(true).map(|it| it.result)));
+    assert_eq!(outcomes, [Ok(()); 21]);
+}
+
+#[test]
 fn a_durable_write_ends_its_chain() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);

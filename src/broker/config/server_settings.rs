@@ -554,13 +554,14 @@ const BROKER: &[Setting] = &[
     of(
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
-        Some("32"),
-        "A shard's io_uring workers for files; each sync in flight there holds one.",
+        Some("6"),
+        "A shard's io_uring workers for files; each sync in flight there holds one, and one is \
+         kept free for the commit journal. Without a journal, many busy partitions gain from more.",
     ),
     of(
         "uringlog.workers.unbounded.max",
         Kind::Int(1, 1024),
-        Some("4"),
+        Some("2"),
         "A shard's io_uring workers for splices.",
     ),
     of(

@@ -46,6 +46,7 @@ mod links;
 mod off_chain;
 mod offload;
 mod pipes;
+mod read_ahead;
 mod setup;
 mod slots;
 mod splice;

@@ -198,6 +198,8 @@ pub(crate) enum Ticket {
     Drain { transfer: usize },
     /// A transfer waits for its socket.
     Writable { transfer: usize },
+    /// A probe or an advice of the read-ahead.
+    ReadAhead,
     /// Its wait was given up.
     Cancel,
     /// Only makes the ring's descriptor readable.
@@ -225,6 +227,7 @@ impl Ticket {
             Ticket::Wake => (7, 0, 0),
             Ticket::Lend => (8, 0, 0),
             Ticket::Eventfd => (9, 0, 0),
+            Ticket::ReadAhead => (10, 0, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -248,6 +251,7 @@ impl Ticket {
             7 => Ticket::Wake,
             8 => Ticket::Lend,
             9 => Ticket::Eventfd,
+            10 => Ticket::ReadAhead,
             kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
@@ -268,6 +272,7 @@ mod tests {
             Ticket::Cancel,
             Ticket::Wake,
             Ticket::Eventfd,
+            Ticket::ReadAhead,
         ] {
             assert_eq!(Ticket::decode(ticket.encode()), ticket);
         }

@@ -354,6 +354,7 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         sqes: after.sqes - before.sqes,
         enters: after.enters - before.enters,
         splices: after.splices - before.splices,
+        read_aheads: after.read_aheads - before.read_aheads,
         syncs: after.syncs - before.syncs,
         offloaded_syncs: after.offloaded_syncs - before.offloaded_syncs,
         durable_writes: after.durable_writes - before.durable_writes,

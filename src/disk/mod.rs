@@ -1,16 +1,25 @@
-//! *Internal.*
-//! The seam between the log and the files: plans, and the disks that run them.
+//! The storage interface: plans of file operations, and the disks that run them.
 //!
-//! Every disk keeps the same promise: the steps of a plan run front to back, and the first failure
-//! ends it. On top of that, the same on all of them:
+//! The log does no I/O. It describes what it needs as a [`Plan`], an ordered list of [`Step`]s such
+//! as "write these bytes, then this index entry, then sync", and a [`Disk`] runs it. There are
+//! three disks, and the same plans leave the same bytes on each:
 //!
-//! - A short write is no failure yet: the remainder is written next, as long as bytes get
-//!   through. The failure that then comes names the cause, with [`StepFailure::partial`] set.
-//! - A step that had no effect and failed for a passing reason is tried again, a bounded number of
-//!   times ([`errors::is_retried`]). A failed sync never is.
-//! - A step on a file that isn't open fails with `EBADF`.
-//! - A durable write goes straight to the device and is over when it is there. It is as final as a
-//!   sync: what a failed one left on the device is unknown, and it is never tried again.
+//! - [`plain::PlainDisk`] makes ordinary system calls.
+//! - `ring::RingDisk` submits a plan to io_uring as linked entries.
+//! - [`sim::SimDisk`] keeps its files in memory and injects crashes and faults, for tests.
+//!
+//! [`reopening::Reopening`] wraps any of them and limits how many files are open at a time.
+//!
+//! Every disk follows these rules:
+//!
+//! - The steps of a plan run in order, and the first failure ends the plan.
+//! - After a short write, the disk writes the rest for as long as it makes progress. If it then
+//!   fails, it reports the cause and sets [`StepFailure::partial`].
+//! - A step that had no effect and failed with a transient error is retried a bounded number of
+//!   times ([`errors::is_retried`]).
+//! - A failed sync is never retried: Linux may have dropped the dirty pages, so a second attempt
+//!   could succeed without the data. The same holds for [`Step::WriteDurable`], which includes one.
+//! - A step on a file that is not open fails with `EBADF`.
 
 pub mod plan;
 

@@ -1,8 +1,8 @@
-//! What the log wants done to its files, as plain data.
+//! Plans: the file operations that the log needs, as plain data.
 //!
-//! A [`Plan`] is an ordered list of steps. Every disk runs them front to back and stops at the
-//! first failure: the steps before it are whole, the failing one may be partial, those after it
-//! never ran. Nothing here opens a file, reads a clock or blocks.
+//! A [`Plan`] is a list of steps. A disk runs them in order and stops at the first failure.
+//! The steps before that one are complete, the failing one may be partial, and the later ones never
+//! ran. Nothing in this file opens a file, reads a clock or blocks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,15 +15,13 @@ use crate::disk::listed::Listed;
 use crate::disk::mmap::ChunkSlice;
 use crate::units::{ByteCount, Position};
 
-/// A file that a disk knows by number; the log never sees a descriptor.
-///
-/// `owner` is the number of the log (or other user of the disk) that named the file, unique per
-/// disk; `number` is that owner's own count. A number is never given twice.
+/// The handle of an open file. The planner chooses it, so a plan can open a file and write to it
+/// without waiting for a descriptor. A handle is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct FileId {
-    /// Number of the log that the file belongs to.
+    /// The number of the log, or other user of the disk, that opens the file. Unique for a disk.
     pub owner: u32,
-    /// The owner's count of files.
+    /// Unique among the files of that owner.
     pub number: u32,
 }
 
@@ -39,52 +37,52 @@ pub struct Place {
 /// One operation on a file or a name.
 #[derive(PartialEq, Debug)]
 pub enum Step {
-    /// Makes a directory; an existing one is fine.
+    /// Creates a directory. It is not an error if it exists.
     CreateDirectory {
-        /// Where.
+        /// The path.
         place: Place,
     },
-    /// Opens a file for reading and writing, and makes it (empty) when it doesn't exist.
+    /// Opens a file for reading and writing, and creates it if it does not exist (`O_CREAT`).
     Create {
-        /// The number that the file is known by from here on.
+        /// The handle by which later steps name the file.
         file: FileId,
-        /// Where.
+        /// The path.
         place: Place,
     },
-    /// Opens an existing file for reading, and for writing where that is permitted: sealed segments
-    /// may be read-only. Who has to write and wants to hear why it can't takes [`Step::Create`].
+    /// Opens an existing file for reading, and also for writing if that is permitted, because
+    /// sealed segments may be read-only. Use [`Step::Create`] to get an error in that case.
     Open {
-        /// The number that the file is known by from here on.
+        /// The handle by which later steps name the file.
         file: FileId,
-        /// Where.
+        /// The path.
         place: Place,
     },
-    /// Opens an existing file for direct reading and writing (`O_RDWR | O_DIRECT`, open(2)): past
-    /// the page cache, in whole blocks only. A file system that has no direct I/O refuses with
-    /// `EINVAL`, which comes as [`DiskError::Io`]`(22)`.
+    /// Opens an existing file with `O_RDWR | O_DIRECT`, so that its I/O bypasses the page cache and
+    /// must be in whole blocks. A file system without direct I/O refuses with `EINVAL`, which is
+    /// reported as [`DiskError::Io`]`(22)`.
     OpenDirect {
-        /// The number that the file is known by from here on.
+        /// The handle by which later steps name the file.
         file: FileId,
-        /// Where.
+        /// The path.
         place: Place,
     },
-    /// Extends a file to `length` bytes without writing: the tail is a hole that reads as zeros.
+    /// Extends a file to `length` bytes (`ftruncate`). The new part is a hole that reads as zeros.
     Allocate {
         /// Which file.
         file: FileId,
         /// Its new length, not below the present one.
         length: ByteCount,
     },
-    /// Writes `parts`, one after the other, from `at` on.
+    /// Writes `parts` to the page cache, one after the other, starting at `at` (`pwritev`).
     Write {
         /// Which file.
         file: FileId,
         /// Position of the first byte.
         at: Position,
-        /// What to write; slices of received frames, never copied.
+        /// What to write. The parts are reference-counted, so planning copies no bytes.
         parts: Parts,
     },
-    /// Writes whole blocks of the write cache past the page cache. The file may grow. As after
+    /// Writes whole blocks of the write cache with direct I/O. The file may grow. As after
     /// [`Step::Write`], the bytes are durable only after a [`Step::Sync`] of `file`.
     ///
     /// The disk opens `place` with `O_DIRECT` for this step alone, so that a partition needs no
@@ -105,14 +103,13 @@ pub enum Step {
         /// What to write. The address and the length of each part are multiples of a block.
         parts: Blocks,
     },
-    /// Overwrites [`Aligned::bytes`] from `at` on, and is over when they are durable (`RWF_DSYNC`,
-    /// pwritev2(2)): one request instead of a write and a sync. Meant for a file of
-    /// [`Step::OpenDirect`], inside its length, and for bytes that were written before: then no
-    /// metadata changes.
+    /// Writes [`Aligned::bytes`] at `at` with `RWF_DSYNC`, so it completes when they are durable.
+    /// The commit journal uses it to overwrite blocks of a file from [`Step::OpenDirect`]. That
+    /// changes no metadata, so one request does the work of a write and a sync.
     ///
-    /// A power failure leaves each sector of it old or new. So does a failure of the step, whose
-    /// error may come from the write or from the sync behind it: it always counts as partial, and
-    /// is never tried again. An `at` between blocks is refused with `EINVAL`.
+    /// After a power failure each sector is either old or new. The same holds if the step fails,
+    /// since the error may be that of the write or of the flush. So a failure always counts as
+    /// partial and is never retried. An unaligned `at` fails with `EINVAL`.
     WriteDurable {
         /// Which file.
         file: FileId,
@@ -120,46 +117,45 @@ pub enum Step {
         ///
         /// [`BLOCK_BYTES`]: crate::disk::BLOCK_BYTES
         at: Position,
-        /// What to write; comes home in the finished plan.
+        /// What to write. The finished plan returns it for reuse.
         buffer: Box<Aligned>,
     },
-    /// Fills `bytes` (its length says how much) from `at` on. The end of the file before that is a
-    /// failure.
+    /// Fills all of `bytes`, starting at `at`. It fails if the file ends before that.
     Read {
         /// Which file.
         file: FileId,
         /// Position of the first byte.
         at: Position,
-        /// The buffer; comes home in the finished plan.
+        /// The buffer, which the finished plan returns.
         bytes: BytesMut,
     },
-    /// Cuts a file to `length` bytes.
+    /// Shortens a file to `length` bytes (`ftruncate`).
     Truncate {
         /// Which file.
         file: FileId,
         /// Its new length, not above the present one.
         length: ByteCount,
     },
-    /// Makes a file's data and length durable (fdatasync).
+    /// Makes a file's data and length durable (`fdatasync`).
     Sync {
         /// Which file.
         file: FileId,
     },
-    /// Drops what the page cache holds of a file and is not dirty (`POSIX_FADV_DONTNEED`,
-    /// posix_fadvise(2)), so that the next read shows the device's bytes. After a failed writeback
-    /// the kernel marks pages clean that the device lacks (fsync(2)): they are dropped, too.
+    /// Evicts a file's clean pages from the page cache (`POSIX_FADV_DONTNEED`), so that the next
+    /// read shows what the device holds. Recovery needs this because, after a failed writeback,
+    /// Linux marks pages as clean that never reached the device.
     ///
-    /// - A dirty page stays, and so does one that is being written (`invalidate_mapping_pages`;
-    ///   mm/fadvise.c only begins to write them and waits for none): [`Step::Sync`] first.
-    /// - A page that somebody else refers to stays: one that is mapped, or that a splice left in a
-    ///   pipe or a socket, even of a process that is gone. The kernel doesn't say so.
-    /// - A disk may drop more, up to the whole file: a range spares the large folio that it cuts.
-    /// - The file's length stays: it is the inode's. Where the page cache is the file (tmpfs), and
-    ///   where there is none (DAX), nothing happens.
+    /// - Dirty pages and pages under writeback stay, so plan a [`Step::Sync`] first.
+    /// - Pages that are mapped stay, and so do those that a splice left in a pipe or a socket, even
+    ///   if that process has exited. The kernel does not report this.
+    /// - A disk may evict more, up to the whole file, because the kernel would keep a large folio
+    ///   that the range covers only in part.
+    /// - The file's length is not read again, since it is in the inode.
+    /// - Nothing happens on tmpfs, whose pages are the file, or with DAX, which has none.
     Forget {
         /// Which file.
         file: FileId,
-        /// From here to its end.
+        /// The first position to evict. The range extends to the end of the file.
         from: Position,
     },
     /// Waits for an advisory lock (flock(2)) and holds it until the file is closed. A killed
@@ -174,93 +170,94 @@ pub enum Step {
         /// Whether it also waits for shared locks.
         is_exclusive: bool,
     },
-    /// Sets when a file was last modified: what is written in the place of old files keeps their
-    /// age (`LogSegment#setLastModified`). Goes by name, since a file of a ring's table has no
-    /// descriptor; not made durable.
+    /// Sets a file's modification time, so that a compacted segment keeps the age of those that it
+    /// replaces, as in Kafka's `LogSegment#setLastModified`. It takes a path because a file in a
+    /// ring's table has no descriptor. The change is not synced.
     SetModified {
         /// Which file.
         place: Place,
         /// Milliseconds since the epoch.
         modified_ms: i64,
     },
-    /// Gives an entry another name in the same file system, replacing what stands there.
+    /// Renames a file or a directory within its file system, replacing any entry of the new name.
     Rename {
         /// The present name.
         from: Place,
         /// The new name.
         to: Place,
     },
-    /// Removes a file's name. An absent one is fine: recovery repeats removals.
+    /// Unlinks a file. It is not an error if it is missing, because recovery repeats removals.
     Remove {
         /// Which name.
         place: Place,
     },
-    /// Removes an empty directory. An absent one is fine.
+    /// Removes an empty directory. It is not an error if it is missing.
     RemoveDirectory {
         /// Which name.
         place: Place,
     },
-    /// Makes the names in a directory durable.
+    /// Makes the entries of a directory durable (`fsync` of the directory).
     SyncDirectory {
         /// Which directory.
         directory: Arc<Path>,
     },
-    /// Forgets a file; its number is not used again.
+    /// Closes a file.
     Close {
         /// Which file.
         file: FileId,
     },
 }
 
-/// The pieces of one write. Four batches a turn are kept without a heap allocation.
+/// The buffers of one write. Up to four need no heap allocation.
 pub type Parts = SmallVec<[Bytes; 4]>;
 
-/// The pieces of one direct write.
+/// The buffers of one direct write.
 pub type Blocks = SmallVec<[ChunkSlice; 2]>;
 
-/// Steps of one plan. A chain of write, two index writes and a sync needs no heap allocation.
+/// The steps of one plan. A write, two index writes and a sync need no heap allocation.
 pub type Steps = SmallVec<[Step; 4]>;
 
-/// Plans of one lane and owner run one at a time; lanes of an owner touch different files.
+/// The kind of work that a plan does. Except for reads, an owner has at most one plan of a lane in
+/// flight. A disk gives priority to the lanes that clients wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub enum Lane {
-    /// Appends to the active segment.
+    /// Appends to the active segment. Acknowledgements wait for them.
     Append,
     /// Writes of cached bytes to the active segment, with or without a sync. No acknowledgement
     /// waits for them, and none overlaps with a plan of the append lane.
     WriteOut,
-    /// Everything that no append touches: unlink, checkpoints, flush of sealed segments.
+    /// Background work: deletions, checkpoints, compaction, and syncs of the page cache.
     Housekeeping,
     /// Reads on behalf of fetches; any number may be in flight.
     Read,
 }
 
-/// Who a plan comes from; comes back untouched.
+/// Identifies a plan to its planner. The disk returns it unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct PlanTag {
     /// Number of the log that planned it.
     pub owner: u32,
     /// Which lane it runs in.
     pub lane: Lane,
-    /// Free for the planner: tells apart reads that are in flight together.
+    /// Chosen by the planner, to tell apart reads that are in flight together.
     pub number: u64,
 }
 
 /// An ordered list of steps with one outcome.
 #[derive(PartialEq, Debug)]
 pub struct Plan {
-    /// Who it comes from.
+    /// Whose plan it is.
     pub tag: PlanTag,
     /// What to do, in order. Never empty when submitted.
     pub steps: Steps,
 }
 
-/// A plan that has left the disk. Its buffers come home with it, whatever the result.
+/// A plan that has completed or failed. It returns its buffers in either case.
 #[derive(Debug)]
 pub struct Finished {
-    /// The plan as submitted, reads filled in.
+    /// The plan as it was submitted, with the buffers of its reads filled.
     pub plan: Plan,
-    /// Whole, or where it stopped and why.
+    /// Success, or where it stopped and why.
     pub result: Result<(), StepFailure>,
 }
 
@@ -301,7 +298,7 @@ pub enum DiskError {
     Io(i32),
 }
 
-/// The only way bytes reach a file.
+/// Runs plans. As with io_uring, the caller submits several, enters once, and reaps the results.
 pub trait Disk {
     /// Takes a plan and its buffers. The ring queues it until [`Disk::enter`]; the others may run
     /// it at once.
@@ -310,28 +307,28 @@ pub trait Disk {
     /// Hands everything submitted since the last call to the kernel, in one call.
     fn enter(&mut self);
 
-    /// Returns a plan that is over, in any order. With `wait`, blocks until one of those in flight
-    /// is over; `None` then means that none is.
+    /// Returns a finished plan; plans finish in any order. With `wait` it blocks until one has
+    /// finished, and `None` means that none is in flight.
     fn reap(&mut self, wait: bool) -> Option<Finished>;
 
-    /// Gives a buffer of [`Step::WriteDurable`] to the disk's kernel interface, once, so that the
-    /// kernel need not pin its pages for each write. Only this disk may then write from it. Where
-    /// there is nothing to gain, or the kernel refuses, the buffer works as it is.
+    /// Registers a buffer of [`Step::WriteDurable`] with the kernel, which then need not pin its
+    /// pages for each write. Only this disk may write from it afterwards. If the disk has no such
+    /// feature, or the kernel refuses, the buffer still works.
     fn register(&mut self, buffer: &mut Aligned) {
         let _ = buffer;
     }
 
-    /// Lets go of registered chunks of the write cache that were dropped since the last call: the
-    /// kernel keeps their pages until then.
+    /// Unregisters the chunks of the write cache that were dropped since the last call. The kernel
+    /// keeps their pages pinned until then.
     fn unregister_dropped(&mut self) {}
 
-    /// The entries of a directory, sorted by name. Blocks; for start-up and tools.
+    /// The entries of a directory, sorted by name. It blocks, so it is for start-up and tools.
     ///
     /// # Errors
     /// [`DiskError::NotFound`] when there is no such directory; others as the file system says.
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError>;
 
-    /// Those with `part` in their name; a disk need not look at the others.
+    /// The entries whose names contain `part`. A disk need not `stat` the others.
     ///
     /// # Errors
     /// As [`Disk::list`].
@@ -339,8 +336,9 @@ pub trait Disk {
         Ok(self.list(directory)?.into_iter().filter(|it| it.name.contains(part)).collect())
     }
 
-    /// The `length` bytes at a position of each of these files, where a disk gets them faster than
-    /// by a plan each. What it leaves out, a plan will bring or explain. Blocks.
+    /// Reads `length` bytes at a position of each of these files, if the disk can do that faster
+    /// than with a plan for each. For a `None` the caller uses a plan, which reports any error. It
+    /// blocks.
     fn sample(
         &mut self,
         directory: &Path,

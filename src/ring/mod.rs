@@ -1,29 +1,35 @@
-//! *Internal*, except for [`probe`].
-//! The ring layer: a disk on io_uring, and file ranges to sockets by splice.
+//! The io_uring engine: a disk that runs plans as linked entries and splices files to sockets.
 //!
-//! A plan becomes a *chain* of linked entries. The kernel runs them in order and cancels what
-//! follows a failure, which is exactly what a plan promises. Where links alone can't keep the
-//! promise, a plan runs as several chains, one after the other:
+//! [`RingDisk`] turns a plan into a *chain*: submission queue entries joined by `IOSQE_IO_LINK`.
+//! The kernel runs them in order and cancels those after a failure, which is what a plan requires.
+//! A durable append is one chain, submitted with one system call:
 //!
-//! - An operation whose failure doesn't break its link ends its chain ([`Links`]; on Linux 6.18
-//!   these are `FSYNC`, `FTRUNCATE` and `RENAMEAT`). An append is one chain all the same: its sync
-//!   is last.
-//! - A step whose failure may be fine (an existing directory, an absent name) ends its chain, since
-//!   its failure would cancel what must run, and a hard link would run what must not.
-//! - A write or read that one entry can't carry (more than [`WRITE_PARTS_MAX`] parts, more than
-//!   1 GiB) ends its chain, and the next one goes on behind what was done. So does a short one:
-//!   the entries behind it were cancelled, and nothing of the plan is in the kernel while the
-//!   remainder is prepared. That is how a short write's hidden errno comes to light, and no sync
-//!   is ever queued behind a write that may yet go on.
-//! - A durable write ends its chain: nothing is queued behind a write that goes past the page
-//!   cache, and its short count is judged by blocks.
-//! - A plan longer than the submission queue is cut where the queue ends.
-//! - A step that runs as a system call (a kernel without `FTRUNCATE` or without direct descriptors
-//!   in chains), or that the fault hook acts on, stands between two chains.
+//! ```text
+//! open O_DIRECT -> write whole blocks -> close -> remainder -> index -> time index -> fdatasync
+//! ```
 //!
-//! A chain is pushed only when all of it fits, so it never is split over two submissions. Appends
-//! that have no sync may bypass the ring ([`Writes`]), and so may their long syncs
-//! and large durable writes ([`needs_flush`]).
+//! Where links cannot guarantee that order, a plan runs as several chains, each submitted when the
+//! one before has completed. A chain ends:
+//!
+//! - After an operation whose failure does not cancel the linked entries. [`Links`] probes for
+//!   these; on Linux 6.18 they are `FSYNC`, `FTRUNCATE` and `RENAMEAT`.
+//! - After a step whose error may be harmless, such as `EEXIST` from `mkdir`. A link would cancel
+//!   the next step on a harmless error, and a hard link would run it after a real one.
+//! - After a short read or write. The kernel cancels the rest, and the next chain resumes the step.
+//!   That also reveals the errno, which a short count hides.
+//! - After a read or write that one entry cannot carry: more than [`WRITE_PARTS_MAX`] buffers, or
+//!   more than 1 GiB.
+//! - After a journal write ([`Step::WriteDurable`](crate::disk::Step::WriteDurable)).
+//! - Where the submission queue ends. A chain is never split over two submissions.
+//! - Before a step that runs as a system call, because the kernel has no operation for it, or that
+//!   a test's fault hook intercepts.
+//!
+//! Buffered I/O gains nothing from a ring, so three kinds of it bypass the ring ([`Writes`]):
+//! appends without a sync are written by `pwritev`, small reads of cached pages by `preadv2`, and
+//! background syncs of many dirty pages run on a thread pool.
+//!
+//! [`RingDisk::send_slice`] splices a range of a file through a pipe to a socket, and reads ahead
+//! where the data is cold. Of this module, only [`probe`] is in the library's stable interface.
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::ring::probe::{Punting, probe, punting};
-use crate::ring::{Writes, limits, needs_flush};
+use crate::ring::{Writes, limits};
 use crate::shard::journals::{JournalProbe, try_journal};
 use crate::shard::{JournalMode, NoJournal};
 
@@ -67,8 +67,6 @@ pub struct Host {
 pub struct Storage {
     /// Who would write appends there.
     pub writes: Writes,
-    /// Whether its device has a volatile cache and no FUA.
-    pub needs_flush: bool,
     /// The directory that was asked for.
     pub asked: PathBuf,
     /// Whether that exists.
@@ -162,7 +160,6 @@ pub fn examine_storage(asked: &Path) -> Storage {
         asked: asked.to_owned(),
         exists: asked.is_dir(),
         writes: Writes::best_in(&directory),
-        needs_flush: needs_flush(&directory),
         has_journal: mount.as_ref().and_then(has_journal),
         directory,
         mount,
@@ -182,10 +179,9 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
     out.line(
         "write method",
         match storage.writes {
-            Writes::Inline if storage.needs_flush => {
-                "inline: shards append by system call, threads write large journal records"
+            Writes::Inline => {
+                "inline: appends without a sync go by system call, all others by io_uring"
             }
-            Writes::Inline => "inline: shards append by system call, io_uring does the rest",
             Writes::Chains => "linked: appends go through io_uring",
         },
     );
@@ -413,7 +409,6 @@ mod tests {
         Storage {
             asked: "/srv/data".into(),
             writes: Writes::Inline,
-            needs_flush: true,
             exists: false,
             directory: "/srv".into(),
             mount: Some(Mount {
@@ -460,7 +455,7 @@ space             3.0 GiB free of 10.0 GiB
 fdatasync         median 2.00 ms, worst 30.00 ms of 3 after 4 KiB each
 commit journal    used: a direct write takes 170 us, an append with fdatasync 390 us
 buffered writes   handed to kernel workers on this file system
-write method      inline: shards append by system call, threads write large journal records
+write method      inline: appends without a sync go by system call, all others by io_uring
 engine auto       uring: everything that it needs works
 ";
         assert_eq!(report(&host(), &storage(), &findings), expected);

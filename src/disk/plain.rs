@@ -320,11 +320,7 @@ impl PlainDisk {
 
 /// Overwrites `bytes` at a place, durably. A short write goes on at the last whole block, which
 /// direct I/O can only write as a whole; an error ends it, whatever was written before.
-pub(crate) fn write_durable(
-    descriptor: &OwnedFd,
-    at: Position,
-    bytes: &[u8],
-) -> Result<(), (u64, DiskError)> {
+fn write_durable(descriptor: &OwnedFd, at: Position, bytes: &[u8]) -> Result<(), (u64, DiskError)> {
     check_alignment(at).map_err(|error| (0, error))?;
     let (mut done, mut stalls) = (0, 0);
     while done < bytes.len() {

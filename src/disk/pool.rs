@@ -97,7 +97,7 @@ impl<T: Send + 'static> Pool<T> {
     }
 
     /// The job, made to send its result home. It counts as in flight, so it must be run.
-    pub(crate) fn reporting(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Job {
+    fn reporting(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Job {
         let (results, eventfd) = (self.results.0.clone(), self.eventfd.clone());
         self.in_flight += 1;
         Box::new(move || {

@@ -24,12 +24,11 @@ pub struct Workers {
     pool: Arc<Pool>,
 }
 
-/// Where and how eagerly a thread runs.
+/// How eagerly a thread runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scheduling {
     Free,
     LowPriority,
-    Near,
 }
 
 #[derive(Default)]
@@ -56,11 +55,6 @@ impl Workers {
     /// to lower a priority: a seccomp filter may kill it for that.
     pub fn low_priority(name: &'static str, threads_max: usize) -> Workers {
         Workers { name, threads_max, scheduling: Scheduling::LowPriority, pool: Arc::default() }
-    }
-
-    /// The same for threads that stay on the cores of whoever hands them their jobs.
-    pub fn near(name: &'static str, threads_max: usize) -> Workers {
-        Workers { name, threads_max, scheduling: Scheduling::Near, pool: Arc::default() }
     }
 
     /// Has a job done; on this thread if the process may have no other.
@@ -100,9 +94,7 @@ impl std::fmt::Debug for Workers {
 
 impl Pool {
     fn work(&self, scheduling: Scheduling) {
-        if scheduling != Scheduling::Near {
-            unpin();
-        }
+        unpin();
         if scheduling == Scheduling::LowPriority {
             // On Linux it concerns this thread alone.
             let _ = rustix::process::nice(NICE);
@@ -168,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_near_workers_keep_to_the_core_of_a_pinned_thread() {
+    fn workers_leave_the_core_of_a_pinned_thread() {
         let all = sched_getaffinity(None).expect("a thread has cores");
         let mut one = CpuSet::new();
         one.set((0..CpuSet::MAX_CPU).find(|it| all.is_set(*it)).expect("at least one"));
@@ -178,8 +170,8 @@ mod tests {
             workers.run(move || told.send(sched_getaffinity(None)).expect("the test listens"));
             cores.recv().expect("the job ends").expect("a thread has cores")
         };
-        let both = move || [Workers::near("test", 1), Workers::new("test", 1)].map(cores_of);
-        assert_eq!(std::thread::spawn(both).join().expect("it ends"), [one, all]);
+        let pinned = move || cores_of(Workers::new("test", 1));
+        assert_eq!(std::thread::spawn(pinned).join().expect("it ends"), all);
     }
 
     #[test]

@@ -36,8 +36,6 @@ pub(crate) struct Means<'a> {
     pub(crate) faults: Option<&'a FaultHook>,
     /// Whether the plan's syncs may go to another thread.
     pub(crate) may_offload_sync: bool,
-    /// The same for its durable writes.
-    pub(crate) may_offload_write: bool,
     /// The memory that writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -461,7 +459,6 @@ mod tests {
             scratch: 4,
             faults: None,
             may_offload_sync: false,
-            may_offload_write: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

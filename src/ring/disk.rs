@@ -55,8 +55,6 @@ pub struct RingCounters {
     pub durable_writes: u64,
     /// Those of them whose buffer is registered.
     pub fixed_writes: u64,
-    /// Those of them that another thread carried out.
-    pub offloaded_writes: u64,
     /// Writes of [`Step::WriteDirect`] that went by `O_DIRECT`, not through the page cache.
     pub direct_writes: u64,
     /// Those of them whose memory is registered.
@@ -416,7 +414,6 @@ impl RingDisk {
         let is_background = slot.plan.tag.lane == Lane::Housekeeping;
         let mut means = Means {
             may_offload_sync: is_background && self.inline.pool.is_some(),
-            may_offload_write: self.inline.near.is_some(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

@@ -29,10 +29,6 @@ pub(super) fn push_durable(
     let fixed = fixed(*file, means)?;
     check_alignment(*at).map_err(OffChain::Fail)?;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
-    let is_all_of_chain = entries.is_empty() && done == 0 && cut.is_none();
-    if means.may_offload_write && is_all_of_chain && slot.offered.replace(step) != Some(step) {
-        return Err(OffChain::Offload);
-    }
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| whole_blocks(bytes));
     if let Some((_, _, errno)) = cut.filter(|_| bytes_max == 0) {
         return Err(OffChain::Fail(errors::classify(errno)));

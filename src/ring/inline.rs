@@ -21,7 +21,6 @@ use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{file_system_type, parts_bytes, write_at};
 use crate::disk::plan::Parts;
 use crate::disk::pool::Pool;
-use crate::disk::workers::Workers;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
 use crate::ring::offload::Done;
@@ -66,8 +65,6 @@ impl Writes {
 #[derive(Default)]
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
-    /// The threads for large journal writes, where they are wanted.
-    pub(super) near: Option<Workers>,
     /// Of files of the table, from their first such plan until they are to be closed.
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
@@ -130,10 +127,6 @@ impl RingDisk {
                         self.run_inline();
                     }
                     self.inline.forget(file);
-                }
-                // Without a descriptor, the ring writes.
-                Step::WriteDurable { file, .. } if self.inline.near.is_some() => {
-                    self.obtain_descriptor(file, self.inline.descriptors_max);
                 }
                 Step::Sync { file } if plan.tag.lane != Lane::Housekeeping => {
                     self.inline.drop_tail(file)

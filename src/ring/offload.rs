@@ -11,7 +11,7 @@ use rustix::event::PollFlags;
 
 use crate::disk::pool::{Pool, Queue};
 use crate::disk::writeback::Writeback;
-use crate::disk::{Aligned, DiskError, FileId, Step};
+use crate::disk::{DiskError, FileId, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
 use crate::ring::syscall_fallback::classified;
@@ -21,10 +21,8 @@ const TAIL_BYTES_MIN: u64 = 32 << 10;
 
 /// How the step of a slot went on its thread.
 pub(super) struct Done {
-    pub(super) slot: usize,
-    pub(super) result: Result<(), DiskError>,
-    /// What was taken out of a durable write.
-    pub(super) buffer: Option<Box<Aligned>>,
+    slot: usize,
+    result: Result<(), DiskError>,
 }
 
 impl RingDisk {
@@ -38,7 +36,6 @@ impl RingDisk {
         let slot = self.slots.get(index);
         let is_taken = match slot.plan.steps[slot.progress.step] {
             Step::Sync { file } => self.offload_sync(index, file),
-            Step::WriteDurable { file, .. } => self.offload_write(index, file),
             _ => false,
         };
         // The ring polls the eventfd for as long as any job is in flight.
@@ -53,7 +50,6 @@ impl RingDisk {
         // Read the eventfd before draining, so that a later result signals it again.
         let _ = rustix::io::read(self.pool().eventfd(), &mut [0; size_of::<u64>()]);
         while let Some(done) = self.pool().reap(false) {
-            self.return_buffer(done.slot, done.buffer);
             self.step_is_over(done.slot, done.result);
         }
         if 0 < self.pool().in_flight() && !self.is_ending {
@@ -61,7 +57,7 @@ impl RingDisk {
         }
     }
 
-    pub(super) fn pool(&mut self) -> &mut Pool<Done> {
+    fn pool(&mut self) -> &mut Pool<Done> {
         self.inline.pool.as_mut().expect("steps are offered only where there is a pool")
     }
 
@@ -76,7 +72,7 @@ impl RingDisk {
         // might keep a deleted file's space in use.
         pool.spawn(Queue::Housekeeping, move || {
             let result = classified(writeback.sync(&descriptor, tail));
-            Done { slot, result, buffer: None }
+            Done { slot, result }
         });
         self.counters.syncs += 1;
         self.counters.offloaded_syncs += 1;

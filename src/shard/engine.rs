@@ -25,7 +25,7 @@ use crate::log::recovery::Evidence;
 use crate::log::{
     Cause, Durability, LogConfig, LogSpec, LogState, Logs, Opening, PartitionLog, RecoveryReport,
 };
-use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits, needs_flush};
+use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
@@ -382,9 +382,6 @@ fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
             let writes = options.ring.writes.unwrap_or_else(|| Writes::best_in(&options.directory));
             if writes == Writes::Inline {
                 ring.write_inline(descriptors);
-                if needs_flush(&options.directory) {
-                    ring.offload_durable_writes();
-                }
             }
             // Before Linux 6.9 each file of the table has a descriptor beside it.
             let most = if ring.is_all_in_chains() { usize::MAX } else { descriptors };

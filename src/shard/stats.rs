@@ -267,11 +267,7 @@ impl ShardStats {
             ("ring_inline_sends", "Cached ranges sent by system call.", ring.inline_sends),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
-            (
-                "ring_thread_writes",
-                "Durable writes that a thread carried out.",
-                ring.offloaded_writes,
-            ),
+            ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),
         ]);
         counts.extend(journal_counts(self.journal.map(|it| it.counters).unwrap_or_default()));
         counts

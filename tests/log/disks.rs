@@ -29,7 +29,6 @@ fn disks(faults: impl Fn() -> Option<FaultHook>) -> Vec<(&'static str, Box<dyn D
     let mut inline = RingDisk::new(ring_options(faults())).expect("io_uring");
     // Fewer than a history has files, so that some of its writes are chains.
     inline.write_inline(2);
-    inline.offload_durable_writes();
     let sim = SimOptions { faults: faults(), root: PathBuf::from("/"), ..SimOptions::default() };
     vec![
         ("plain", Box::new(PlainDisk::new(400, faults()))),

@@ -521,7 +521,7 @@ fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
 
 /// Its buffer comes back, registered as before, however the write ends.
 #[test]
-fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
+fn a_large_durable_write_stays_in_the_ring() {
     const LARGE: usize = 32 << 10;
     let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
     let mut disk = small_ring(Some(hook.clone()));
@@ -542,23 +542,17 @@ fn a_large_durable_write_is_a_threads_where_that_is_asked_for() {
         let stored = std::fs::read(directory.path().join("f")).expect("it is there");
         let written = stored[4096..].iter().take_while(|it| **it == byte).count();
         let after = disk.counters();
-        let counts = [
-            after.fixed_writes - before.fixed_writes,
-            after.offloaded_writes - before.offloaded_writes,
-        ];
-        assert_eq!(after.durable_writes - before.durable_writes, counts[0] + counts[1]);
-        (finished.result.is_ok(), written, counts)
+        let fixed = after.fixed_writes - before.fixed_writes;
+        assert_eq!(after.durable_writes - before.durable_writes, fixed);
+        (finished.result.is_ok(), written, fixed)
     };
-    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [1, 0]));
-    disk.offload_durable_writes();
-    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
-    assert_eq!(write(&mut disk, 4096, LARGE - 4096), (true, LARGE - 4096, [1, 0]));
-    assert_eq!(write(&mut disk, 1 << 63, LARGE), (false, 0, [0, 1]), "the kernel refuses");
+    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, 1));
+    assert_eq!(write(&mut disk, 1 << 63, LARGE), (false, 0, 1), "the kernel refuses");
     hook.fail_sync(1, libc::EIO);
-    assert_eq!(write(&mut disk, 4096, LARGE), (false, 0, [0, 0]));
+    assert_eq!(write(&mut disk, 4096, LARGE), (false, 0, 0));
     hook.short_write(1, 8192, libc::EIO);
-    assert_eq!(write(&mut disk, 4096, LARGE), (false, 8192, [1, 0]));
-    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, [0, 1]));
+    assert_eq!(write(&mut disk, 4096, LARGE), (false, 8192, 1));
+    assert_eq!(write(&mut disk, 4096, LARGE), (true, LARGE, 1));
 }
 
 #[test]

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use uringlog::format::batch::BatchHeader;
 use uringlog::format::checkpoint::parse_offsets;
-use uringlog::ring::{Writes, needs_flush};
 use uringlog::units::usize_of;
 
 use crate::support::ENGINES;
@@ -47,27 +46,17 @@ fn added<const N: usize>(broker: &Broker, names: [&str; N], batches: usize) -> [
 }
 
 #[test]
-fn threads_write_large_records() {
-    let launch = Launch::new("uring").journal(true).set("uringlog.sync.interval.ms=0");
-    let (place, broker) = (launch.place().to_owned(), launch.start());
-    let each = u64::from(Writes::best_in(&place) == Writes::Inline && needs_flush(&place));
+fn the_ring_writes_large_records_too() {
+    let broker = Launch::new("uring").journal(true).set("uringlog.sync.interval.ms=0").start();
     let mut client = broker.connect();
-    client.create("topic", 2, &[]);
-    let one = produce_request("topic", 0, batch::large(1, 40_000).into(), -1);
-    let mut two = one.clone();
-    let second = one.topic_data[0].partition_data[0].clone().with_index(1);
-    two.topic_data[0].partition_data.push(second);
-    let mut by_thread = |request, times| {
-        let before = broker.count("ring_thread_writes");
-        (0..times).for_each(|_| drop(client.call(request, PRODUCE)));
-        broker.count("ring_thread_writes") - before
-    };
+    client.create("topic", 1, &[]);
+    let request = produce_request("topic", 0, batch::large(1, 40_000).into(), -1);
     // The first batch of a partition makes files, and goes past the journal.
-    by_thread(&two, 1);
-    for _ in 0..2 {
-        let counts = [by_thread(&two, 3), by_thread(&one, 8), by_thread(&one, 5)];
-        assert_eq!(counts, [3 * each, 8 * each, 5 * each]);
-    }
+    drop(client.call(&request, PRODUCE));
+    let before = broker.count("ring_durable_writes");
+    (0..3).for_each(|_| drop(client.call(&request, PRODUCE)));
+    assert!(before + 3 <= broker.count("ring_durable_writes"));
+    assert_eq!(broker.count("ring_thread_writes"), 0);
 }
 
 #[test]

@@ -359,7 +359,6 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         offloaded_syncs: after.offloaded_syncs - before.offloaded_syncs,
         durable_writes: after.durable_writes - before.durable_writes,
         fixed_writes: after.fixed_writes - before.fixed_writes,
-        offloaded_writes: after.offloaded_writes - before.offloaded_writes,
         direct_writes: after.direct_writes - before.direct_writes,
         direct_fixed_writes: after.direct_fixed_writes - before.direct_fixed_writes,
         direct_bytes: after.direct_bytes - before.direct_bytes,

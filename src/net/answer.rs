@@ -3,7 +3,6 @@
 
 use std::future::Future;
 use std::io;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -192,14 +191,10 @@ async fn splice(
     if !slice.is_small() {
         runtime::yield_to_reactor().await;
     }
-    let sent = slice.send_cached(socket.descriptor().as_fd());
-    if sent < slice.length {
-        slice.split_to(sent).count_sent();
-        match slice.core.send_slice(slice, socket.descriptor()) {
-            Some(sent) => sent.await.expect("the engine answers every splice")?,
-            None if sendfile::send(socket, slice, progress).await? => {}
-            None => return Ok(false),
-        }
+    match slice.core.send_slice(slice, socket.descriptor()) {
+        Some(sent) => sent.await.expect("the engine answers every splice")?,
+        None if sendfile::send(socket, slice, progress).await? => {}
+        None => return Ok(false),
     }
     slice.core.stats.slices_spliced.add(1);
     slice.count_sent();

@@ -37,7 +37,7 @@ pub fn may_nice() -> bool {
 
 /// Whether system calls succeed that change nothing. A seccomp filter, as systemd's `~@resources`,
 /// may kill whoever tries, and can't be asked: under one, a child tries.
-pub(super) fn is_allowed(attempt: impl Fn() -> bool) -> bool {
+fn is_allowed(attempt: impl Fn() -> bool) -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     if status.lines().any(|line| line == "Seccomp:\t0") {
         return attempt();

@@ -70,8 +70,6 @@ pub struct RingCounters {
     pub waited: u64,
     /// Plans that were written by system call instead of a chain.
     pub inline_plans: u64,
-    /// Cached ranges that went to their socket by system call, whole or in part.
-    pub inline_sends: u64,
 }
 
 /// A [`Disk`] on one io_uring. It must be used on the thread that made it.

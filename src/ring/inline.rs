@@ -24,8 +24,8 @@ use crate::disk::pool::Pool;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step, StepFailure, errors};
 use crate::ring::disk::RingDisk;
 use crate::ring::offload::Done;
+use crate::ring::probe;
 use crate::ring::writeback::sync_range;
-use crate::ring::{cached, probe};
 use crate::units::{Position, u64_of};
 
 /// ext2 to ext4, XFS, tmpfs, overlayfs and F2FS, where a buffered write waits for no other machine
@@ -70,10 +70,6 @@ pub(super) struct Inline {
     descriptors_max: usize,
     /// Syncs long tails of what was written here.
     pub(super) pool: Option<Pool<Done>>,
-    /// Whether [cached](super::cached) ranges are sent from here.
-    pub(super) sends_cached: bool,
-    /// Of the ranges of each file; the files of other shards count as one.
-    pub(super) cached_in_a_row: FxHashMap<Option<FileId>, u32>,
 }
 
 impl Inline {
@@ -83,7 +79,6 @@ impl Inline {
 
     pub(super) fn forget(&mut self, file: FileId) {
         self.descriptors.remove(&file);
-        self.cached_in_a_row.remove(&Some(file));
         self.drop_tail(file);
     }
 
@@ -103,7 +98,6 @@ impl RingDisk {
         let files_max = self.files_max();
         self.inline.pool =
             self.inline.pool.take().or_else(|| Pool::new(files_max, sync_range).ok());
-        self.inline.sends_cached = cached::can_be_asked();
     }
 
     /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
@@ -198,7 +192,7 @@ impl RingDisk {
     }
 }
 
-pub(super) fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
+fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
     let length = bytes.len();
     preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(length)
 }

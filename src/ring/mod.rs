@@ -35,7 +35,6 @@
 
 mod admission;
 mod buffers;
-mod cached;
 mod chain;
 mod descriptor;
 mod direct;

@@ -5,7 +5,7 @@
 //! gone; another shard is lent a descriptor of its own.
 
 use std::collections::HashMap;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -146,13 +146,6 @@ impl ReadSlice {
             Origin::Lent(file, _) => file.clone(),
         };
         Some(HeldFile { slice: self, descriptor })
-    }
-
-    /// Sends as much of its beginning as a ring need not wait for, and returns how much that was.
-    pub(crate) fn send_cached(&self, socket: BorrowedFd<'_>) -> ByteCount {
-        let mut storage = self.core.storage.borrow_mut();
-        let Some(ring) = storage.below().ring() else { return ByteCount(0) };
-        ring.send_cached(&self.source(), (self.at, self.length), socket)
     }
 
     /// The file as a splice names it.

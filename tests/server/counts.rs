@@ -2,10 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use kafka_protocol::messages::ProduceRequest;
-use rustix::fs::Advice;
 use uringlog::units::Timestamp;
 
 use crate::support::batch::{self, of};
@@ -193,52 +191,27 @@ fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
     check_spliced("plain-file", 0);
 }
 
-/// The larger answer does not fit into a socket at once, so the ring sends its rest.
+/// The larger answer does not fit into a socket at once.
 #[test]
-fn a_file_whose_ranges_keep_being_cached_is_sent_inline_until_one_is_not() {
+fn cached_ranges_are_spliced_however_many_come_in_a_row() {
     let launch = Launch::new("uring").set("uringlog.ring.writes=inline");
     let log = launch.place().join("topic-0/00000000000000000000.log");
-    let broker = launch.start();
+    let broker = launch.with(&["--durability", "page-cache"]).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     for seed in 0..10 {
         client.accepted("topic", 0, batch::large(seed, 500_000));
     }
     let stored = fs::read(&log).expect("the segment");
-    let mut inline_sends = |fetches: usize, batches: usize| {
-        let (before, length) = (broker.count("ring_inline_sends"), stored.len() / 10 * batches);
-        let bytes_out = broker.count("bytes_out") + u64::try_from(fetches * length).expect("small");
-        for _ in 0..fetches {
-            let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
-            assert!(answer.records.expect("records") == stored[..length]);
-        }
+    for batches in [1; 20].into_iter().chain([10]) {
+        let (splices, length) = (broker.count("ring_splices"), stored.len() / 10 * batches);
+        let bytes_out = broker.count("bytes_out") + u64::try_from(length).expect("small");
+        let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
+        assert!(answer.records.expect("records") == stored[..length]);
         wait::until("each byte is counted once", || broker.count("bytes_out") == bytes_out);
-        broker.count("ring_inline_sends") - before
-    };
-    let each = u64::from(tells_what_is_cached(&log));
-    let file = fs::File::open(&log).expect("the segment");
-    file.sync_all().expect("a sync");
-    // The kernel may reclaim a clean page at any time, which begins the count anew.
-    wait::until("all ranges but the first 16 are sent inline", || {
-        fs::read(&log).expect("the segment");
-        let sent = [inline_sends(16, 1), inline_sends(5, 1), inline_sends(3, 10)];
-        // A socket may hold on to pages that it has sent.
-        wait::until("a range is found cold", || {
-            rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
-            inline_sends(1, 10) == 0
-        });
-        sent == [0, 5 * each, 3 * each]
-    });
-    assert_eq!(inline_sends(8, 1), 0);
-}
-
-/// `cachestat` is of Linux 6.5, a container may forbid it, and overlayfs knows of no pages.
-fn tells_what_is_cached(file: &Path) -> bool {
-    let ask = "import ctypes, os, sys
-pages, whole = (ctypes.c_uint64 * 5)(), (ctypes.c_uint64 * 2)()
-ctypes.CDLL(None).syscall(451, os.open(sys.argv[1], os.O_RDWR), whole, pages, 0)
-sys.exit(not any(pages))";
-    Command::new("python3").args(["-c", ask]).arg(file).status().expect("python3").success()
+        assert!(splices < broker.count("ring_splices"));
+    }
+    assert_eq!(broker.count("ring_inline_sends"), 0);
 }
 
 /// `hops` are the entries of the ring that one answer takes at the least.

@@ -366,7 +366,6 @@ fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
         punts: after.punts - before.punts,
         waited: after.waited - before.waited,
         inline_plans: after.inline_plans - before.inline_plans,
-        inline_sends: after.inline_sends - before.inline_sends,
     }
 }
 

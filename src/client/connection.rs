@@ -290,7 +290,7 @@ impl Connection {
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
         let (api_key, version) = (header.api_key, header.version);
-        let called = apis::find(api_key).expect("the client asks for what is in its table");
+        assert!(guard::answer_fields(api_key).is_some(), "the client asks for what it can check");
         let malformed = |text| WireError::Malformed { api_key, version, text };
         let encoding = |text| ClientError::Encode(malformed(text));
         let size = request.compute_size(version).map_err(|why| encoding(why.to_string()))?;
@@ -299,8 +299,7 @@ impl Connection {
         writer.message(request, version).map_err(encoding)?;
         let frame = writer.finish(ByteCount(0)).map_err(ClientError::Encode)?.freeze();
         let body = self.send(Encoded::whole(header, frame)).await?.body().await?;
-        let shape = (version, range.is_flexible(version));
-        guard::check_fields(called.answer, shape, &body).map_err(|why| self.wrong(why))?;
+        guard::check_answer(api_key, version, &body).map_err(|why| self.wrong(why))?;
         let decoded = Q::Response::decode(&mut body.freeze(), version);
         decoded.map_err(|why| self.wrong(malformed(why.to_string())))
     }

@@ -1,9 +1,9 @@
-//! Records that Kafka keeps in its internal topics, read by field lists instead of by a struct
-//! each: whoever wants to show such a record, or only one field of it, needs no more.
+//! Field lists: the one notation for the shapes of Kafka's records and messages. Tools read the
+//! records of internal topics by them, and `wire::guard` checks requests and answers against them.
 //!
-//! The lists are text files beside this module. A record begins with what it is, its number, its
-//! name, the versions that exist and those with the flexible encoding; its fields follow, indented,
-//! in the order in which they are encoded:
+//! The lists are text files. An entry begins with what it is, its number, its name, the versions
+//! that exist and those with the flexible encoding. A message leaves out both ranges, which
+//! `wire::versions` has. The fields follow, indented, in the order in which they are encoded:
 //!
 //! ```text
 //! record 3 PARTITION_RECORD 0-2 flexible 0+
@@ -50,15 +50,17 @@ pub enum SchemaError {
 
 /// Versions from the first to the last one, both included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Versions {
+pub struct Versions {
     first: i16,
     last: i16,
 }
 
 impl Versions {
     const NONE: Versions = Versions { first: 0, last: -1 };
+    const ALL: Versions = Versions { first: 0, last: i16::MAX };
 
-    fn contains(self, version: i16) -> bool {
+    /// Whether the version is among them.
+    pub fn contains(self, version: i16) -> bool {
         (self.first..=self.last).contains(&version)
     }
 
@@ -74,8 +76,10 @@ impl Versions {
     }
 }
 
+/// The type of a field.
 #[derive(Clone, PartialEq, Debug)]
-enum Kind {
+#[expect(missing_docs, reason = "they are the types of Kafka's message definitions")]
+pub enum Kind {
     Bool,
     Int8,
     Int16,
@@ -90,31 +94,56 @@ enum Kind {
     Array(Box<Kind>),
 }
 
+impl Kind {
+    /// Bytes of a value, unless that depends on the value.
+    pub fn width(&self) -> Option<usize> {
+        match self {
+            Kind::Bool | Kind::Int8 => Some(1),
+            Kind::Int16 | Kind::Uint16 => Some(2),
+            Kind::Int32 => Some(4),
+            Kind::Int64 | Kind::Float64 => Some(8),
+            Kind::Uuid => Some(16),
+            Kind::String | Kind::Bytes | Kind::Struct(_) | Kind::Array(_) => None,
+        }
+    }
+}
+
+/// One line of a field list.
 #[derive(Clone, PartialEq, Debug)]
-struct Field {
-    name: &'static str,
-    kind: Kind,
-    versions: Versions,
-    nullable: Versions,
+pub struct Field {
+    /// What errors and tools call it.
+    pub name: &'static str,
+    /// Its type.
+    pub kind: Kind,
+    /// The versions that have it.
+    pub versions: Versions,
+    /// The versions in which it may be null.
+    pub nullable: Versions,
     tag: Option<(u32, Versions)>,
     default: Option<&'static str>,
 }
 
 impl Field {
+    /// Whether this version has the field in line, and not among the tagged fields.
+    pub fn is_inline(&self, version: i16) -> bool {
+        self.versions.contains(version) && self.tag_in(version).is_none()
+    }
+
     /// The tag under which the field stands at the end of the struct, if it doesn't stand in line.
     fn tag_in(&self, version: i16) -> Option<u32> {
         self.tag.filter(|(_, versions)| versions.contains(version)).map(|(tag, _)| tag)
     }
 }
 
-/// How one record is encoded.
+/// How one record or message is encoded.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Schema {
     /// In capitals, as Kafka's tools print the type of a metadata record.
     pub name: &'static str,
     versions: Versions,
     flexible: Versions,
-    fields: Vec<Field>,
+    /// In the order in which they are encoded.
+    pub fields: Vec<Field>,
 }
 
 /// Schemas of one kind by their numbers.
@@ -145,6 +174,14 @@ pub static CONTROL: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("contr
 /// What members of classic consumer groups write into `subscription` (0) and `assignment` (1).
 pub static CONSUMER: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("consumer.txt")));
 
+/// Parses the field lists of messages.
+///
+/// # Panics
+/// When the text, which is part of the program, breaks the notation.
+pub fn messages(text: &'static str) -> Schemas {
+    topic(text).values
+}
+
 fn topic(text: &'static str) -> Topic {
     let mut topic = Topic { keys: Schemas::new(), values: Schemas::new() };
     let lines = text.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
@@ -164,14 +201,16 @@ fn topic(text: &'static str) -> Topic {
 
 fn schema(head: &'static str, body: &[&'static str]) -> Option<(&'static str, i16, Schema)> {
     let words: Vec<&str> = head.split_whitespace().collect();
-    let [what, number, name, versions, "flexible", flexible] = words[..] else { return None };
-    let mut rest = body;
-    let schema = Schema {
-        name,
-        versions: Versions::parse(versions)?,
-        flexible: Versions::parse(flexible)?,
-        fields: fields(&mut rest, 1)?,
+    let (&[what, number, name], ranges) = words.split_first_chunk()?;
+    let (versions, flexible) = match ranges {
+        [] => (Versions::ALL, Versions::NONE),
+        [versions, "flexible", flexible] => {
+            (Versions::parse(versions)?, Versions::parse(flexible)?)
+        }
+        _ => return None,
     };
+    let mut rest = body;
+    let schema = Schema { name, versions, flexible, fields: fields(&mut rest, 1)? };
     rest.is_empty().then_some((what, number.parse().ok()?, schema))
 }
 

@@ -48,7 +48,7 @@ impl Encoding {
     fn fields(self, fields: &[Field], reader: &mut Reader<'_>) -> Result<Value, SchemaError> {
         let mut values: Vec<Option<Value>> = vec![None; fields.len()];
         for (field, value) in fields.iter().zip(&mut values) {
-            if field.versions.contains(self.version) && field.tag_in(self.version).is_none() {
+            if field.is_inline(self.version) {
                 *value = Some(self.field(field, reader)?);
             }
         }

@@ -2,19 +2,25 @@
 
 use bytes::BytesMut;
 use proptest::prelude::*;
-use uringlog::wire::control;
 use uringlog::wire::error::WireError;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::frame::{self, RequestHeader};
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::versions::api;
+use uringlog::wire::{control, guard};
 
-use crate::wire::allocations::{Cost, measure};
+use crate::wire::allocations::{self, Cost};
 use crate::wire::samples::requests;
 
 /// The largest element of a decoded message against the fewest bytes that it takes on the wire.
 const COST_PER_BYTE_MAX: usize = 64;
 const COST_FIXED_MAX: usize = 4_096;
+
+/// The schemas are parsed once per process, which is no cost of whichever request comes first.
+fn measure<T>(call: impl FnOnce() -> T) -> (T, Cost) {
+    guard::request_fields(api::METADATA).expect("it has a schema");
+    allocations::measure(call)
+}
 
 fn decode(api_key: i16, version: i16, body: BytesMut) -> Result<(), WireError> {
     let header = RequestHeader { api_key, version, correlation_id: 1, client_id: None };

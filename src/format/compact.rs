@@ -1,7 +1,10 @@
-//! The "flexible" encoding of KRaft records: big-endian numbers, compact strings and arrays (length
-//! plus one as an unsigned varint, 0 for null), and tagged fields at the end of every struct.
+//! Kafka's encoding of fields, in records and in messages: big-endian numbers, and strings, bytes
+//! and arrays after their length ([`Prefix`]). In the flexible encoding every struct ends in tagged
+//! fields. `wire` reads and writes through this module, and adds the limits for untrusted peers.
 //!
 //! Every length is checked against the bytes left before anything is allocated.
+
+use bytes::BufMut;
 
 use crate::format::varint::{self, VarintError};
 use crate::units::u64_of;
@@ -48,6 +51,43 @@ pub enum CompactError {
     Surplus(u64),
 }
 
+/// How a length is encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Prefix {
+    /// Of a classic string: 16 bits, -1 for null.
+    Int16,
+    /// Of classic bytes or a classic array: 32 bits, -1 for null.
+    Int32,
+    /// Of anything flexible: the length plus one as an unsigned varint, 0 for null.
+    Varint,
+}
+
+impl Prefix {
+    /// That of a string.
+    pub fn of_text(is_flexible: bool) -> Prefix {
+        if is_flexible { Prefix::Varint } else { Prefix::Int16 }
+    }
+
+    /// That of bytes or of an array.
+    pub fn of_items(is_flexible: bool) -> Prefix {
+        if is_flexible { Prefix::Varint } else { Prefix::Int32 }
+    }
+
+    /// Appends a length, or null.
+    ///
+    /// # Panics
+    /// When the prefix is too narrow for it.
+    #[inline]
+    pub fn put(self, out: &mut impl BufMut, length: Option<usize>) {
+        let length = length.map_or(-1, |it| i32::try_from(it).expect("a field is below 2 GiB"));
+        match self {
+            Prefix::Int16 => out.put_i16(length.try_into().expect("a text is below 32 KiB")),
+            Prefix::Int32 => out.put_i32(length),
+            Prefix::Varint => varint::put_u32(out, length.cast_unsigned().wrapping_add(1)),
+        }
+    }
+}
+
 /// Takes fields off the front of bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
@@ -82,6 +122,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
+    #[inline]
     pub fn i16(&mut self) -> Result<i16, CompactError> {
         self.array().map(i16::from_be_bytes)
     }
@@ -90,6 +131,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`CompactError::Truncated`].
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, CompactError> {
         self.array().map(i32::from_be_bytes)
     }
@@ -106,14 +148,28 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`CompactError::Varint`].
+    #[inline]
     pub fn uvarint(&mut self) -> Result<u32, CompactError> {
         Ok(varint::take_u32(&mut self.rest)?)
     }
 
+    /// A length as it is announced, unchecked; -1 is null.
+    ///
+    /// # Errors
+    /// [`CompactError::Truncated`], [`CompactError::Varint`].
+    #[inline]
+    pub fn prefix(&mut self, prefix: Prefix) -> Result<i64, CompactError> {
+        Ok(match prefix {
+            Prefix::Int16 => self.i16()?.into(),
+            Prefix::Int32 => self.i32()?.into(),
+            Prefix::Varint => i64::from(self.uvarint()?) - 1,
+        })
+    }
+
     /// The length of something whose items have at least `item_bytes`; `None` for null.
     fn length(&mut self, item_bytes: usize) -> Result<Option<usize>, CompactError> {
-        let Some(announced) = self.uvarint()?.checked_sub(1) else { return Ok(None) };
-        self.checked(u64::from(announced), item_bytes).map(Some)
+        let Ok(announced) = u64::try_from(self.prefix(Prefix::Varint)?) else { return Ok(None) };
+        self.checked(announced, item_bytes).map(Some)
     }
 
     fn checked(&self, announced: u64, item_bytes: usize) -> Result<usize, CompactError> {
@@ -239,15 +295,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends an unsigned number of variable length: the length plus one, or 0 for null.
-fn put_length(out: &mut Vec<u8>, length: Option<usize>) {
-    let plus_one = length.map_or(0, |length| length + 1);
-    varint::put_u32(out, u32::try_from(plus_one).expect("a field is shorter than 2^32"));
-}
-
 /// Appends a string or null.
 pub fn put_nullable_string(out: &mut Vec<u8>, text: Option<&str>) {
-    put_length(out, text.map(str::len));
+    Prefix::Varint.put(out, text.map(str::len));
     out.extend_from_slice(text.unwrap_or("").as_bytes());
 }
 
@@ -258,7 +308,7 @@ pub fn put_string(out: &mut Vec<u8>, text: &str) {
 
 /// Appends an array.
 pub fn put_items<T>(out: &mut Vec<u8>, items: &[T], mut item: impl FnMut(&mut Vec<u8>, &T)) {
-    put_length(out, Some(items.len()));
+    Prefix::Varint.put(out, Some(items.len()));
     for one in items {
         item(out, one);
     }
@@ -267,11 +317,10 @@ pub fn put_items<T>(out: &mut Vec<u8>, items: &[T], mut item: impl FnMut(&mut Ve
 /// Appends the tagged fields that end a struct, in the order of their tags.
 pub fn put_tagged(out: &mut Vec<u8>, fields: &[(u32, Vec<u8>)]) {
     assert!(fields.is_sorted_by(|one, next| one.0 < next.0));
-    let length = |length: usize| u32::try_from(length).expect("a field is shorter than 2^32");
-    varint::put_u32(out, length(fields.len()));
+    varint::put_u64(out, u64_of(fields.len()));
     for (tag, bytes) in fields {
         varint::put_u32(out, *tag);
-        varint::put_u32(out, length(bytes.len()));
+        varint::put_u64(out, u64_of(bytes.len()));
         out.extend_from_slice(bytes);
     }
 }

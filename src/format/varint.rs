@@ -1,6 +1,8 @@
 //! Numbers of variable length: base-128 groups, the least significant first; signed ones are
 //! zigzagged. Five bytes at most carry 32 bits, ten carry 64.
 
+use bytes::BufMut;
+
 const GROUP_BITS: u32 = 7;
 const GROUP_MASK: u8 = 0x7f;
 const MORE: u8 = 0x80;
@@ -25,6 +27,7 @@ pub enum VarintError {
 ///
 /// # Errors
 /// [`VarintError`]; the bytes are left in an unspecified place then.
+#[inline]
 pub fn take_u32(bytes: &mut &[u8]) -> Result<u32, VarintError> {
     let mut value = 0;
     for group in 0..5_u32 {
@@ -74,20 +77,20 @@ pub fn take_i64(bytes: &mut &[u8]) -> Result<i64, VarintError> {
 }
 
 /// Appends an unsigned number of 32 bits.
-pub fn put_u32(out: &mut Vec<u8>, value: u32) {
+pub fn put_u32(out: &mut impl BufMut, value: u32) {
     put_u64(out, u64::from(value));
 }
 
 /// Appends an unsigned number of 64 bits.
-pub fn put_u64(out: &mut Vec<u8>, mut value: u64) {
+pub fn put_u64(out: &mut impl BufMut, mut value: u64) {
     loop {
         let group = value.to_le_bytes()[0] & GROUP_MASK;
         value >>= GROUP_BITS;
         if value == 0 {
-            out.push(group);
+            out.put_u8(group);
             return;
         }
-        out.push(group | MORE);
+        out.put_u8(group | MORE);
     }
 }
 
@@ -111,7 +114,8 @@ pub fn length_i64(value: i64) -> usize {
     length(((value << 1) ^ (value >> 63)).cast_unsigned())
 }
 
-fn length(value: u64) -> usize {
+/// Bytes of an unsigned number.
+pub fn length(value: u64) -> usize {
     let bits = (u64::BITS - value.leading_zeros()).max(1);
     usize::try_from(bits.div_ceil(GROUP_BITS)).expect("at most ten")
 }

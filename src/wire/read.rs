@@ -1,12 +1,12 @@
-//! Reading the protocol's primitive types, each length checked against the bytes that are left.
-//!
-//! Versions of a message are either classic (lengths of 2 or 4 bytes, -1 for null) or flexible
-//! (lengths as unsigned varints of length + 1, 0 for null, every struct ends in tagged fields).
+//! Reads the fields of a message in the encoding of [`compact`]. The bytes come from an untrusted
+//! peer, so this adds limits, refuses odd lengths, and names the field in every error.
 
 use bytes::{Buf, BytesMut};
 
 use super::StrBytes;
 use super::error::WireError;
+use crate::format::compact::{self, CompactError, Prefix};
+use crate::format::varint::{VARINT_BYTES_MAX, VarintError};
 use crate::units::{TopicId, u64_of, usize_of};
 
 /// Tagged fields that one message may carry in all; nobody sends more than a handful, and Kafka
@@ -21,7 +21,7 @@ pub struct Reader<B> {
     tags_left: u64,
 }
 
-impl<B: Buf> Reader<B> {
+impl<B: Buf + AsRef<[u8]>> Reader<B> {
     /// Reads `bytes` as a message whose version is `flexible` or not.
     pub fn new(bytes: B, flexible: bool) -> Reader<B> {
         Reader { bytes, flexible, tags_left: TAGS_MAX }
@@ -105,34 +105,46 @@ impl<B: Buf> Reader<B> {
     /// # Errors
     /// [`WireError::Truncated`]; [`WireError::Length`] beyond five bytes or 32 bits.
     pub fn uvarint(&mut self, what: &'static str) -> Result<u32, WireError> {
-        let mut value = 0_u64;
-        for shift in [0, 7, 14, 21, 28] {
-            self.need(1, what)?;
-            let byte = self.bytes.get_u8();
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                let length = i64::try_from(value).expect("35 bits fit 63");
-                return u32::try_from(value).map_err(|_| WireError::Length { what, length });
-            }
-        }
-        Err(WireError::Length { what, length: -1 })
+        let value = self.announced(Prefix::Varint, what)? + 1;
+        Ok(u32::try_from(value).expect("a varint has 32 bits"))
     }
 
-    /// Length of a text or byte string, `None` for null; that many bytes are left.
-    fn length(&mut self, classic: Classic, what: &'static str) -> Result<Option<usize>, WireError> {
-        let length = match (self.flexible, classic) {
-            (true, _) => i64::from(self.uvarint(what)?) - 1,
-            (false, Classic::Two) => i64::from(self.i16(what)?),
-            (false, Classic::Four) => i64::from(self.i32(what)?),
-        };
-        match u64::try_from(length) {
-            Ok(length) => {
-                self.need(usize_of(length), what)?;
-                Ok(Some(usize_of(length)))
+    /// A length as the peer announces it.
+    #[inline]
+    fn announced(&mut self, prefix: Prefix, what: &'static str) -> Result<i64, WireError> {
+        let bytes = self.bytes.as_ref();
+        let mut reader = compact::Reader::new(bytes);
+        let length = reader.prefix(prefix);
+        let used = bytes.len() - reader.left();
+        // The codec drops the bits beyond 32, as Kafka does in files.
+        let overflows = used == VARINT_BYTES_MAX && 0x0f < bytes[used - 1];
+        let (needed, left) = match length {
+            Ok(length) if !overflows => {
+                self.bytes.advance(used);
+                return Ok(length);
             }
-            Err(_) if length == -1 => Ok(None),
-            Err(_) => Err(WireError::Length { what, length }),
-        }
+            Err(CompactError::Varint(VarintError::Truncated)) => (1, 0),
+            Err(CompactError::Truncated) if prefix == Prefix::Int16 => (2, bytes.len()),
+            Err(CompactError::Truncated) => (4, bytes.len()),
+            Ok(_) | Err(_) => return Err(WireError::Length { what, length: -1 }),
+        };
+        Err(WireError::Truncated { what, needed, left: u64_of(left) })
+    }
+
+    /// A count of items, `None` for null; so many of at least `item_bytes` bytes can follow.
+    fn length(
+        &mut self,
+        prefix: Prefix,
+        item_bytes: usize,
+        what: &'static str,
+    ) -> Result<Option<usize>, WireError> {
+        let length = self.announced(prefix, what)?;
+        let Ok(count) = u64::try_from(length) else {
+            return if length == -1 { Ok(None) } else { Err(WireError::Length { what, length }) };
+        };
+        // Both factors are below 2^32, so the product fits 64 bits.
+        self.need(usize_of(count) * item_bytes, what)?;
+        Ok(Some(usize_of(count)))
     }
 
     /// Length of a text, `None` for null; that many bytes are left.
@@ -140,7 +152,7 @@ impl<B: Buf> Reader<B> {
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
     pub fn text_length(&mut self, what: &'static str) -> Result<Option<usize>, WireError> {
-        self.length(Classic::Two, what)
+        self.length(Prefix::of_text(self.flexible), 1, what)
     }
 
     /// Length of a byte string or of records, `None` for null; that many bytes are left.
@@ -148,7 +160,7 @@ impl<B: Buf> Reader<B> {
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Length`].
     pub fn bytes_length(&mut self, what: &'static str) -> Result<Option<usize>, WireError> {
-        self.length(Classic::Four, what)
+        self.length(Prefix::of_items(self.flexible), 1, what)
     }
 
     /// Elements of an array, `None` for null, after the check that elements of at least
@@ -161,16 +173,7 @@ impl<B: Buf> Reader<B> {
         element_bytes_min: usize,
         what: &'static str,
     ) -> Result<Option<usize>, WireError> {
-        let length = match self.flexible {
-            true => i64::from(self.uvarint(what)?) - 1,
-            false => i64::from(self.i32(what)?),
-        };
-        let Ok(count) = u64::try_from(length) else {
-            return if length == -1 { Ok(None) } else { Err(WireError::Length { what, length }) };
-        };
-        // Both factors are below 2^32, so the product fits 64 bits.
-        self.need(usize_of(count) * element_bytes_min, what)?;
-        Ok(Some(usize_of(count)))
+        self.length(Prefix::of_items(self.flexible), element_bytes_min, what)
     }
 
     /// Like [`Reader::array_length`] for an array that may not be null.
@@ -265,13 +268,6 @@ impl Reader<BytesMut> {
     pub fn into_rest(self) -> BytesMut {
         self.bytes
     }
-}
-
-/// Width of a length in a classic version.
-#[derive(Clone, Copy)]
-enum Classic {
-    Two,
-    Four,
 }
 
 #[cfg(test)]

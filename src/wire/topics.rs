@@ -5,7 +5,8 @@ use smallvec::SmallVec;
 use super::StrBytes;
 use super::error::WireError;
 use super::read::Reader;
-use super::write::{Writer, uvarint_bytes};
+use super::write::Writer;
+use crate::format::varint;
 use crate::units::{BrokerId, LeaderEpoch, TopicId, u64_of};
 
 /// Topics plus partitions that one Produce or Fetch may name.
@@ -89,9 +90,9 @@ impl Writer {
         let each = |node: &NodeEndpoint| {
             let host = node.host.len();
             // Id, host, port, null rack, no tagged fields.
-            size_of::<i32>() + uvarint_bytes(u64_of(host) + 1) + host + size_of::<i32>() + 2
+            size_of::<i32>() + varint::length(u64_of(host) + 1) + host + size_of::<i32>() + 2
         };
-        let size = uvarint_bytes(u64_of(nodes.len()) + 1) + nodes.iter().map(each).sum::<usize>();
+        let size = varint::length(u64_of(nodes.len()) + 1) + nodes.iter().map(each).sum::<usize>();
         self.uvarint(1);
         self.tag(0, size);
         self.array(Some(nodes.len()));

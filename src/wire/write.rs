@@ -4,7 +4,9 @@ use bytes::{BufMut, BytesMut};
 use kafka_protocol::protocol::Encodable;
 
 use super::error::WireError;
-use crate::units::{ByteCount, u64_of};
+use crate::format::compact::Prefix;
+use crate::format::varint;
+use crate::units::{ByteCount, u64_of, usize_of};
 
 /// Bytes of a frame's size prefix.
 pub const SIZE_BYTES: usize = size_of::<i32>();
@@ -90,27 +92,14 @@ impl Writer {
 
     /// An unsigned varint.
     pub fn uvarint(&mut self, value: u64) {
-        let mut rest = value;
-        while rest >= 0x80 {
-            let low = u8::try_from(rest & 0x7f).expect("seven bits");
-            self.bytes.put_u8(low | 0x80);
-            rest >>= 7;
-        }
-        self.bytes.put_u8(u8::try_from(rest).expect("below 0x80"));
+        varint::put_u64(&mut self.bytes, value);
     }
 
     /// A text, or null. It may quote a client, so it is cut to what a classic version can hold.
     pub fn text(&mut self, text: Option<&str>) {
         let bytes_max = if self.flexible { usize::MAX } else { CLASSIC_TEXT_BYTES_MAX };
         let text = text.map(|it| &it[..it.floor_char_boundary(bytes_max)]);
-        match (self.flexible, text) {
-            (true, Some(text)) => self.uvarint(u64_of(text.len()) + 1),
-            (true, None) => self.uvarint(0),
-            (false, Some(text)) => {
-                self.i16(i16::try_from(text.len()).expect("it was cut"));
-            }
-            (false, None) => self.i16(-1),
-        }
+        Prefix::of_text(self.flexible).put(&mut self.bytes, text.map(str::len));
         self.raw(text.unwrap_or_default().as_bytes());
     }
 
@@ -119,12 +108,7 @@ impl Writer {
     /// # Panics
     /// When there are more than 2^31 - 1.
     pub fn array(&mut self, count: Option<usize>) {
-        match (self.flexible, count) {
-            (true, Some(count)) => self.uvarint(u64_of(count) + 1),
-            (true, None) => self.uvarint(0),
-            (false, Some(count)) => self.i32(i32::try_from(count).expect("arrays are short")),
-            (false, None) => self.i32(-1),
-        }
+        Prefix::of_items(self.flexible).put(&mut self.bytes, count);
     }
 
     /// Length of records that follow.
@@ -132,11 +116,8 @@ impl Writer {
     /// # Errors
     /// [`WireError::AnswerTooLarge`] from 2^31 bytes on.
     pub fn records_length(&mut self, length: ByteCount) -> Result<(), WireError> {
-        let classic = i32::try_from(length.0).map_err(|_| WireError::AnswerTooLarge(length.0))?;
-        match self.flexible {
-            true => self.uvarint(length.0 + 1),
-            false => self.i32(classic),
-        }
+        i32::try_from(length.0).map_err(|_| WireError::AnswerTooLarge(length.0))?;
+        self.array(Some(usize_of(length.0)));
         Ok(())
     }
 
@@ -171,17 +152,6 @@ impl Writer {
     }
 }
 
-/// Bytes that [`Writer::uvarint`] takes for `value`.
-pub fn uvarint_bytes(value: u64) -> usize {
-    let mut bytes = 1;
-    let mut rest = value >> 7;
-    while rest > 0 {
-        bytes += 1;
-        rest >>= 7;
-    }
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::read::Reader;
@@ -192,7 +162,7 @@ mod tests {
         for value in [0, 1, 127, 128, 16_383, 16_384, 2_097_151, 2_097_152, u32::MAX] {
             let mut writer = Writer::new(true, 8);
             writer.uvarint(u64::from(value));
-            assert_eq!(writer.len(), uvarint_bytes(u64::from(value)));
+            assert_eq!(writer.len(), varint::length(u64::from(value)));
             assert_eq!(Reader::new(&writer.into_bytes()[..], true).uvarint("n"), Ok(value));
         }
     }

@@ -1,7 +1,7 @@
 //! Records taken apart by their field lists.
 
 use super::{Field, Kind, Schema, SchemaError, Value};
-use crate::format::compact::{CompactError, Reader};
+use crate::format::compact::{CompactError, Prefix, Reader};
 use crate::format::{id, java_text};
 use crate::units::{u64_of, usize_of};
 
@@ -146,25 +146,15 @@ impl Encoding {
     }
 
     fn text_length(self, reader: &mut Reader<'_>) -> Result<Option<usize>, CompactError> {
-        let length = if self.is_flexible { compact(reader) } else { plain(reader.i16()?.into()) };
-        match length? {
+        match usize::try_from(reader.prefix(Prefix::of_text(self.is_flexible))?).ok() {
             Some(long) if TEXT_BYTES_MAX < long => Err(CompactError::LongText(u64_of(long))),
             length => Ok(length),
         }
     }
 
     fn length(self, reader: &mut Reader<'_>) -> Result<Option<usize>, CompactError> {
-        if self.is_flexible { compact(reader) } else { plain(reader.i32()?) }
+        Ok(usize::try_from(reader.prefix(Prefix::of_items(self.is_flexible))?).ok())
     }
-}
-
-fn compact(reader: &mut Reader<'_>) -> Result<Option<usize>, CompactError> {
-    let length = reader.uvarint()?.checked_sub(1);
-    Ok(length.map(|length| usize_of(u64::from(length))))
-}
-
-fn plain(length: i32) -> Result<Option<usize>, CompactError> {
-    Ok(usize::try_from(length).ok())
 }
 
 fn null(is_nullable: bool) -> Result<Value, CompactError> {

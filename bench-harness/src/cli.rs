@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::experiments::{Failure, journal, load};
+use crate::failure::Failure;
+use crate::registry::{journal, load};
 use crate::{compare, registry, report, run};
 
 /// Experiments on a partition log, with latency histograms, engine against engine.

@@ -22,15 +22,15 @@ mod shift;
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
+use crate::failure::Failure;
+use crate::measure::f64_of;
+use crate::noise::Noise;
 use crate::record::output::CellState;
 use crate::record::{Better, Figure, Place};
 use crate::report::chart::digits;
 use crate::report::load::Run;
 use crate::report::ranks::{LEVEL, cutoff};
-use crate::report::stats::spread;
-use crate::run::noise::Noise;
+use crate::stats::spread;
 use shift::Shift;
 
 /// Less than this is no difference, however quiet the machine is.

@@ -11,25 +11,44 @@
 //! [`registry`] says how an experiment is added, [`record`] what a run leaves behind, [`compare`]
 //! how two runs are judged.
 
-mod cli;
+// Lowest first. Each uses only those before it, and only `registry` uses `experiments`; a test
+// reads the order from here.
 
-mod registry;
+mod sys;
+
+mod failure;
+
+mod clock;
+
+mod measure;
+
+mod stats;
+
+mod terminal;
+
+mod machine;
+
+mod noise;
 
 mod parameters;
 
-mod run;
-
 mod record;
 
-mod report;
-
-mod compare;
+mod cell;
 
 mod engines;
 
 mod experiments;
 
-mod sys;
+mod registry;
+
+mod report;
+
+mod compare;
+
+mod run;
+
+mod cli;
 
 use std::process::ExitCode;
 

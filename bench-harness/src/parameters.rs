@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::experiments::Failure;
-use crate::registry::Experiment;
+use crate::failure::Failure;
 
 /// A value for each size of run.
 #[derive(Clone, Copy, Debug)]
@@ -210,12 +209,21 @@ impl std::str::FromStr for Setting {
 impl Setting {
     /// Whether it means this parameter: by its name, or by `EXPERIMENT.NAME` where others have one
     /// of the same name.
-    fn names(&self, experiment: &Experiment, parameter: &Parameter) -> bool {
+    fn names(&self, experiment: Declared, parameter: &Parameter) -> bool {
         match self.key.split_once('.') {
             Some((of, name)) => of == experiment.name && name == parameter.name,
             None => self.key == parameter.name,
         }
     }
+}
+
+/// The parameters that an experiment has.
+#[derive(Clone, Copy)]
+pub struct Declared {
+    /// Of the experiment.
+    pub name: &'static str,
+    /// What `--set` may change.
+    pub parameters: &'static [Parameter],
 }
 
 /// The parameters of an experiment with their values.
@@ -231,7 +239,7 @@ impl Parameters {
     /// # Errors
     /// A value of the wrong type or out of bounds.
     pub fn new(
-        experiment: &Experiment,
+        experiment: Declared,
         scale: Scale,
         settings: &[Setting],
     ) -> Result<Parameters, Failure> {
@@ -300,9 +308,9 @@ impl Parameters {
 ///
 /// # Errors
 /// An unknown parameter, with the known ones.
-pub fn check_keys(experiments: &[&Experiment], settings: &[Setting]) -> Result<(), Failure> {
+pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), Failure> {
     for setting in settings {
-        let has = |it: &&Experiment| it.parameters.iter().any(|of| setting.names(it, of));
+        let has = |it: &Declared| it.parameters.iter().any(|of| setting.names(*it, of));
         if experiments.iter().any(has) {
             continue;
         }
@@ -339,22 +347,13 @@ mod tests {
         unit: "",
         help: "points",
     };
-    const EXPERIMENT: Experiment = Experiment {
-        name: "test",
-        question: "?",
-        parameters: &[SIZE, SWEEP],
-        engines: &[],
-        tiers: &[],
-        file_systems: false,
-        seconds: Scaled::same(1),
-        run: |_, _| Ok(()),
-    };
+    const EXPERIMENT: Declared = Declared { name: "test", parameters: &[SIZE, SWEEP] };
 
     fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, Failure> {
         let settings: Result<Vec<Setting>, String> = settings.iter().map(|it| it.parse()).collect();
         let settings = settings.map_err(Failure::Usage)?;
-        check_keys(&[&EXPERIMENT], &settings)?;
-        Parameters::new(&EXPERIMENT, scale, &settings)
+        check_keys(&[EXPERIMENT], &settings)?;
+        Parameters::new(EXPERIMENT, scale, &settings)
     }
 
     #[test]

@@ -47,12 +47,16 @@
 //!
 //! A [`Failure`] ends the cell, not the run; what was recorded before it stays, marked as partial.
 //! `Failure::Skipped` says why a cell can't be had here, which is no failure.
+//!
+//! [`Context`]: crate::cell::Context
+//! [`Recorder`]: crate::record::Recorder
 
-use crate::engines::{EngineName, Tier};
-use crate::experiments::{self, Failure};
-use crate::parameters::{Parameter, Scaled};
-use crate::record::Recorder;
-use crate::run::Context;
+use crate::cell::Experiment;
+use crate::experiments;
+use crate::failure::Failure;
+
+/// Measurements that are commands of their own, with their own options and reports.
+pub use experiments::{journal, load};
 
 /// Every experiment, in the order in which `all` runs them and reports show them.
 pub const EXPERIMENTS: &[&Experiment] = &[
@@ -72,26 +76,6 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::soak::EXPERIMENT,
     &experiments::self_test::EXPERIMENT,
 ];
-
-/// One question, and the function that answers it with figures.
-pub struct Experiment {
-    /// As the command line and every recorded line name it.
-    pub name: &'static str,
-    /// What it answers, in one line.
-    pub question: &'static str,
-    /// What `--set` may change.
-    pub parameters: &'static [Parameter],
-    /// Engines that it can run on, one cell for each; empty: one cell, whose engine is "none".
-    pub engines: &'static [EngineName],
-    /// Tiers that it tells apart, one cell for each; empty: one cell, whose tier is "none".
-    pub tiers: &'static [Tier],
-    /// Whether there is a cell for each file system; otherwise the first one is used.
-    pub file_systems: bool,
-    /// How long a cell takes, roughly, in seconds.
-    pub seconds: Scaled<u64>,
-    /// Carries out one cell.
-    pub run: fn(&Context, &mut Recorder) -> Result<(), Failure>,
-}
 
 /// The experiments with these names; `all` stands for every one.
 ///

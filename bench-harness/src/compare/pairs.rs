@@ -7,11 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::experiments::{DoingTo, Failure};
+use crate::cell::Interrupt;
+use crate::clock;
+use crate::failure::{DoingTo, Failure};
 use crate::record::Output;
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, State};
 use crate::report::load::Run;
-use crate::run::{Interrupt, clock};
 
 /// Two runs are pairs when this file is the same in both.
 const PAIRS_FILE: &str = "pairs.txt";
@@ -118,7 +119,7 @@ fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
     }
     turn.state.planned *= usize::try_from(rounds).expect("at most 1000");
     turn.state.state = if round + 1 == rounds { State::Complete } else { State::Partial };
-    turn.state.command = crate::experiments::journal::machine::command();
+    turn.state.command = crate::machine::command();
     turn.machine.rounds = rounds;
     // A run records the revision of the folder that it starts in, which is the same for both.
     "unknown".clone_into(&mut turn.machine.revision);

@@ -2,7 +2,7 @@
 
 use crate::record::Figure;
 use crate::report::ranks::{PAIRS_MIN, rank_sum, signed_rank};
-use crate::report::stats::{Spread, spread};
+use crate::stats::{Spread, spread};
 
 /// Fewer rounds on either side can't pass a rank test.
 const ROUNDS_MIN: usize = 3;

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp};
 
-use crate::experiments::Failure;
+use crate::failure::Failure;
 
 /// Bytes for values: not zeros, and the same for the same seed.
 pub fn bytes(length: usize, seed: u64) -> Vec<u8> {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 
 /// What the kernel counts `st_blocks` in, whatever the file system's blocks are.
 const STAT_BLOCK_BYTES: u64 = 512;

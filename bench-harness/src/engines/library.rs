@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use uringlog::{Engine, EngineOptions, LogConfig, PartitionId, PartitionSpec, TopicName, runtime};
 
-use crate::experiments::{DoingTo, Failure};
-use crate::run::Context;
+use crate::cell::Context;
+use crate::failure::{DoingTo, Failure};
 
 /// Options of the cell's engine on the folder `data` of the cell.
 ///

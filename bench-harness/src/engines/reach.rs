@@ -2,12 +2,12 @@
 
 use uringlog::{ByteCount, Engine, LogConfig};
 
+use super::library;
 use super::server::{self, Server};
 use super::sink::Sink;
-use super::{EngineName, library};
-use crate::experiments::Failure;
+use crate::cell::{Context, EngineName};
+use crate::failure::Failure;
 use crate::record::Recorder;
-use crate::run::Context;
 
 /// Any setting without a limit, as Kafka writes it where -1 isn't allowed.
 pub const NO_LIMIT: u64 = i64::MAX.unsigned_abs();

@@ -13,9 +13,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use uringlog::client::{Client, ClientOptions};
 
-use super::{EngineName, Tier};
-use crate::experiments::{Doing, DoingTo, Failure};
-use crate::run::{Context, Endings};
+use crate::cell::{Context, Endings, EngineName, Tier};
+use crate::failure::{Doing, DoingTo, Failure};
 
 /// The setting for more shards than one.
 pub const SHARDS: &str = "uringlog.shards";

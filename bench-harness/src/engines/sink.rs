@@ -9,8 +9,8 @@ use uringlog::{ByteCount, Engine, LogConfig, Offset, Partition, RecordBatch, Tim
 
 use super::library;
 use super::server::Server;
-use crate::experiments::Failure;
-use crate::run::Context;
+use crate::cell::Context;
+use crate::failure::Failure;
 
 /// A topic that takes batches.
 pub enum Sink {

@@ -12,7 +12,7 @@ use uringlog::units::{Position, byte_count, usize_of};
 use uringlog::{ByteCount, Offset, RecordView, RecordsIter};
 
 use super::files;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 
 /// No batch of an experiment unpacks to more.
 const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 30);

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
-use crate::experiments::measure::u64_of;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::u64_of;
 
 /// What a process takes at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -34,13 +34,11 @@ mod codecs;
 mod layout;
 mod overhead;
 
-use super::Failure;
+use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach::{self, NO_LIMIT, Settings};
-use crate::engines::{EngineName, Tier};
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

@@ -56,14 +56,12 @@ mod record;
 
 use std::time::Duration;
 
-use super::Failure;
-use super::measure::u64_of;
+use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::Server;
-use crate::engines::{EngineName, Tier};
+use crate::failure::Failure;
+use crate::measure::u64_of;
 use crate::parameters::{Kind, Parameter, Scaled, number, same};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 pub use programme::{ACKS, scheduled};
 

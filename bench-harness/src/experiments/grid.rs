@@ -32,15 +32,16 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::load::drive::drive;
 use super::load::{Kind, Measured, Pace, Plan, Reach};
-use super::measure::{f64_of, pin, u64_of, usize_of};
-use super::{DoingTo, Failure, warm};
+use super::warm;
+use crate::cell::rounds::order;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::batches;
 use crate::engines::server::{Server, block_on};
-use crate::engines::{EngineName, Tier, batches};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, pin, u64_of, usize_of};
 use crate::parameters::{self, Parameter, Scaled, number, numbers, scaled};
 use crate::record::picture::{self, names};
 use crate::record::{Picture, Recorder, Table, unit};
-use crate::registry::Experiment;
-use crate::run::{Context, cells};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -166,7 +167,7 @@ fn start(context: &Context, point: Point, cores: &[usize]) -> Result<Vec<Contend
         Ok(Contender { engine, server })
     };
     // Who starts first gets the first blocks of the device for its journal.
-    cells::order(engines.len(), context.round).into_iter().map(start).collect()
+    order(engines.len(), context.round).into_iter().map(start).collect()
 }
 
 fn points(context: &Context) -> Vec<Point> {
@@ -202,7 +203,7 @@ fn measure(
     }
     let mut all = vec![Turns::default(); contenders.len()];
     for number in (context.round..).take(context.parameters.length("turns")) {
-        for at in cells::order(contenders.len(), number) {
+        for at in order(contenders.len(), number) {
             let (server, turns) = (&contenders[at].server, &mut all[at]);
             if point.load != Load::Fetch {
                 warm::touch_and_free(2 * turn_bytes);

@@ -3,7 +3,6 @@
 //!
 //! [`replay`] is the other half: how long does a full journal take to be put in place?
 
-pub mod machine;
 mod pool;
 pub mod replay;
 mod report;
@@ -20,8 +19,8 @@ use std::time::Duration;
 
 use uringlog::shard::JournalOptions;
 
-use super::{Doing, Failure};
-use machine::Machine;
+use crate::failure::{Doing, Failure};
+use crate::machine::{self, Machine};
 use report::{Results, Run};
 use run::{Cell, Limits, Variant};
 
@@ -170,7 +169,7 @@ impl Options {
             clippy::cast_sign_loss,
             reason = "a length of a run, in bytes"
         )]
-        let bytes = (self.sustain * super::measure::f64_of(self.journal().bytes.0)) as u64;
+        let bytes = (self.sustain * crate::measure::f64_of(self.journal().bytes.0)) as u64;
         let time = Duration::from_secs_f64(self.seconds_max);
         Limits { bytes, time, core: self.core.0, is_warmed: true, ..Limits::default() }
     }

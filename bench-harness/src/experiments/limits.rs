@@ -10,13 +10,11 @@ mod settings;
 
 use serde_json::Value;
 
-use super::Failure;
-use crate::engines::EngineName;
+use crate::cell::{Context, EngineName, Experiment};
 use crate::engines::server::Server;
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::task::LocalSet;
 use uringlog::client::Acks;
 
-use super::measure::{self, f64_of};
-use super::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, f64_of};
 pub use drive::{Kind, Pace, Plan, Reach};
 pub use send::STAMP_BYTES;
 pub use tally::{Measured, Tally};

@@ -37,12 +37,10 @@ mod flow;
 mod moments;
 mod wire;
 
-use super::Failure;
-use crate::engines::{EngineName, Tier};
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Parameters, Scaled, number};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -200,7 +198,7 @@ impl Programme {
 }
 
 fn fit(records: u64, batch: u64) -> usize {
-    super::measure::usize_of(records / batch)
+    crate::measure::usize_of(records / batch)
 }
 
 fn notes(recorder: &mut Recorder) {

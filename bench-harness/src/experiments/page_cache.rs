@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::fs::{Advice, fadvise};
 use rustix::process::Pid;
 
-use super::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 
 /// Drops what the page cache holds of a file, as far as nobody has it mapped. Bytes that are not on
 /// the device yet stay: sync them first. File systems that live in memory keep everything.
@@ -106,7 +106,7 @@ mod tests {
         let before = device_bytes();
         drop_file(&path).expect("dropped");
         assert_eq!(fs::read(&path).expect("it is there"), vec![7; 1 << 20]);
-        let kind = super::super::measure::file_system(folder.path()).expect("a name");
+        let kind = crate::measure::file_system(folder.path()).expect("a name");
         let read = device_bytes() - before;
         assert!(kind == "tmpfs" || kind == "overlay" || 1 << 20 <= read, "{read} bytes of {kind}");
     }

@@ -36,12 +36,11 @@ mod gaps;
 mod keys;
 mod sticky;
 
-use super::Failure;
-use crate::engines::{EngineName, Tier, reach};
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::reach;
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

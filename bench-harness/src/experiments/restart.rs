@@ -52,13 +52,11 @@ mod segments;
 mod startup;
 mod syncs;
 
-use super::Failure;
 use super::roll_by_size::programme::{KIB_RECORDS_ONLY, Programme};
-use crate::engines::{EngineName, Tier};
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

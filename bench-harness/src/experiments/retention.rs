@@ -43,14 +43,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::Failure;
 use super::roll_by_size::programme::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Programme};
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::library;
 use crate::engines::server::{self, Server};
-use crate::engines::{EngineName, Tier, library};
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scale, Scaled, flag, number};
 use crate::record::{Better, Recorder, Unit};
-use crate::registry::Experiment;
-use crate::run::Context;
 
 use stages::{Rule, Stages};
 

@@ -10,14 +10,13 @@ pub mod programme;
 
 use uringlog::LogConfig;
 
-use super::Failure;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::engines::{EngineName, Tier, library};
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number, same};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 use programme::{Programme, TOPIC};
 

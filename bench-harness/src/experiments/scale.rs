@@ -24,16 +24,15 @@ use uringlog::client::Acks;
 use super::load::drive::drive;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Reach};
-use super::measure::f64_of;
+use super::page_cache;
 use super::warm::{self, Warm};
-use super::{DoingTo, Failure, page_cache};
+use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{SHARDS, Server, block_on};
-use crate::engines::{EngineName, Tier};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

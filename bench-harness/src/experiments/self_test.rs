@@ -7,15 +7,14 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::shard::JournalMode;
 use uringlog::{Partition, now};
 
-use super::Failure;
-use super::measure::u64_of;
-use crate::engines::{EngineName, Tier, batches, library};
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::{batches, library};
+use crate::failure::Failure;
+use crate::measure::u64_of;
 use crate::parameters::{Kind, Parameter, Scaled};
 use crate::record::latency::{parse_log, total};
 use crate::record::picture::names;
 use crate::record::{self, Latency, Picture, Recorder, unit};
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

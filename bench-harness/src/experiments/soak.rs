@@ -37,18 +37,16 @@ use std::time::Duration;
 
 use uringlog::client::{Acks, timestamp};
 
-use super::Failure;
 use super::end_to_end;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Reach, Tally};
-use super::measure::f64_of;
+use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
-use crate::engines::{EngineName, Tier};
+use crate::failure::Failure;
+use crate::measure::f64_of;
 use crate::parameters::{Kind, Parameter, Scaled};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 use findings::Findings;
 use kept::Kept;

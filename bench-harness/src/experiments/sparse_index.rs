@@ -57,16 +57,14 @@ mod times;
 use uringlog::LogConfig;
 use uringlog::shard::JournalMode;
 
-use super::Failure;
 use super::roll_by_size::programme::{KIB_RECORDS, Programme, TOPIC};
-use crate::engines::EngineName;
+use crate::cell::{Context, EngineName, Experiment};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
+use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {

@@ -67,11 +67,10 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{DoingTo, Failure};
+use crate::cell::{Context, Experiment};
+use crate::failure::{DoingTo, Failure};
 use crate::parameters::Scaled;
 use crate::record::Recorder;
-use crate::registry::Experiment;
-use crate::run::Context;
 use crate::sys::Ring;
 
 /// See the module.

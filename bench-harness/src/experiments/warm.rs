@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use memmap2::{Advice, MmapMut};
 
-use crate::experiments::measure::{self, usize_of};
+use crate::cell::Context;
+use crate::measure::{self, usize_of};
 use crate::parameters::{Parameter, number, scaled};
-use crate::run::Context;
 
 /// Huge pages are touched and given back in a fraction of the time.
 const PIECE_BYTES: u64 = 8 << 20;

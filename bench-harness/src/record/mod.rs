@@ -35,6 +35,7 @@
 pub mod figure;
 pub mod latency;
 pub mod line;
+pub mod machine;
 pub mod output;
 pub mod picture;
 pub mod recorder;

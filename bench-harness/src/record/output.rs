@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::figure::{self, Figure};
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 
 /// Says what became of the run and its cells; its presence marks a folder that holds a run.
 pub const RUN_FILE: &str = "run.json";

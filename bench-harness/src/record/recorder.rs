@@ -10,9 +10,9 @@ use super::latency::{self, Latency};
 use super::line::{Line, Place};
 use super::output::{Output, RECORD_FILE, SERIES_FILE};
 use super::picture::Picture;
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
-use crate::run::terminal::Terminal;
+use crate::failure::Failure;
+use crate::measure::f64_of;
+use crate::terminal::Terminal;
 
 /// Lines are held back a little: a measurement isn't to wait for each.
 const HELD_BYTES_MAX: usize = 64 << 10;

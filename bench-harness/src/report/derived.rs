@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::stats::spread;
 use crate::record::{Better, Figure, unit};
+use crate::stats::spread;
 
 /// Adds them to a run's figures.
 pub fn add(figures: &mut Vec<Figure>) {

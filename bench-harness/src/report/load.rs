@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::noise::Noise;
 use crate::record::latency::{self, Slice};
+use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE,
 };
 use crate::record::{Figure, Line, Place};
-use crate::run::machine::MachineRecord;
-use crate::run::noise::Noise;
 
 /// Everything of a run but the histograms, which are read when they are drawn.
 pub struct Run {

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::Drawn;
 use super::chart::{Scale, digits};
 use super::load::Run;
-use super::stats::spread;
 use super::tables;
+use crate::noise::Noise;
+use crate::record::machine::MachineRecord;
 use crate::record::output::State;
 use crate::record::{Line, Place};
 use crate::registry::EXPERIMENTS;
-use crate::run::machine::MachineRecord;
-use crate::run::noise::Noise;
+use crate::stats::spread;
 
 /// Text that stays text, on one line, in a table too.
 pub fn plain(text: &str) -> String {
@@ -132,7 +132,7 @@ fn noise(noise: &[Noise]) -> String {
 }
 
 fn f64_of(count: u64) -> f64 {
-    crate::experiments::measure::f64_of(count)
+    crate::measure::f64_of(count)
 }
 
 /// One experiment: checks, tables, pictures, notes, all figures.

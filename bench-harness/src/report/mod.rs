@@ -10,14 +10,13 @@ mod markdown;
 mod page;
 pub mod ranks;
 mod select;
-pub mod stats;
 mod svg;
 mod tables;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::Run;

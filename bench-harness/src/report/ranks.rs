@@ -1,7 +1,7 @@
 //! Rank tests, one-sided: how often chance alone would put values this far up. A round that a
 //! neighbour has disturbed counts as one rank, however far off it is.
 
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::measure::{f64_of, u64_of};
 
 /// What chance may explain of a finding. A hair more, as three rounds against three give just 1/20.
 pub const LEVEL: f64 = 0.05 + 1e-12;

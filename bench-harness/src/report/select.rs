@@ -7,12 +7,12 @@ use serde_json::Value;
 
 use super::chart::{Axis, Bar, Chart, Curve, Panel, Patch, Point, Scale, unique};
 use super::load::{LatencyFile, Run};
-use super::stats::spread;
-use crate::experiments::measure::f64_of;
+use crate::measure::f64_of;
 use crate::parameters::shown;
 use crate::record::latency::{Slice, total};
 use crate::record::{Figure, Kind, Line, Picture, Place};
 use crate::registry::EXPERIMENTS;
+use crate::stats::spread;
 
 /// More lines than this can't be told apart.
 const CURVES_MAX: usize = 12;
@@ -464,7 +464,7 @@ mod tests {
     use crate::record::output::{RunState, State};
     use crate::record::picture::names;
     use crate::record::{Latency, Output, Recorder, unit};
-    use crate::run::terminal::Terminal;
+    use crate::terminal::Terminal;
 
     const LATENCY_MS: [(&str, u64); 2] = [("uring", 1), ("plain-file", 3)];
 

@@ -1,7 +1,7 @@
 //! The elements of a picture as SVG text. Colours are classes, so that one file serves light and
 //! dark; it brings its own background, as the page around it may follow another scheme.
 
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::measure::{f64_of, u64_of};
 
 /// Of every picture: at this size its text is as large as a page's small print.
 pub const WIDTH: f64 = 700.0;

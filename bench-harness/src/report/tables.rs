@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::chart::Scale;
 use super::load::Run;
 use super::markdown::plain;
-use super::stats::spread;
 use crate::parameters::shown;
 use crate::record::{Figure, Line, Place};
+use crate::stats::spread;
 
 /// Longer lists are cut in the middle.
 const LIST_MAX: usize = 8;

@@ -1,8 +1,8 @@
 //! Which cells a run has, and in which order.
 
-use crate::engines::{EngineName, Tier};
+use crate::cell::rounds::order;
+use crate::cell::{EngineName, Experiment, Tier};
 use crate::record::Place;
-use crate::registry::Experiment;
 
 /// What the command line chose.
 pub struct Choice {
@@ -80,18 +80,6 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     (cells, left_out)
 }
 
-/// A round of a Williams design, in which each follows each other one equally often: a cell leaves
-/// work to the device and the host, and whoever always followed Kafka would pay for it.
-pub fn order(count: usize, round: u32) -> Vec<usize> {
-    let round = usize::try_from(round).expect("rounds are few");
-    let first = |at: usize| if at.is_multiple_of(2) { count - at / 2 } else { at.div_ceil(2) };
-    let mut order = Vec::from_iter((0..count).map(|at| (first(at) + round) % count));
-    if !count.is_multiple_of(2) && !round.is_multiple_of(2) {
-        order.reverse();
-    }
-    order
-}
-
 /// Those asked for that there are; one `None` where the experiment doesn't tell them apart.
 fn axis<T: Copy + PartialEq>(asked: &[T], there: &[T]) -> Vec<Option<T>> {
     if there.is_empty() {
@@ -125,19 +113,6 @@ mod tests {
         seconds: Scaled::same(1),
         run: |_, _| Ok(()),
     };
-
-    #[test]
-    fn each_engine_follows_each_other_one_equally_often() {
-        for count in 2..=5_u8 {
-            let orders = (0..2 * count).map(|round| order(count.into(), round.into()));
-            let orders = Vec::from_iter(orders);
-            let pairs = Vec::from_iter(orders.iter().flat_map(|it| it.windows(2)));
-            for (one, other) in (0..count).flat_map(|one| (0..count).map(move |it| (one, it))) {
-                let found = pairs.iter().filter(|it| ***it == [one, other].map(usize::from));
-                assert_eq!(found.count(), if one == other { 0 } else { 2 }, "{orders:?}");
-            }
-        }
-    }
 
     #[test]
     fn engines_take_turns_within_each_round() {

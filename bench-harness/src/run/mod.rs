@@ -1,31 +1,26 @@
 //! Carries out a run: cells in their order, each on its own, all findings on disk as they come.
 
 pub mod cells;
-pub mod clock;
-pub mod context;
 pub mod machine;
-pub mod noise;
 pub mod options;
 mod resume;
-pub mod terminal;
 
 use std::time::{Duration, Instant};
 
-pub use context::{Context, Endings, Interrupt};
 pub use options::{Options, Where};
 
 use cells::{Cell, Choice};
-use machine::MachineRecord;
-use noise::Noise;
 use resume::Begun;
-use terminal::Terminal;
 
-use crate::engines::EngineName;
-use crate::experiments::{Doing, DoingTo, Failure};
+use crate::cell::{Context, Endings, EngineName, Interrupt};
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::noise::{self, Noise};
 use crate::parameters::{Parameters, Scale, check_keys};
+use crate::record::machine::MachineRecord;
 use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State};
 use crate::record::{Figure, Output, Place, Recorder};
-use crate::{registry, report};
+use crate::terminal::Terminal;
+use crate::{clock, registry, report};
 
 /// Folders of cells begin like this; a kill leaves one.
 const CELL_PREFIX: &str = "bench-harness-";
@@ -50,8 +45,9 @@ struct Run {
 /// Bad options, before anything runs; at the end when a cell failed.
 pub fn run(options: Options) -> Result<(), Failure> {
     let experiments = registry::chosen(&options.names)?;
-    check_keys(&experiments, &options.set)?;
-    for experiment in &experiments {
+    let declared: Vec<_> = experiments.iter().map(|it| it.declared()).collect();
+    check_keys(&declared, &options.set)?;
+    for experiment in declared {
         Parameters::new(experiment, options.scale(), &options.set)?;
     }
     options.check_places()?;
@@ -192,7 +188,8 @@ impl Run {
 
     /// One cell; only what makes it senseless to go on is an error.
     fn cell(&mut self, cell: &Cell, (place, left): (Place, &[&Cell])) -> Result<(), Failure> {
-        let parameters = Parameters::new(cell.experiment, self.options.scale(), &self.options.set)?;
+        let parameters =
+            Parameters::new(cell.experiment.declared(), self.options.scale(), &self.options.set)?;
         let mut recorder = Recorder::new(
             self.output.clone(),
             self.terminal.clone(),

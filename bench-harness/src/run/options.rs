@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::clock;
-use crate::engines::{EngineName, Tier};
-use crate::experiments::{DoingTo, Failure};
+use crate::cell::{EngineName, Tier};
+use crate::clock;
+use crate::failure::{DoingTo, Failure};
 use crate::parameters::{Scale, Setting};
 
 /// Rounds without `--rounds`, but for quick runs, which have one.
@@ -131,7 +131,7 @@ impl Options {
         if !self.fs.is_empty() {
             return Ok(self.fs.clone());
         }
-        let label = crate::experiments::measure::file_system(folder)?;
+        let label = crate::measure::file_system(folder)?;
         Ok(vec![Where { path: folder.into(), label }])
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 
 use super::CELL_PREFIX;
-use super::machine::MachineRecord;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
 };

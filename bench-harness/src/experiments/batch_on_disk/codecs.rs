@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use uringlog::{BatchBuilder, Codec, LogConfig, NewRecord, RecordBatch, Timestamp, now};
 
 use super::{SETTINGS, shown_way};
+use crate::cell::Context;
 use crate::engines::reach::Reach;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 /// Sizes that a library for packing decides: they may change with its version.

@@ -5,13 +5,13 @@ use std::fmt::Display;
 use uringlog::{BatchBuilder, Codec, NewRecord, Timestamp};
 
 use super::SETTINGS;
+use crate::cell::Context;
 use crate::engines::reach::Reach;
 use crate::engines::stored::{self, StoredBatch};
 use crate::engines::{batches, files};
-use crate::experiments::Failure;
-use crate::experiments::measure::{u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{u64_of, usize_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const DOCUMENT: &str = "the document on batches in a segment (Kafka 2.2)";
 const CRC: Unit = Unit { name: "CRC-32C", better: Better::Exact };

@@ -6,13 +6,13 @@ use serde_json::Value;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp, now};
 
 use super::{SETTINGS, shown_way};
+use crate::cell::Context;
 use crate::engines::reach::Reach;
 use crate::engines::{batches, stored};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const BYTES_PER_RECORD: Unit = Unit { name: "bytes/record", better: Better::Exact };
 

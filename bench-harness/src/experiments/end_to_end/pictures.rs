@@ -2,10 +2,10 @@
 
 use super::programme::{self, figure_name, name};
 use super::record::{CPU, MEMORY};
+use crate::cell::Context;
 use crate::experiments::load::Kind as Load;
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder};
-use crate::run::Context;
 
 /// Declares all pictures. First of all, so that a run that breaks off has them, too.
 pub fn declare(context: &Context, recorder: &mut Recorder) {

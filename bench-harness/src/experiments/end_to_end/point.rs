@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::programme::{self, Offer, Shape, Sweep};
 use super::record::{self, Point};
+use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::Usage;
-use crate::experiments::Failure;
 use crate::experiments::load::served::{Observed, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Reach, Tally};
-use crate::experiments::measure::f64_of;
 use crate::experiments::warm::Warm;
+use crate::failure::Failure;
+use crate::measure::f64_of;
 use crate::record::{Recorder, unit};
-use crate::run::Context;
-use crate::run::terminal::Task;
+use crate::terminal::Task;
 
 /// Batches up to this are taken by topics without a setting.
 const BATCH_BYTES_DEFAULT: u64 = 1 << 20;

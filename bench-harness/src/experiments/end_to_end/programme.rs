@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use uringlog::client::Acks;
 
-use crate::engines::EngineName;
+use crate::cell::{Context, EngineName};
 use crate::experiments::load::{self, Kind};
-use crate::experiments::measure::f64_of;
+use crate::measure::f64_of;
 use crate::parameters::Parameters;
-use crate::run::Context;
 
 /// A load's shape: the base, or the base with one factor changed.
 #[derive(Clone, PartialEq, Debug)]
@@ -248,7 +247,7 @@ mod tests {
 
     fn parameters(scale: Scale, settings: &[&str]) -> Parameters {
         let settings: Vec<_> = settings.iter().map(|it| it.parse().expect("a setting")).collect();
-        Parameters::new(&EXPERIMENT, scale, &settings).expect("values within bounds")
+        Parameters::new(EXPERIMENT.declared(), scale, &settings).expect("values within bounds")
     }
 
     #[test]

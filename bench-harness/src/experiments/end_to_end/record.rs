@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::programme::{self, Offer, Sweep, figure_name, name};
+use crate::cell::Context;
 use crate::engines::usage::Usage;
 use crate::experiments::load::Kind;
 use crate::experiments::load::served::Observed;
-use crate::experiments::measure::f64_of;
+use crate::measure::f64_of;
 use crate::record::{Better, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 pub const REQUESTS_PER_SECOND: Unit = Unit { name: "requests/s", better: Better::Higher };
 pub const CORES: Unit = Unit { name: "cores", better: Better::None };

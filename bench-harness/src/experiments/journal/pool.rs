@@ -19,7 +19,7 @@ use uringlog::disk::{
     Disk, DiskError, FileId, Finished, Lane, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
 
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
 
 /// Threads that sync: as many as the ring has workers by default.
 pub const THREADS: usize = 32;

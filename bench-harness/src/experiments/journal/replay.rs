@@ -21,13 +21,13 @@ use uringlog::log::JournalReplay;
 use uringlog::shard::JournalOptions;
 use uringlog::shard::journals::replay_journals;
 
-use super::machine::{self, Machine};
 use super::report::spread;
 use super::run::{self, Cell, Maker};
 use super::shard::{Shard, remove_logs, sync_file_system};
 use super::{Place, sizes};
-use crate::experiments::measure::usize_of;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::machine::{self, Machine};
+use crate::measure::usize_of;
 
 /// A full default journal is to be replayed within this.
 const GOAL: Duration = Duration::from_secs(1);

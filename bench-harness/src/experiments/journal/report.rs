@@ -6,9 +6,9 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use uringlog::shard::JournalOptions;
 
-use super::machine::{self, Machine};
 use super::run::{Cell, Limits, Measured, Variant};
-use crate::experiments::measure::f64_of;
+use crate::machine::{self, Machine};
+use crate::measure::f64_of;
 
 /// One partition, single small batches.
 pub const SINGLE_CELLS: [Cell; 2] =
@@ -395,7 +395,7 @@ mod tests {
     use super::super::run::journal_options;
     use super::super::shard::Handed;
     use super::*;
-    use crate::experiments::measure::Traced;
+    use crate::measure::Traced;
     use crate::record::Latency;
 
     fn run(variant: Variant, round: usize, turn_us: u64, cpu: Duration) -> Run {

@@ -22,9 +22,9 @@ use uringlog::{BatchBuilder, ByteCount, Codec, Durability, NewRecord, RecordBatc
 use super::pool::PoolDisk;
 use super::shard::{Handed, Shard, Turned, remove_logs, sync_file_system, turn_bytes};
 use super::steps::{CountedRing, StepDisk};
-use crate::experiments::Failure;
-use crate::experiments::measure::{self, Traced, Traces};
 use crate::experiments::warm::Warm;
+use crate::failure::Failure;
+use crate::measure::{self, Traced, Traces};
 use crate::record::Latency;
 
 /// Turns that are not counted when nothing else is said.

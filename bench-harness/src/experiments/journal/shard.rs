@@ -14,8 +14,8 @@ use uringlog::shard::journals::nonce;
 use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::{Durability, RecordBatch, now};
 
-use crate::experiments::measure::u64_of;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::u64_of;
 
 /// How often the logs are asked for chores that no append waits for (flushes of sealed segments).
 const CHORES_EVERY: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use uringlog::disk::{
 use uringlog::ring::{RingCounters, RingDisk};
 use uringlog::{ByteCount, units::Position};
 
-use crate::experiments::measure::u64_of;
+use crate::measure::u64_of;
 
 /// The product's ring, which tells its counters after every call.
 pub struct CountedRing {

@@ -5,14 +5,14 @@ use std::time::Instant;
 use uringlog::{ByteCount, LogConfig, RecordBatch, now};
 
 use super::each;
+use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
+use crate::failure::Failure;
+use crate::measure::f64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
-use crate::run::Context;
 
 /// `max.message.bytes`: the largest value that can be set, and more than a batch adds to it.
 const BATCH_BYTES_MAX: u64 = 2 << 20;

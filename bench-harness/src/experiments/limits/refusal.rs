@@ -2,10 +2,10 @@
 
 use uringlog::client::{Client, ClientError, NewTopic};
 
+use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
-use crate::experiments::Failure;
+use crate::failure::Failure;
 use crate::record::{Recorder, Table, unit};
-use crate::run::Context;
 
 /// The document's limit, of Kafka 4.3.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;

@@ -9,14 +9,14 @@ use uringlog::shard::JournalMode;
 use uringlog::{Engine, LogConfig, Partition, Timestamp, now};
 
 use super::each;
+use crate::cell::Context;
 use crate::engines::files::{self, Segment};
 use crate::engines::{batches, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::u64_of;
+use crate::failure::Failure;
+use crate::measure::u64_of;
 use crate::record::picture::names;
 use crate::record::{Better, Picture};
 use crate::record::{Kind, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Records that are an hour apart: two weeks.

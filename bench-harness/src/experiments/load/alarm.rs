@@ -13,7 +13,7 @@ use rustix::time::{
 };
 use tokio::io::unix::AsyncFd;
 
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
 
 /// One timer; one task waits for it at a time.
 #[derive(Debug)]

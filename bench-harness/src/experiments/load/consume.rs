@@ -11,7 +11,7 @@ use uringlog::format::batch::BatchHeader;
 
 use super::drive::Run;
 use super::send::STAMP_BYTES;
-use crate::experiments::measure::usize_of;
+use crate::measure::usize_of;
 
 /// Fetches from `offset` on, as a consumer does: a request waits at the broker for more.
 pub async fn follow(run: Rc<Run>, connection: Connection, (partition, offset): (i32, i64)) {

@@ -12,8 +12,8 @@ use uringlog::client::{
 use super::alarm::Alarm;
 use super::tally::{Measured, Tally};
 use super::{consume, send};
-use crate::experiments::Failure;
-use crate::experiments::measure::{self, f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{self, f64_of, u64_of, usize_of};
 
 /// What a connection is told to send, by turns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

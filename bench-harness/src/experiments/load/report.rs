@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::Options;
 use super::tally::{Measured, ms};
-use crate::experiments::measure::f64_of;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::f64_of;
 
 const NS_PER_MS: f64 = 1e6;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::drive::{Plan, drive};
 use super::tally::{Measured, Tally};
+use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
-use crate::run::Context;
+use crate::failure::Failure;
+use crate::measure::f64_of;
 
 /// A connection may fail that long before the server's process is seen to have ended.
 const END_AFTER_FAILURE: Duration = Duration::from_secs(2);

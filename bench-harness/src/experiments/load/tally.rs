@@ -5,8 +5,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use super::drive::{Pace, Plan};
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
+use crate::failure::Failure;
+use crate::measure::f64_of;
 use crate::record::Latency;
 
 const NS_PER_MS: f64 = 1e6;

@@ -3,8 +3,8 @@
 use uringlog::format::batch::BatchHeader;
 use uringlog::{ByteCount, Offset, Partition, ReadError};
 
-use crate::experiments::Failure;
-use crate::experiments::measure::usize_of;
+use crate::failure::Failure;
+use crate::measure::usize_of;
 
 /// What one look at the log takes at most.
 const FETCH_BYTES: ByteCount = ByteCount(1 << 20);

@@ -11,12 +11,12 @@ use uringlog::{
 };
 
 use super::consumer::Consumer;
+use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "flow";
 const RULE: &str = "the tier's promise";

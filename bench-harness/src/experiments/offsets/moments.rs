@@ -8,12 +8,12 @@ use uringlog::{Cursors, Durability, Engine, Offset, Partition, now};
 
 use super::Programme;
 use super::consumer::Consumer;
+use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::usize_of;
+use crate::failure::Failure;
+use crate::measure::usize_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "moments";
 const DOCUMENT: &str = "what the document says that each offset means";

@@ -8,13 +8,13 @@ use uringlog::now;
 
 use super::Programme;
 use super::consumer::end_of;
+use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
-use crate::experiments::measure::usize_of;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::usize_of;
 use crate::record::{Recorder, Table, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "offsets";
 /// The group that the consumer commits for.

@@ -12,13 +12,13 @@ use uringlog::format::record;
 use uringlog::units::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 use uringlog::{LeaderEpoch, NewRecord, Offset, Partition, RecordsIter, Timestamp, now};
 
+use crate::cell::Context;
 use crate::engines::library;
-use crate::experiments::measure::{f64_of, u64_of};
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
-use crate::run::Context;
 
 const RULE: &str = "what the file was made from";
 const TOPIC: &str = "gaps";
@@ -202,7 +202,8 @@ mod tests {
 
     fn made(settings: &[&str]) -> (usize, Made) {
         let settings: Vec<_> = settings.iter().map(|it| it.parse().expect("a setting")).collect();
-        let parameters = Parameters::new(&super::super::EXPERIMENT, Scale::Quick, &settings);
+        let parameters =
+            Parameters::new(super::super::EXPERIMENT.declared(), Scale::Quick, &settings);
         let (bytes, made) = log(&parameters.expect("in bounds"), Timestamp(1));
         (bytes.len(), made)
     }

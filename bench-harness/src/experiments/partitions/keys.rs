@@ -7,14 +7,14 @@ use serde_json::Value;
 use uringlog::client::{key_hash, partition_of_key};
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
+use crate::cell::Context;
 use crate::engines::reach::Reach;
 use crate::engines::sink::Sink;
 use crate::engines::stored;
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
-use crate::run::Context;
 
 const RULE: &str = "each key has a record of before and one of after";
 /// Keys that the table shows.

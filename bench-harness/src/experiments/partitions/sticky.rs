@@ -6,15 +6,15 @@ use std::time::Instant;
 use serde_json::Value;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, now};
 
+use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::parameters::Parameters;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
-use crate::run::Context;
 
 /// How a producer spreads records without keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -12,16 +12,16 @@ use uringlog::format::names::{FileKind, SegmentFile};
 
 use super::open::{self, Opened};
 use super::scene::{self, Case, Scene, TOPIC};
+use crate::cell::{Context, Tier};
+use crate::engines::files;
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
-use crate::engines::{Tier, files};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of};
 use crate::experiments::roll_by_size::programme::Programme;
 use crate::experiments::sparse_index::index;
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const RULE: &str = "every byte from the recovery point's segment on is checked, no other";
 /// Figures that follow from the parameters, but for what a journal restores.

@@ -7,14 +7,14 @@ use uringlog::{LogConfig, now};
 
 use super::open;
 use super::scene::{Case, Scene};
+use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
-use crate::experiments::Failure;
-use crate::experiments::measure::{u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{u64_of, usize_of};
 use crate::parameters::Scale;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
-use crate::run::Context;
 
 const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed];
 /// The least and the most: of a quick run, and of Kafka, where every start after a kill takes nine

@@ -11,10 +11,10 @@ use uringlog::shard::journals::replay_journals;
 use uringlog::{LogConfig, Offset};
 
 use super::scene::{Scene, TOPIC, recovery_points};
+use crate::cell::Context;
 use crate::engines::library;
-use crate::experiments::measure::u64_of;
-use crate::experiments::{DoingTo, Failure};
-use crate::run::Context;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::u64_of;
 
 /// What opening found and did.
 pub struct Opened {

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use uringlog::now;
 
 use super::scene::{TOPIC, start};
+use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
-use crate::experiments::Failure;
-use crate::experiments::measure::f64_of;
+use crate::failure::Failure;
+use crate::measure::f64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, unit};
-use crate::run::Context;
 
 /// Of the server in the cell's folder.
 const SERVER: &str = "outage";

@@ -11,12 +11,12 @@ use uringlog::Offset;
 use uringlog::format::checkpoint::parse_offsets;
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 
+use crate::cell::Context;
 use crate::engines::files;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
-use crate::experiments::measure::{u64_of, usize_of};
-use crate::experiments::{DoingTo, Failure};
-use crate::run::Context;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{u64_of, usize_of};
 
 /// Of every partition.
 pub const TOPIC: &str = "restarts";

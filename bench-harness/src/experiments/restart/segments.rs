@@ -11,12 +11,12 @@ use uringlog::format::names::{FileKind, SegmentFile};
 
 use super::scene::TOPIC;
 use super::startup::{discard, drop_cache, fresh, stored, timed_start};
+use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
-use crate::experiments::measure::f64_of;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
-use crate::run::Context;
 
 /// Name, whether the cache is dropped, and whether the producer snapshots are removed.
 const STARTS: [(&str, bool, bool); 3] =

@@ -16,13 +16,14 @@ use uringlog::client::{Acks, Client, ClientOptions, Target, timestamp};
 use uringlog::{RecordBatch, now};
 
 use super::scene::TOPIC;
+use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::server::{Server, block_on, free_port};
 use crate::engines::sink::Sink;
-use crate::experiments::measure::{f64_of, usize_of};
-use crate::experiments::{DoingTo, Failure, page_cache};
+use crate::experiments::page_cache;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
-use crate::run::Context;
 
 /// Of the server in the cell's folder.
 const SERVER: &str = "startup";

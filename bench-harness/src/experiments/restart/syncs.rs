@@ -15,13 +15,13 @@ use std::time::Instant;
 use memmap2::MmapMut;
 
 use super::startup::{discard, fresh, load};
-use crate::engines::Tier;
-use crate::experiments::measure::{f64_of, machine_stolen, machine_written, u64_of};
+use crate::cell::rounds::order;
+use crate::cell::{Context, Tier};
 use crate::experiments::warm::{self, Warm};
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, machine_stolen, machine_written, u64_of};
 use crate::record::{Recorder, Table, unit};
-use crate::report::stats::median_of_sorted;
-use crate::run::{Context, cells};
+use crate::stats::median_of_sorted;
 
 const CASES: [&str; 3] = ["with", "without", "direct"];
 const DIRECT_BYTES: usize = 1 << 20;
@@ -53,7 +53,7 @@ pub fn run(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Resu
         if 1 < repeats {
             recorder.vary("repeat", repeat);
         }
-        for at in cells::order(all.len(), number) {
+        for at in order(all.len(), number) {
             recorder.vary("case", CASES[at]);
             all[at].push(measure(context, size, CASES[at], recorder)?);
         }

@@ -19,14 +19,14 @@ use tokio::time::sleep;
 use uringlog::{Partition, RecordBatch, Timestamp, now};
 
 use super::{CHECK_MS, pause};
+use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
-use crate::experiments::measure::u64_of;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::u64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
-use crate::run::Context;
 use host::Host;
 
 const RULE: &str = "the programme";

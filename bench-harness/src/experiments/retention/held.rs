@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use uringlog::{ByteCount, Engine, Timestamp, now};
 
 use super::{MS, pause};
+use crate::cell::Context;
 use crate::engines::{batches, library};
-use crate::experiments::Failure;
+use crate::failure::Failure;
 use crate::record::{Recorder, Table, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "held";
 const RULE: &str = "the rule";

@@ -10,12 +10,12 @@ use serde_json::Value;
 use uringlog::{Engine, Offset, Partition, now};
 
 use super::{MS, pause};
+use crate::cell::Context;
 use crate::engines::{batches, files, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "lifetimes";
 const RULE: &str = "the rule";

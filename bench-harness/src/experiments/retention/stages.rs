@@ -11,16 +11,16 @@ use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 use uringlog::{ByteCount, Engine, now};
 
 use super::pause;
+use crate::cell::Context;
 use crate::engines::reach::NO_LIMIT;
 use crate::engines::server::Server;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of};
 use crate::experiments::roll_by_size::programme::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Programme};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const BY_TIME: &str = "the document on segments and indexes, its retention run (Kafka 4.3.1)";
 const BY_SIZE: &str = "the document on segment files (Kafka 4.3.1)";

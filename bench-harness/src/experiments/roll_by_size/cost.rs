@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use uringlog::{Engine, Partition, RecordBatch, now};
 
+use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
-use crate::experiments::measure::{f64_of, u64_of};
-use crate::experiments::{Failure, measure};
+use crate::failure::Failure;
+use crate::measure;
+use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
-use crate::run::Context;
 
 const TOPIC: &str = "rolls";
 /// Bytes of a segment.

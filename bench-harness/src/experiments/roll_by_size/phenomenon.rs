@@ -9,7 +9,7 @@ use super::programme::{
 };
 use crate::engines::files::{self, Segment, Size};
 use crate::engines::sink::Sink;
-use crate::experiments::Failure;
+use crate::failure::Failure;
 use crate::record::{Recorder, Table, Unit, unit};
 
 const SEGMENTS: &str = "the document on segments and indexes (Kafka 4.3.1)";

@@ -19,12 +19,12 @@ use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::{Durability, EngineKind, RecordBatch, now};
 
 use super::cost::Point;
+use crate::cell::Context;
 use crate::engines::batches;
-use crate::experiments::measure::f64_of;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::f64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
-use crate::run::Context;
 
 /// Batches that fit a segment: the first rolls, the others are its neighbours.
 const FIT: u64 = 4;

@@ -2,13 +2,13 @@
 
 use uringlog::{LogConfig, Timestamp, now};
 
+use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
-use crate::experiments::Failure;
-use crate::experiments::measure::{u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{u64_of, usize_of};
 use crate::parameters::Parameters;
 use crate::record::Recorder;
-use crate::run::Context;
 
 /// Values of the small records: 22 of the one, one of the other. In a batch of their own they take
 /// 106 and 116 bytes.

@@ -2,12 +2,12 @@
 
 use uringlog::{Timestamp, now};
 
+use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
-use crate::experiments::Failure;
-use crate::experiments::measure::usize_of;
+use crate::failure::Failure;
+use crate::measure::usize_of;
 use crate::record::{Recorder, Table, unit};
-use crate::run::Context;
 
 const RULE: &str = "the rule: 8 and 12 bytes an entry, one time entry kept free, none for the \
                     first batch";

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use uringlog::now;
 
+use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
-use crate::experiments::Failure;
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
 use crate::record::figure::Better;
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const RULE: &str = "the rule: only an append rolls";
 const MS: Unit = Unit { name: "ms", better: Better::None };

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use uringlog::{Engine, Partition, Timestamp, now};
 
+use crate::cell::Context;
 use crate::engines::{batches, files, library};
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
 use crate::experiments::roll_by_size::cost::one_turn;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::figure::Better;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const RULE: &str = "the rule: older than segment.ms minus a draw below segment.jitter.ms";
 const MS: Unit = Unit { name: "ms", better: Better::None };

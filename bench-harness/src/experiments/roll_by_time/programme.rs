@@ -6,9 +6,9 @@ use uringlog::{Timestamp, now};
 
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
-use crate::experiments::Failure;
-use crate::experiments::measure::usize_of;
 use crate::experiments::roll_by_size::phenomenon::{figures, listing};
+use crate::failure::Failure;
+use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
 

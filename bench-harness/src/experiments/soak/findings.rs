@@ -8,7 +8,7 @@ use super::kept::Kept;
 use crate::engines::usage::Usage;
 use crate::experiments::load::Tally;
 use crate::experiments::load::served::Observed;
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::measure::{f64_of, u64_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 
 /// Names of series.

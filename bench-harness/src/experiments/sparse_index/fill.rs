@@ -3,10 +3,10 @@
 use uringlog::{Engine, Partition, RecordBatch, now};
 
 use super::phenomenon::Contents;
+use crate::cell::Context;
 use crate::engines::{batches, files, library};
-use crate::experiments::Failure;
-use crate::experiments::measure::{u64_of, usize_of};
-use crate::run::Context;
+use crate::failure::Failure;
+use crate::measure::{u64_of, usize_of};
 
 /// Batches of one turn: its plan is one write.
 const TURN_BATCHES: u64 = 512;

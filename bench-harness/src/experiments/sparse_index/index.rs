@@ -11,8 +11,8 @@ use uringlog::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES,
 use uringlog::format::scan::{self, Scan, Window};
 use uringlog::units::Position;
 
-use crate::experiments::measure::{u64_of, usize_of};
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{u64_of, usize_of};
 
 /// What Kafka keeps warm at an index's end: 8,192 bytes, whatever an entry has (`AbstractIndex`).
 pub const WARM_BYTES: usize = 8192;
@@ -221,7 +221,7 @@ pub fn targets(count: u64, range: std::ops::Range<u64>, seed: u64) -> Vec<u64> {
 
 /// The mean of counts.
 pub fn mean(counts: &[u64]) -> f64 {
-    use crate::experiments::measure::f64_of;
+    use crate::measure::f64_of;
     f64_of(counts.iter().sum()) / f64_of(u64_of(counts.len()).max(1))
 }
 

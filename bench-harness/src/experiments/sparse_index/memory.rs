@@ -9,13 +9,13 @@ use uringlog::shard::JournalMode;
 
 use super::fill::{Shape, fill};
 use super::index::{Search, floor};
+use crate::cell::Context;
 use crate::engines::library;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
 use crate::experiments::page_cache::{Resident, memory};
-use crate::experiments::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 use crate::sys;
 
 const BATCH_BYTES: u64 = 1000;

@@ -12,9 +12,9 @@ use uringlog::format::names::{FileKind, SegmentFile};
 use super::index::{self, Batch, Search, Walk};
 use crate::engines::files::{self, Segment};
 use crate::engines::sink::Sink;
-use crate::experiments::measure::{f64_of, u64_of, usize_of};
 use crate::experiments::roll_by_size::programme::{KIB_RECORDS, Programme};
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Recorder, Table, unit};
 
 const DOCUMENT: &str = "the document on segments and indexes (Kafka 4.3.1)";

@@ -14,12 +14,13 @@ use uringlog::shard::JournalMode;
 
 use super::fill::{Shape, fill};
 use super::index::{Search, WARM_BYTES, floor, mean, page, targets};
+use crate::cell::Context;
 use crate::engines::library;
-use crate::experiments::measure::{f64_of, u64_of};
-use crate::experiments::{Doing, DoingTo, Failure, page_cache};
+use crate::experiments::page_cache;
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 use crate::sys;
 
 const BATCH_BYTES: u64 = 100;

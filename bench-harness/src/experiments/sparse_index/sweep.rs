@@ -12,12 +12,13 @@ use uringlog::{ByteCount, Offset, Partition};
 use super::fill::{Filled, Shape, fill};
 use super::index::{Walk, mean, targets};
 use super::phenomenon::Contents;
+use crate::cell::Context;
 use crate::engines::library;
-use crate::experiments::measure::{f64_of, u64_of};
-use crate::experiments::{DoingTo, Failure, page_cache};
+use crate::experiments::page_cache;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 const RULE: &str = "one batch more than fit the interval for each entry, the first one has none";
 /// Two: a lookup in the one makes the engine forget the other.

@@ -9,13 +9,13 @@ use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp, now};
 
 use super::index::{self, Walk, targets};
 use super::phenomenon::Contents;
+use crate::cell::Context;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files};
-use crate::experiments::measure::u64_of;
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
+use crate::measure::u64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
-use crate::run::Context;
 
 /// Of the topic that [`fill`] fills.
 pub const TOPIC: &str = "times";

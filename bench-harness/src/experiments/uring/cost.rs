@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::experiments::measure::{Traced, f64_of, u64_of};
+use crate::measure::{Traced, f64_of, u64_of};
 use crate::record::{Better, Latency, Recorder, Table, Unit, unit};
 
 /// What stands for losses where the ring got nothing done in a point's time.
@@ -189,7 +189,7 @@ fn short(value: f64) -> String {
 
 /// What holds for every part.
 pub fn notes(recorder: &mut Recorder) {
-    let traced = crate::experiments::measure::Traces::of_this_thread().start();
+    let traced = crate::measure::Traces::of_this_thread().start();
     if traced.system_calls.is_none() || traced.punts.is_none() {
         recorder.note(
             "uring: the kernel's tracepoints are not permitted here (they need root, or a \

@@ -10,10 +10,10 @@ use uringlog::disk::Aligned;
 
 use super::cost::{Cost, Outcome, Side};
 use super::{new_file, pictures, point_time};
-use crate::experiments::measure::{self, Traces, u64_of, usize_of};
-use crate::experiments::{DoingTo, Failure};
+use crate::cell::Context;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{self, Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
-use crate::run::Context;
 
 /// How the blocks get to the device.
 #[derive(Clone, Copy, PartialEq, Eq)]

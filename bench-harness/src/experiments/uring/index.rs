@@ -15,10 +15,10 @@ use bytes::Bytes;
 
 use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{new_file, pictures, point_time};
-use crate::experiments::measure::{self, Traces, u64_of, usize_of};
-use crate::experiments::{Doing, DoingTo, Failure};
+use crate::cell::Context;
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::measure::{self, Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
-use crate::run::Context;
 use crate::sys::mapping::Mapping;
 use crate::sys::{Op, Ring};
 

@@ -12,14 +12,14 @@ use uringlog::shard::JournalOptions;
 
 use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
 use super::{pictures, point_time};
-use crate::experiments::Failure;
+use crate::cell::Context;
 use crate::experiments::journal::run::{
     Cell, Limits, Measured, Variant, journal_options, run as run_variant,
 };
-use crate::experiments::measure::{u64_of, usize_of};
+use crate::failure::Failure;
+use crate::measure::{u64_of, usize_of};
 use crate::parameters::Scale;
 use crate::record::{Recorder, unit};
-use crate::run::Context;
 
 /// Points with more bytes in a turn are left out.
 const TURN_BYTES_MAX: u64 = 64 << 20;

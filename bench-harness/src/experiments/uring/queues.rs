@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{new_file, pictures, point_time};
-use crate::experiments::measure::{self, Traced, Traces, u64_of, usize_of};
-use crate::experiments::{Doing, Failure};
+use crate::cell::Context;
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, Traced, Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
-use crate::run::Context;
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 
 /// Threads of the way that has some.

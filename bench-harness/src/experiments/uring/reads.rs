@@ -14,10 +14,10 @@ use rustix::fs::{Advice, fadvise};
 
 use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
 use super::{pictures, point_time};
-use crate::experiments::measure::{self, u64_of};
-use crate::experiments::{Doing, Failure};
+use crate::cell::Context;
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, u64_of};
 use crate::record::{Better, Recorder, Unit};
-use crate::run::Context;
 use many::{Many, Read, fill, measure_many};
 use server::Mode;
 

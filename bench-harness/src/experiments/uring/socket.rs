@@ -9,10 +9,10 @@ mod storage;
 use std::time::Duration;
 
 use super::pictures;
-use crate::experiments::Failure;
-use crate::experiments::measure;
+use crate::cell::Context;
+use crate::failure::Failure;
+use crate::measure;
 use crate::record::{Better, Recorder, Table, Unit, unit};
-use crate::run::Context;
 use storage::WAYS;
 
 const FRAME_BYTES: usize = 10_240;

@@ -16,10 +16,10 @@ use uringlog::disk::{Aligned, BLOCK_BYTES};
 
 use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
 use super::{pictures, point_time};
-use crate::experiments::measure::{self, Traces, u64_of, usize_of};
-use crate::experiments::{Doing, DoingTo, Failure};
+use crate::cell::Context;
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::measure::{self, Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
-use crate::run::Context;
 use crate::sys::write_range_out;
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 

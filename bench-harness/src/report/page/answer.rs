@@ -7,7 +7,7 @@ use crate::record::Figure;
 use crate::report::chart::{Scale, digits, unique};
 use crate::report::load::Run;
 use crate::report::ranks::{LEVEL, PAIRS_MIN, signed_rank};
-use crate::report::stats::{Spread, spread};
+use crate::stats::{Spread, spread};
 
 /// A smaller factor is no difference.
 const FACTOR_MIN: f64 = 1.05;

@@ -7,7 +7,7 @@ use super::table::ratio;
 use crate::report::chart::unique;
 use crate::report::load::Run;
 use crate::report::markdown::plain;
-use crate::report::stats::{geometric_mean, spread};
+use crate::stats::{geometric_mean, spread};
 
 /// The least share of plain files' throughput that the ring may have.
 const RATIO_MIN: f64 = 0.97;

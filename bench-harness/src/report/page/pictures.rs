@@ -6,7 +6,7 @@ use super::rounds;
 use crate::parameters::shown;
 use crate::report::chart::{Axis, Bar, Chart, Curve, Panel, Point, Scale, unique};
 use crate::report::load::Run;
-use crate::report::stats::{Spread, spread};
+use crate::stats::{Spread, spread};
 
 /// Fewer verdicts are taken in without a picture.
 const OVERVIEW_MIN: usize = 3;

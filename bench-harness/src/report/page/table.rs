@@ -7,7 +7,7 @@ use super::questions::{Measure, called};
 use super::which_run;
 use crate::report::chart::{Scale, factor, unique};
 use crate::report::markdown::plain;
-use crate::report::stats::spread;
+use crate::stats::spread;
 
 /// Findings of a kind that the summary names.
 const NAMED_MAX: usize = 3;

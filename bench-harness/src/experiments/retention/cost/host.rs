@@ -5,11 +5,11 @@ use std::time::Duration;
 use uringlog::client::{Alteration, Resource};
 use uringlog::{Engine, LogConfig};
 
+use crate::cell::Context;
 use crate::engines::reach::NO_LIMIT;
 use crate::engines::server::Server;
 use crate::engines::sink::Sink;
-use crate::experiments::Failure;
-use crate::run::Context;
+use crate::failure::Failure;
 
 /// A server comes with the name of the topic whose segments are to go.
 pub enum Host<'a> {

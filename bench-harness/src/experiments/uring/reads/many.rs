@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 use tokio::task::LocalSet;
 
 use super::server::{self, Mode, STOP_BYTES, Served, Setup};
-use crate::experiments::measure::{self, Traced, u64_of, usize_of};
 use crate::experiments::uring::join;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, Traced, u64_of, usize_of};
 use crate::record::Latency;
 
 /// Pipes in the pool, as many as the product has at most.

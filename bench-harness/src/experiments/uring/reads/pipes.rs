@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
 
 /// The most that an unprivileged process gets by default (`pipe-max-size`): 256 slots.
 const PIPE_BYTES: usize = 1 << 20;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use super::pipes::{Pipe, Pipes, hop_bytes_max};
-use crate::experiments::measure::{self, Traced, Traces, u64_of, usize_of};
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, Traced, Traces, u64_of, usize_of};
 use crate::sys::mapping::Mapping;
 use crate::sys::{Finished, Op, Ring};
 

@@ -11,8 +11,8 @@ use tokio::task::LocalSet;
 
 use super::Load;
 use super::server::ANSWER_BYTES;
-use crate::experiments::measure::{self, u64_of, usize_of};
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, u64_of, usize_of};
 
 /// What the client is told.
 pub struct Plan {

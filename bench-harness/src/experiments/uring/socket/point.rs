@@ -15,9 +15,9 @@ use super::Load;
 use super::client::{self, Sent};
 use super::server::{self, Served, Setup};
 use super::storage::Variant;
-use crate::experiments::measure::{self, f64_of};
 use crate::experiments::uring::join;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{self, f64_of};
 use crate::sys::TraceCount;
 
 const SERVER_CORE: usize = 0;

@@ -15,7 +15,8 @@ use tokio_uring::net::TcpStream;
 
 use super::Load;
 use super::storage::{Storage, Variant};
-use crate::experiments::{Doing, Failure, measure};
+use crate::failure::{Doing, Failure};
+use crate::measure;
 
 /// Bytes of one answer: a Produce response of one partition is about so long.
 pub const ANSWER_BYTES: usize = 60;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::experiments::measure::{u64_of, usize_of};
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure::{u64_of, usize_of};
 use crate::sys::{Finished, Op, Ring, WRITE_PARTS_MAX};
 
 /// An index entry is due when more than this many bytes follow the last one: Kafka's default.

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use uringlog::Durability;
 
-use super::terminal::{Task, Terminal};
-use crate::engines::{EngineName, Tier};
-use crate::experiments::{Doing, Failure};
+use super::{EngineName, Tier};
+use crate::failure::{Doing, Failure};
 use crate::parameters::{Parameters, Scale};
+use crate::terminal::{Task, Terminal};
 
 /// Set by Ctrl-C and SIGTERM; a second one ends the program at once.
 #[derive(Clone, Debug, Default)]
@@ -81,10 +81,11 @@ pub struct Context {
     pub logs: PathBuf,
     /// Servers that ended by themselves are told to it.
     pub endings: Endings,
-    pub(super) engine: Option<EngineName>,
-    pub(super) tier: Option<Tier>,
-    pub(super) terminal: Terminal,
-    pub(super) interrupt: Interrupt,
+    // The runner sets these; experiments use the methods.
+    pub(crate) engine: Option<EngineName>,
+    pub(crate) tier: Option<Tier>,
+    pub(crate) terminal: Terminal,
+    pub(crate) interrupt: Interrupt,
 }
 
 impl Context {

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use crate::experiments::{DoingTo, Failure};
+use crate::failure::{DoingTo, Failure};
 
 /// Rounds of arithmetic: some milliseconds on a processor of today.
 const ROUNDS: u64 = 2_000_000;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::{Doing, Failure};
+use crate::failure::{Doing, Failure};
 use crate::sys::TraceCount;
 
 /// Threads of this process that the kernel runs for its rings.

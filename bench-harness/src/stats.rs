@@ -1,6 +1,6 @@
 //! Medians and ranges, and means of ratios.
 
-use crate::experiments::measure::{f64_of, u64_of};
+use crate::measure::{f64_of, u64_of};
 
 /// Median with the least and the greatest of some values.
 #[derive(Clone, Copy, PartialEq, Debug)]

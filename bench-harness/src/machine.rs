@@ -1,12 +1,12 @@
-//! On what it was measured: the head of a report.
+//! What the machine is and how busy it is, for the head of a report.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::experiments::measure;
-use crate::experiments::{Doing, Failure};
+use crate::failure::{Doing, Failure};
+use crate::measure;
 
 /// A file system under test.
 pub struct Machine {

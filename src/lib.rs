@@ -95,7 +95,7 @@ pub use shard::runtime::{self, RuntimeKind};
 #[doc(inline)]
 pub use shard::{
     Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
-    PartitionSpec, ReadError, now,
+    PartitionSpec, ReadError, WriteBehind, now,
 };
 #[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};

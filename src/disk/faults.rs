@@ -133,6 +133,11 @@ impl FaultHook {
         self.state.delay_every.store(every, Ordering::SeqCst);
     }
 
+    /// How many syncs have begun, delayed or not.
+    pub fn syncs(&self) -> u64 {
+        self.state.syncs_seen.load(Ordering::SeqCst)
+    }
+
     /// Asked by a disk before each write step.
     pub fn before_write(&self) -> WriteFault {
         match self.state.write.fires() {

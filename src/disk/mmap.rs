@@ -10,7 +10,9 @@ use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use memmap2::{MmapMut, MmapRaw};
+use memmap2::{Advice, MmapMut, MmapRaw};
+
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// The only writer of a mapping.
 pub struct Chunk {
@@ -50,6 +52,10 @@ impl Chunk {
     /// kernel refuses the memory.
     pub fn new(capacity: usize, total: &Arc<AtomicUsize>) -> Option<Chunk> {
         let raw = MmapRaw::from(MmapMut::map_anon(capacity).ok()?);
+        if HUGE_PAGE_BYTES <= capacity {
+            // One fault instead of 512, and one piece of memory for the device. It works without.
+            let _ = raw.advise(Advice::HugePage);
+        }
         total.fetch_add(raw.len(), Ordering::Relaxed);
         let mapping = Arc::new(Mapping { raw, total: total.clone() });
         Some(Chunk { lease: Arc::new(Lease(mapping)), filled: 0 })
@@ -101,6 +107,14 @@ impl ChunkSlice {
     /// The memory that the bytes lie in.
     pub fn mapping(&self) -> &Arc<Mapping> {
         &self.lease.0
+    }
+
+    /// A range of its bytes.
+    pub fn narrow(self, range: Range<usize>) -> ChunkSlice {
+        assert!(range.start <= range.end);
+        assert!(range.end <= self.range.len());
+        let start = self.range.start;
+        ChunkSlice { lease: self.lease, range: start + range.start..start + range.end }
     }
 
     /// The same bytes for as long as their chunk is not evicted.

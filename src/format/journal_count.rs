@@ -3,6 +3,9 @@
 
 /// Name of the file, at the root of the data directory.
 pub const FILE_NAME: &str = "commit-journals";
+/// An empty folder beside it, while acknowledged records may be in the journals alone. Kafka does
+/// not read journals. It refuses to start on a folder that is no partition, and prints its name.
+pub const KAFKA_GUARD_NAME: &str = "RUN_uringlog_recover_BEFORE_STARTING_KAFKA";
 /// A longer file is none of ours.
 pub const BYTES_MAX: u64 = 64;
 

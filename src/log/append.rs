@@ -1,4 +1,5 @@
-//! Appending: Kafka's checks in Kafka's order, offsets assigned, the batch staged. No I/O.
+//! An append validates a batch as Kafka does, assigns its offsets and *stages* it: the batch is in
+//! memory and counts for the indexes and the producer state, but no I/O has started.
 
 use super::error::AppendError;
 use super::partition::{LogState, PartitionLog};
@@ -10,7 +11,7 @@ use crate::format::control;
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::units::{Offset, Sequence, Timestamp};
 
-/// What becomes of a batch.
+/// The result of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
     /// Offset of its first record.
@@ -28,8 +29,8 @@ pub struct Appended {
 }
 
 impl PartitionLog {
-    /// Assigns offsets to one batch of a client and stages it for the next plan. `origin` says who
-    /// vouches for it, should it belong to a transaction.
+    /// Assigns offsets to a client's batch and stages it for the next plan. For a transactional
+    /// batch, `origin` says whether the coordinator has verified its transaction.
     ///
     /// # Errors
     /// Every [`AppendError`], decided by the first failing check in Kafka's order
@@ -59,7 +60,7 @@ impl PartitionLog {
                 last_offset,
                 log_append_time: timestamp,
                 log_start: self.cursors.log_start,
-                // The original may still be in flight.
+                // The first copy of the batch may not be durable yet.
                 due: last_offset + 1,
                 duplicate: true,
             }),
@@ -97,7 +98,7 @@ impl PartitionLog {
         }
     }
 
-    /// No traffic uses the offsets up, but a wrong file name or checkpoint can.
+    /// Real traffic cannot exhaust 63 bits of offsets, but a wrong file name or checkpoint can.
     fn base_offset_for(&self, batch: &RecordBatch) -> Result<Offset, AppendError> {
         let next = self.cursors.next;
         if next + batch.offsets() < Offset::MAX {
@@ -106,8 +107,8 @@ impl PartitionLog {
         Err(AppendError::InvalidBatch(format!("the log is at offset {next} and has none left")))
     }
 
-    /// Kafka's `maybeRoll`, with its side effect: whoever asks the indexes whether they are full
-    /// makes them.
+    /// Kafka's `maybeRoll`. Kafka creates the index files when it first checks whether they are
+    /// full, so this does too.
     fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(&self.active, batch.header(), &self.config, now) {
             Some(_) => self.roll(now),

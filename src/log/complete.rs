@@ -1,4 +1,5 @@
-//! What a finished plan changes: cursors forward, or the log out of service.
+//! The completion of a plan. Success moves the log's offsets forward; failure takes the log out of
+//! service.
 
 use smallvec::SmallVec;
 
@@ -12,17 +13,17 @@ use crate::units::{Offset, Timestamp};
 /// How often a plan is submitted again that failed with nothing done and a transient error.
 const TRIES_MAX: u32 = 8;
 
-/// What moved.
+/// What a completion has changed, so that the caller can wake whoever waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completed {
     /// The high watermark, when it moved.
     pub high_watermark: Option<Offset>,
-    /// Why the log went out of service, when it did; every append that is not yet due fails.
+    /// The new state, if the log went out of service. Appends that were not acknowledged fail.
     pub stopped: Option<LogState>,
     /// Base offsets of segments that were sealed and flushed: they are still in memory, and from
     /// now on [`PartitionLog::unload`] may be called for them.
     pub sealed: SmallVec<[Offset; 1]>,
-    /// Segments with these bases were replaced by one, cleaned: first base, and end.
+    /// Compaction has replaced the segments in this range of offsets with one.
     pub swapped: Option<(Offset, Offset)>,
     /// Why a load failed; the read that waited for it fails.
     pub load_failed: Option<DiskError>,
@@ -87,7 +88,7 @@ impl PartitionLog {
         Completed::default()
     }
 
-    /// The append plan, and the record that covers it, if any, are over.
+    /// Runs when the append plan and its journal record, if it has one, have both completed.
     pub(super) fn in_flight_done(&mut self) {
         let in_flight = self.in_flight.take().expect("one append plan is under way");
         if in_flight.is_given_up {
@@ -95,6 +96,10 @@ impl PartitionLog {
         }
         let target = in_flight.target;
         self.end = target;
+        // The last plan of a log that is out of service only closes its files.
+        if in_flight.has_steps && (self.state == LogState::Serving || in_flight.is_synced) {
+            self.cache.advance_written(target);
+        }
         self.cursors.set_log_end(target.next);
         // A retention pass may have deleted the segment while it was being sealed.
         let deleted = self.housekeeping.deleted.iter_mut().rev();
@@ -121,8 +126,8 @@ impl PartitionLog {
         self.advance_ends();
     }
 
-    /// Lets `durable_end` follow what was synced, the high watermark follow the end that the tier
-    /// promises, and the recovery point what was flushed with its indexes.
+    /// Advances three offsets: `durable_end` to what is synced or journaled, the high watermark to
+    /// what the tier promises, and the recovery point to what is synced with its indexes.
     pub(super) fn advance_ends(&mut self) {
         let on_file = self.file_target();
         let is_ahead = self.journaled.end.next > on_file.next;
@@ -143,7 +148,7 @@ impl PartitionLog {
         {
             self.readable = shown;
         }
-        // What only the journal holds is not durable for Kafka.
+        // Kafka does not read the journal, so its recovery point follows the files alone.
         let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);
         let point = flushed.min(on_file.next);
         if point > self.cursors.recovery_point {
@@ -151,10 +156,10 @@ impl PartitionLog {
         }
     }
 
-    /// The end of what the log's own files have on the device: a sync of the active segment counts
-    /// only as far as every segment before it is there, too.
+    /// How far the segment files are synced. A sync of the active segment counts only if all
+    /// earlier segments are synced too.
     pub(super) fn file_target(&self) -> Target {
-        // What a failed plan sealed lies behind the log end.
+        // A segment that a failed plan sealed starts after the log end, and does not count.
         let is_behind =
             |segment: &&SealedSegment| !segment.is_log_durable && segment.base <= self.end.next;
         let Some(first) = self.unflushed().find(is_behind) else {
@@ -165,7 +170,8 @@ impl PartitionLog {
         if self.synced.segment == first.base { self.synced } else { Target::base_of(first.base) }
     }
 
-    /// A list of parts that has come home is filled again by later appends.
+    /// Keeps the largest list of buffers for later appends, which saves an allocation for each
+    /// plan.
     fn recycle(&mut self, plan: Plan) {
         for step in plan.steps {
             if let Step::Write { mut parts, .. } = step
@@ -184,7 +190,7 @@ impl PartitionLog {
             return LogState::Offline(Cause::Sync { file, error });
         }
         let cause = Cause::Write { file, error };
-        // Both pass: there is room, or a file table has a place, sooner or later.
+        // A full disk and a full file table are temporary, so the log stays readable.
         match error {
             DiskError::NoSpace | DiskError::TooManyFiles(_) => LogState::ReadOnly(cause),
             DiskError::Transient(_)
@@ -195,8 +201,8 @@ impl PartitionLog {
         }
     }
 
-    /// Takes the log out of service: what was staged is given up, and its offsets with it. What
-    /// was shown stays readable while the log is read-only.
+    /// Takes the log out of service. Batches that were not acknowledged are dropped, and their
+    /// offsets are assigned again after a resume. A read-only log still serves the others.
     pub(super) fn stop(&mut self, state: LogState) -> LogState {
         // Both lanes may fail, and the milder failure may come last.
         if self.state.gravity() <= state.gravity() {
@@ -206,7 +212,8 @@ impl PartitionLog {
         for segment in self.sealing.drain(..) {
             self.not_open.extend(segment.files_by_presence().1);
         }
-        self.active.discard_pending();
+        self.active.clear_staged();
+        self.cache.truncate(self.end);
         self.cursors.set_next(self.cursors.log_end);
         if self.retry.take().is_some() {
             let in_flight = self.in_flight.take();

@@ -1,4 +1,4 @@
-//! The offsets that a log counts with, and the order that they always keep.
+//! The offsets that describe a log, and the order that always holds between them.
 //!
 //! ```text
 //! log_start <= high_watermark <= log_end <= next      durable_end <= log_end
@@ -8,14 +8,15 @@
 
 use crate::units::Offset;
 
-/// Where a log begins, ends, and how far it has come on the way to the device.
+/// Where a log starts and ends, and how much of it is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cursors {
     /// First offset still readable.
     pub log_start: Offset,
     /// First offset that consumers may not read yet.
     pub high_watermark: Offset,
-    /// First offset that no finished plan has written.
+    /// First offset whose append has not completed. Earlier batches are in the files, or in the
+    /// write cache of an engine that writes behind.
     pub log_end: Offset,
     /// First offset not assigned yet.
     pub next: Offset,
@@ -40,7 +41,7 @@ impl Cursors {
         cursors
     }
 
-    /// The same, of which the device has less.
+    /// The same for a log whose records from `durable_end` on are only in the page cache.
     pub(super) fn durable_only_to(self, durable_end: Offset) -> Cursors {
         let cursors = Cursors { durable_end, ..self };
         cursors.assert_order();
@@ -65,7 +66,8 @@ impl Cursors {
         self.assert_order();
     }
 
-    /// Forward when a batch is staged; back to the log end when staged batches are given up.
+    /// Moves forward when a batch is staged, and back to the log end when staged batches are
+    /// dropped.
     pub(super) fn set_next(&mut self, to: Offset) {
         self.next = to;
         self.assert_order();

@@ -62,6 +62,8 @@ enum Job {
     Flush(Offset),
     /// Syncs `.log` up to this end, for the commit journal or a durable point.
     SyncSegments(Target),
+    /// Writes the cached bytes up to this end, and perhaps syncs like [`Job::SyncSegments`].
+    WriteOut { target: Target, is_synced: bool },
     /// Syncs the indexes of the active segment, for the durable point at this offset.
     Indexes(Offset),
     /// Writes `leader-epoch-checkpoint`.
@@ -101,6 +103,10 @@ pub(super) struct Housekeeping {
     not_before: Option<Timestamp>,
     /// Whether the journal wants its space back.
     pub wants_segment_sync: bool,
+    /// Whether the cached bytes are to be written, with or without a sync.
+    pub wants_write_out: bool,
+    /// After a failed write-out. Other jobs go on, because deletions are what makes room.
+    pub write_out_not_before: Option<Timestamp>,
 }
 
 impl Housekeeping {
@@ -113,7 +119,19 @@ impl Housekeeping {
     }
 
     pub fn is_segment_sync_in_flight(&self) -> bool {
-        matches!(self.job, Some(Job::SyncSegments(_)))
+        matches!(self.job, Some(Job::SyncSegments(_) | Job::WriteOut { is_synced: true, .. }))
+    }
+
+    pub fn is_writing_out(&self) -> bool {
+        self.write_out_target().is_some()
+    }
+
+    /// Where the write-out in flight ends.
+    pub fn write_out_target(&self) -> Option<Target> {
+        match self.job {
+            Some(Job::WriteOut { target, .. }) => Some(target),
+            _ => None,
+        }
     }
 
     /// Whether a start would still find segments that are off the log.
@@ -200,7 +218,7 @@ impl PartitionLog {
     pub fn clock_set_back(&mut self, now: Timestamp) {
         let latest = self.unlink_at(now);
         self.housekeeping.renamed.iter_mut().for_each(|it| it.unlink_at = it.unlink_at.min(latest));
-        self.housekeeping.not_before = None;
+        (self.housekeeping.not_before, self.housekeeping.write_out_not_before) = (None, None);
         self.last_sync = self.last_sync.min(now);
         self.cleaning.end_pause();
     }
@@ -236,17 +254,19 @@ impl PartitionLog {
 
     /// The next plan of the lane; `None` while one is in flight and while nothing is due.
     pub fn housekeeping(&mut self, now: Timestamp) -> Option<Plan> {
-        let is_offline = matches!(self.state, LogState::Offline(_));
-        if is_offline && self.can_sync_segments() && !self.housekeeping.is_in_flight() {
-            return self.segment_sync_plan();
-        }
-        let is_early = self.housekeeping.not_before.is_some_and(|it| now < it);
-        if is_offline || is_early || self.housekeeping.is_in_flight() {
+        if self.housekeeping.is_in_flight() {
             return None;
         }
-        let (job, steps) = self.next_job(now)?;
+        let (job, steps) = match self.state {
+            LogState::Offline(_) if self.can_sync_segments() => self.segment_job(now)?,
+            LogState::Offline(_) => return None,
+            _ if self.housekeeping.not_before.is_some_and(|it| now < it) => return None,
+            LogState::Serving | LogState::ReadOnly(_) => self.next_job(now)?,
+        };
         self.housekeeping.job = Some(job);
-        Some(Plan { tag: self.tag(Lane::Housekeeping, 0), steps })
+        let is_write_out = self.housekeeping.is_writing_out();
+        let lane = if is_write_out { Lane::WriteOut } else { Lane::Housekeeping };
+        Some(Plan { tag: self.tag(lane, 0), steps })
     }
 
     /// When [`PartitionLog::housekeeping`], or [`PartitionLog::plan`] for a sync, wants to be
@@ -259,6 +279,7 @@ impl PartitionLog {
         }
         let has_work = housekeeping.has_new_epochs
             || housekeeping.wants_segment_sync
+            || housekeeping.wants_write_out
             || !housekeeping.to_close.is_empty()
             || self.unflushed().any(SealedSegment::wants_flush)
             || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
@@ -279,8 +300,8 @@ impl PartitionLog {
         }) {
             return Some((Job::Flush(bases.0), self.flush_steps(bases, files, has_txn_index)));
         }
-        if let Some(sync) = self.segment_sync_job() {
-            return Some(sync);
+        if let Some(job) = self.segment_job(now) {
+            return Some(job);
         }
         if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());
@@ -448,6 +469,17 @@ impl PartitionLog {
                 return self.complete_slice(slice, (plan, result), now);
             }
             (Job::Peek(base), result) => self.peeked(base, (plan, result)),
+            (Job::WriteOut { .. }, Err(failure)) => {
+                let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
+                self.housekeeping.write_out_not_before = Some(retry_at);
+                return self.write_out_failed(&plan.steps[failure.step], failure);
+            }
+            (Job::WriteOut { target, is_synced }, Ok(())) => {
+                self.cache.advance_written(target);
+                if is_synced && self.can_sync_segments() {
+                    self.segments_synced(target);
+                }
+            }
             (job, Err(failure)) if failure.error == DiskError::NoSpace => {
                 self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
                 self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
@@ -489,10 +521,19 @@ impl PartitionLog {
         completed
     }
 
-    fn segment_sync_plan(&mut self) -> Option<Plan> {
-        let (job, steps) = self.segment_sync_job()?;
-        self.housekeeping.job = Some(job);
-        Some(Plan { tag: self.tag(Lane::Housekeeping, 0), steps })
+    /// A write-out or a sync of the `.log` files, if one is wanted and may start.
+    fn segment_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
+        self.housekeeping.wants_write_out &=
+            self.has_unwritten() && self.state == LogState::Serving;
+        if !self.has_unwritten() {
+            return self.segment_sync_job();
+        }
+        let is_synced = self.housekeeping.wants_segment_sync;
+        if !(is_synced || self.housekeeping.wants_write_out) || self.is_write_out_blocked(now) {
+            return None;
+        }
+        (self.housekeeping.wants_segment_sync, self.housekeeping.wants_write_out) = (false, false);
+        Some((Job::WriteOut { target: self.end, is_synced }, self.write_out_steps(is_synced)))
     }
 
     fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
@@ -532,7 +573,12 @@ impl Housekeeping {
             Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
             Job::Flush(_) | Job::Indexes(_) => {}
             Job::SyncSegments(_) => self.wants_segment_sync = true,
-            Job::Rename(_) | Job::Unlink | Job::Close | Job::Peek(_) | Job::Clean(_) => {
+            Job::WriteOut { .. }
+            | Job::Rename(_)
+            | Job::Unlink
+            | Job::Close
+            | Job::Peek(_)
+            | Job::Clean(_) => {
                 return false;
             }
         }

@@ -1,9 +1,9 @@
 //! What a log has to do with the commit journal of its shard.
 //!
-//! A small plan is made durable by a record of the journal instead of a sync of its own file: its
-//! batches stand in the record as they stand in `.log`. The files follow when the journal wants its
-//! space back ([`PartitionLog::sync_segments`]). A replay knows the files by name and position
-//! only, so:
+//! A small append is made durable by a journal record instead of a sync of its own file. The record
+//! has its batches as they are in `.log`. The files are written and synced by the time the journal
+//! needs the space ([`PartitionLog::sync_segments`]). A replay knows a file only by name and
+//! position, so:
 //!
 //! - A plan that makes a file, or seals one, syncs it as ever, and its name: a segment that a
 //!   record names and that isn't there was deleted since.
@@ -13,13 +13,13 @@ use smallvec::SmallVec;
 
 use super::complete::Completed;
 use super::journal::OpenRecord;
-use super::partition::{Cause, LogState, PartitionLog, Target};
+use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
 use super::segment::SealedSegment;
 use crate::disk::plan::Steps;
 use crate::disk::{FileId, Plan, Step};
 use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName};
 use crate::format::names::PartitionDirectory;
-use crate::units::{Offset, Position, TopicId};
+use crate::units::{Offset, Position, TopicId, usize_of};
 
 /// How far the record is that covers the append plan in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,30 +86,39 @@ impl PartitionLog {
             && self.active.is_log_present()
             && !self.has_unsynced_name
             && self.cursors.durable_end == self.cursors.log_end;
-        if !is_ready || self.journaled.name.is_none() {
-            return None;
-        }
-        let (_, _, parts) = self.active.staged()?;
-        Some(ENTRY_HEADER_BYTES + parts.iter().map(bytes::Bytes::len).sum::<usize>())
+        let bytes = usize_of(self.active.staged_bytes().0);
+        let is_recordable = is_ready && self.journaled.name.is_some() && 0 < bytes;
+        is_recordable.then_some(ENTRY_HEADER_BYTES + bytes)
     }
 
-    /// As [`PartitionLog::plan`], for a plan that `record` makes durable: the batches are copied to
-    /// it, and the plan has no sync. It is over when [`PartitionLog::record_over`] was called, too.
-    ///
-    /// # Panics
-    /// When there is nothing recordable, and when the record has no room for it.
-    pub fn plan_journaled(&mut self, record: &mut OpenRecord<'_>) -> Plan {
+    /// Copies the staged batches to `record`, which makes them durable. With `writes_behind` they
+    /// stay in the write cache. Otherwise the returned plan writes them, without a sync. They count
+    /// as appended when that plan and [`PartitionLog::record_over`] have both completed.
+    pub(super) fn plan_journaled(
+        &mut self,
+        record: &mut OpenRecord<'_>,
+        writes_behind: bool,
+    ) -> Option<Plan> {
         assert!(self.recordable_bytes().is_some(), "there is something to record");
         let name = self.journaled.name.expect("checked before");
-        let (segment, at, parts) = self.active.staged().expect("checked before");
-        let first = first_offset(&parts[0]);
+        let (cached, pending) = self.active.staged();
+        let Target { next: first, segment, at, .. } = self.end;
+        assert_eq!((segment, at), (self.active.base, cached.start));
         let data = Data { name, epoch: self.leader_epoch, first, segment, at, bytes: &[] };
-        record.data(data, parts.iter().map(|part| &part[..]));
-        let plan = self.plan_steps(false);
-        let in_flight = self.in_flight.as_mut().expect("it was just planned");
-        in_flight.record = Some(InRecord::InFlight);
+        let cached = self.cache.suffix(self.active.files.log, cached);
+        assert_eq!(cached.start(), at);
+        record.data(data, cached.parts().chain(pending.iter().map(|part| &part[..])));
         self.journaled.last = Some(record.sequence());
-        plan
+        if writes_behind {
+            self.active.clear_staged();
+            let in_flight = InFlight::new(self.active_target(), false);
+            let record = Some(InRecord::Awaited);
+            self.in_flight = Some(InFlight { has_steps: false, record, ..in_flight });
+            return None;
+        }
+        let plan = self.plan_steps(false);
+        self.in_flight.as_mut().expect("it was just planned").record = Some(InRecord::InFlight);
+        Some(plan)
     }
 
     /// Whether a record makes the append plan in flight durable.
@@ -242,11 +251,6 @@ impl PartitionLog {
             segment.last_record = last;
         }
     }
-}
-
-fn first_offset(batch: &[u8]) -> Offset {
-    let bytes = *batch.first_chunk().expect("a batch has a header");
-    Offset(u64::from_be_bytes(bytes))
 }
 
 /// What records call the partition that lies in a directory.

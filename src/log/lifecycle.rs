@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
 use super::cursors::Cursors;
@@ -86,6 +87,7 @@ impl PartitionLog {
         }
         let mut planner = Planner {
             directory: &self.directory,
+            cache: &self.cache,
             steps,
             scratch: &mut self.scratch,
             spare: &mut self.spare,
@@ -163,6 +165,7 @@ impl PartitionLog {
         }
         let mut planner = Planner {
             directory: &self.directory,
+            cache: &self.cache,
             steps: Steps::new(),
             scratch: &mut self.scratch,
             spare: &mut self.spare,
@@ -265,6 +268,7 @@ impl PartitionLog {
             corrupt_ranges: Vec::new(),
             journaled: Journaled::new(end, name),
             checkpoints: CheckpointState::default(),
+            cache: LogCache::new(end),
             scratch: BytesMut::new(),
             spare: Parts::new(),
         }

@@ -115,6 +115,7 @@ impl PartitionLog {
     /// [`ReadError::Offline`].
     pub fn locate(&mut self, offset: Offset) -> Result<Located, ReadError> {
         self.check_readable()?;
+        self.cache.was_read = true;
         let (log_start, log_end) = (self.cursors.log_start, self.cursors.next);
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });

@@ -1,26 +1,34 @@
-//! A turn of a shard, whole: appends during it, plans at its end, outcomes afterwards.
+//! All logs of a shard, with the commit journal and the write cache that they share.
+//!
+//! The shard works in *turns*, the iterations of its event loop. Appends during a turn only stage
+//! their batches. [`Logs::end`] then makes one journal record for all small appends and one plan
+//! for each log that needs its own, and [`Logs::complete`] takes their results.
 //!
 //! ```text
 //! append   -> dirty --end--> plan ------------------> complete -> dirty, if more is staged
-//!               ^       \--> later (a record is in flight)   \--> voids, if it failed
-//!               \--------------/ when that record is over
+//!               ^       \--> later (a record is in flight)   \--> aborts, if it failed
+//!               \--------------/ when that record completes
 //! ```
 //!
-//! The engine, the crash simulation and the harness all drive this type. Nobody visits every log in
-//! a turn, so a log that is missing from its list is never written, or never acknowledged.
+//! The engine, the crash simulation and the harness all drive this type. A turn visits only the
+//! logs on these lists, so a log that is missing from its list is never written or acknowledged.
 
+mod aborts;
+mod members;
 mod sync_scheduler;
 mod throttle;
+mod write_behind;
 
 use std::collections::BTreeMap;
-use std::mem::replace;
+use std::mem::{replace, take};
 
 use smallvec::SmallVec;
 
 pub use self::sync_scheduler::SyncPolicy;
+pub use self::write_behind::CacheStats;
 use super::journal::{Journal, PlanDecision};
 use super::producers::AppendOrigin;
-use super::{AppendError, Appended, Completed, LogState, PartitionLog};
+use super::{AppendError, Appended, Completed, PartitionLog};
 use crate::disk::{Finished, Plan};
 use crate::format::batch::RecordBatch;
 use crate::units::Timestamp;
@@ -32,27 +40,32 @@ pub struct Logs {
     journal: Option<Journal>,
     /// To be planned at the end of this turn.
     dirty: Vec<u32>,
-    /// To be planned when the record in flight is over.
+    /// To be planned when the journal record in flight has completed.
     later: Vec<u32>,
-    /// Logs whose failed plan the next record takes back.
+    /// Logs whose failed append is still in the journal, and needs an abort entry in the next
+    /// record.
     aborts: Vec<u32>,
-    /// Plans that no append waits for; they leave with the end of this turn.
+    /// Plans that no append waits for. They are submitted at the end of this turn.
     housekeeping_plans: Vec<Plan>,
     /// Whether the end of this turn may have something to do.
     is_begun: bool,
     scheduler: sync_scheduler::SyncScheduler,
     throttle: throttle::Throttle,
+    write_behind: Option<write_behind::WriteBehind>,
+    /// Logs whose batches the last turn gave to the journal alone.
+    cached: Vec<u32>,
 }
 
 #[derive(Debug)]
 struct Entry {
     log: PartitionLog,
-    /// Whether it stands in `dirty`, in `later` or with the throttle: it never does twice.
+    /// Whether the log is in `dirty`, in `later` or held by the throttle. It is in at most one.
     is_listed: bool,
     since: sync_scheduler::Since,
+    account: write_behind::Account,
 }
 
-/// The logs that an outcome concerned, with what moved in each.
+/// The logs that a completion concerned, with what changed in each.
 pub type Moved = SmallVec<[(u32, Completed); 2]>;
 
 impl Logs {
@@ -61,7 +74,8 @@ impl Logs {
         Logs { journal, ..Logs::default() }
     }
 
-    /// Assigns offsets to a batch; its bytes leave with the end of this turn or of a later one.
+    /// Assigns offsets to a batch and stages it. Its I/O starts at the end of this turn or a later
+    /// one.
     ///
     /// # Errors
     /// As [`PartitionLog::append`].
@@ -72,11 +86,14 @@ impl Logs {
         origin: AppendOrigin,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.change(number, |log| log.append(batch, origin, now))
+        let appended = self.change(number, |log| log.append(batch, origin, now));
+        // Now, while the processor still caches the bytes from their checksum.
+        self.cache_staged(number, now);
+        appended
     }
 
-    /// Anything else that may leave a log with something to write: a marker, a retention pass, new
-    /// settings.
+    /// Runs any other operation that may give a log something to write, such as a transaction
+    /// marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let log = self.log_mut(number);
         let outcome = change(log);
@@ -91,8 +108,8 @@ impl Logs {
         self.is_begun
     }
 
-    /// Ends the turn and fills `plans` in the order of submission: the record, for which the others
-    /// wait longest, then the appends, then what gives the journal its space back.
+    /// Ends the turn and fills `plans` in the order of submission: first the journal record, which
+    /// most acknowledgements wait for, then the appends, then background work.
     pub fn end(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         assert!(plans.is_empty(), "those of the turn before were submitted");
         self.roll_back();
@@ -120,8 +137,9 @@ impl Logs {
         moved
     }
 
-    /// What only time brings about: housekeeping, `flush.ms`, a journal that may work again. Slices
-    /// of a cleaning round are left to the caller, who puts a turn between two of them.
+    /// The periodic work: housekeeping, `flush.ms`, eviction from the write cache, and another
+    /// attempt at a frozen journal. The caller starts the steps of compaction, with a turn between
+    /// two of them.
     pub fn tick(&mut self, now: Timestamp, nonce: u64) {
         for number in self.entries.keys().copied().collect::<Vec<_>>() {
             self.list_abort(number);
@@ -133,14 +151,15 @@ impl Logs {
                 self.list(number);
             }
         }
+        self.shrink_cache(now);
         if let Some(journal) = &mut self.journal {
             self.housekeeping_plans.extend(journal.restart(nonce));
             self.is_begun = true;
         }
     }
 
-    /// A log has come further, by a plan or by [`PartitionLog::resume`]: it may have more to write,
-    /// and the journal may have space again, or something to take back.
+    /// Runs after a completion or a [`PartitionLog::resume`]. The log may have more to write, it
+    /// may have freed journal space, or it may need an abort entry.
     pub fn follow_up(&mut self, number: u32, now: Timestamp) {
         if self.log(number).has_staged() {
             self.list(number);
@@ -148,69 +167,58 @@ impl Logs {
         self.list_abort(number);
         self.continue_scheduled_sync(number, now);
         self.tell_journal(number);
-        if self.log(number).is_syncing_segments() && !self.start_housekeeping(number, now) {
+        let log = self.log(number);
+        let is_wanted = log.is_syncing_segments() || log.housekeeping.wants_write_out;
+        if is_wanted && !self.start_housekeeping(number, now) {
             // Another plan may have synced everything meanwhile.
             self.tell_journal(number);
         }
-    }
-
-    /// Whether a log is read-only and may be recovered now. What failed must be out of the journal
-    /// before its offsets are given again.
-    pub fn may_resume(&mut self, number: u32) -> bool {
-        self.list_abort(number);
-        let log = self.log(number);
-        matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_abort() && !log.is_in_flight()
+        self.continue_write_behind(number, now);
     }
 
     fn list(&mut self, number: u32) {
         let entry = self.entries.get_mut(&number).expect("only known logs are listed");
-        // While a plan is in flight its outcome is what makes the next one possible.
+        // A log with a plan in flight is listed again when that plan completes.
         if !entry.log.is_planned() && !replace(&mut entry.is_listed, true) {
             self.dirty.push(number);
             self.is_begun = true;
         }
     }
 
-    fn list_abort(&mut self, number: u32) {
-        let Some(tail) = self.journal.as_ref().map(Journal::tail) else { return };
-        let log = self.log_mut(number);
-        log.note_journal_tail(tail);
-        if log.abort_wanted().is_some() && !self.aborts.contains(&number) {
-            self.aborts.push(number);
-            self.is_begun = true;
-        }
-    }
-
-    /// Voids go into a record before its data, which would leave them no room under load.
-    fn roll_back(&mut self) {
-        let Some(journal) = &mut self.journal else { return };
-        self.aborts.retain(|number| {
-            self.entries.get_mut(number).is_some_and(|entry| !journal.roll_back(&mut entry.log))
-        });
-    }
-
     fn plan_dirty(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
-        for number in self.dirty.drain(..) {
+        self.cached.clear();
+        let mut dirty = take(&mut self.dirty);
+        for number in dirty.drain(..) {
+            if self.get(number).is_some_and(|log| log.active.needs_steps()) {
+                // Markers, and batches that found the cache full.
+                self.cache_staged(number, now);
+            }
             let due = self.entries.get_mut(&number).filter(|it| !self.throttle.holds(&it.log, now));
             let Some(entry) = due else { continue };
+            let may_write_behind = self.write_behind.as_ref().is_some_and(|it| it.admits(entry));
             let decision = match &mut self.journal {
-                Some(journal) => journal.plan(&mut entry.log, now),
+                Some(journal) => journal.plan(&mut entry.log, may_write_behind, now),
                 None => entry.log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan),
             };
             entry.is_listed = matches!(decision, PlanDecision::Later);
             match decision {
                 PlanDecision::Plan(plan) => plans.push(plan),
                 PlanDecision::Later => self.later.push(number),
+                PlanDecision::Cached => {
+                    self.write_behind.iter_mut().for_each(|it| it.recount(entry));
+                    self.cached.push(number);
+                }
                 PlanDecision::Nothing => {}
             }
         }
+        self.dirty = dirty;
     }
 
     fn start_due_syncs(&mut self, now: Timestamp) {
         while let Some(number) = self.journal.as_mut().and_then(Journal::next_segment_sync) {
             self.log_mut(number).sync_segments();
-            // A log whose first record is still in flight has nothing to sync yet, and would be the
-            // next one again: what is over later looks anew.
+            // A log whose first record is still in flight has nothing to sync yet, and the journal
+            // would choose it again. The next completion continues this loop.
             if !self.start_housekeeping(number, now) {
                 return self.tell_journal(number);
             }
@@ -242,50 +250,5 @@ impl Logs {
         }
         self.dirty.append(&mut self.later);
         self.is_begun |= !self.dirty.is_empty() || !self.aborts.is_empty();
-    }
-}
-
-/// Who is in it.
-impl Logs {
-    /// Takes a log in, under its number.
-    pub fn insert(&mut self, log: PartitionLog) {
-        let entry =
-            Box::new(Entry { log, is_listed: false, since: sync_scheduler::Since::default() });
-        let former = self.entries.insert(entry.log.number(), entry);
-        assert!(former.is_none(), "a number is given once");
-    }
-
-    /// Takes a log out that needs no record any more: deleted, or closed with everything synced.
-    pub fn remove(&mut self, number: u32) -> Option<PartitionLog> {
-        if let Some(journal) = &mut self.journal {
-            journal.forget(number);
-        }
-        self.entries.remove(&number).map(|entry| entry.log)
-    }
-
-    /// A log that is in it.
-    pub fn log(&self, number: u32) -> &PartitionLog {
-        &self.entries[&number].log
-    }
-
-    /// The same for what stages nothing, as reads; else see [`Logs::change`].
-    pub fn log_mut(&mut self, number: u32) -> &mut PartitionLog {
-        &mut self.entries.get_mut(&number).expect("the log was inserted").log
-    }
-
-    /// Whether appends wait for the end of this turn.
-    pub fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty()
-    }
-
-    /// The journal, to be looked at.
-    pub fn journal(&self) -> Option<&Journal> {
-        self.journal.as_ref()
-    }
-
-    /// The journal, to be closed or asked to pass a record; the end of this turn acts on it.
-    pub fn journal_mut(&mut self) -> Option<&mut Journal> {
-        self.is_begun = true;
-        self.journal.as_mut()
     }
 }

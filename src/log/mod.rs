@@ -1,7 +1,10 @@
-//! *Internal.*
-//! The pure core: batches go in, plans come out, completions move the cursors.
+//! The partition log, as a state machine without I/O.
 //!
-//! No clock, no file, no thread, no random number and no async in here: time is an argument.
+//! An append stages a batch in memory. A *plan* lists the file operations that store it, and the
+//! completion of that plan moves the log's offsets. The caller runs the plans and passes the time
+//! as an argument, so the crash simulation drives the same code as the server.
+//!
+//! This module is not a stable interface, except for what the crate root re-exports.
 
 pub mod config;
 
@@ -19,6 +22,8 @@ pub mod retention;
 
 pub mod clean;
 
+mod cache;
+
 mod segment;
 
 mod roll;
@@ -32,6 +37,8 @@ pub mod partition;
 pub mod append;
 
 mod planning;
+
+mod write_out;
 
 pub mod complete;
 
@@ -56,6 +63,7 @@ pub mod recovery;
 pub mod log_manager;
 
 pub use append::Appended;
+pub use cache::{CacheLimits, CachedSuffix, WeakSuffix};
 pub use complete::Completed;
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use cursors::Cursors;
@@ -63,7 +71,7 @@ pub use error::AppendError;
 pub use housekeeping::{AdvanceError, Retained};
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, Slice};
-pub use log_manager::{Logs, SyncPolicy};
+pub use log_manager::{CacheStats, Logs, SyncPolicy};
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
 pub use recovery::{OpenError, Opening, RecoveryReport};

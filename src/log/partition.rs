@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
 use super::config::{Durability, LogConfig};
@@ -127,6 +128,8 @@ pub(super) struct Target {
 pub(super) struct InFlight {
     pub target: Target,
     pub is_synced: bool,
+    /// `false` if its batches only go to the journal, and stay in the write cache.
+    pub has_steps: bool,
     /// Set when a record of the commit journal makes it durable: it is over when both are.
     pub record: Option<InRecord>,
     /// How often it was already submitted in vain.
@@ -181,6 +184,7 @@ pub struct PartitionLog {
     pub(super) corrupt_ranges: Vec<CorruptRange>,
     pub(super) journaled: Journaled,
     pub(super) checkpoints: CheckpointState,
+    pub(super) cache: LogCache,
     pub(super) scratch: BytesMut,
     pub(super) spare: Parts,
 }
@@ -355,6 +359,11 @@ impl PartitionLog {
         self.sealed.range(self.sealed.len() - count..)
     }
 
+    /// Whether a plan of the append lane may be writing the files.
+    pub(super) fn has_steps_in_flight(&self) -> bool {
+        self.in_flight.is_some_and(|it| it.has_steps)
+    }
+
     pub(super) fn is_device_tier(&self) -> bool {
         self.config.durability() == Durability::Device
     }
@@ -416,6 +425,7 @@ impl PartitionLog {
         | Step::Open { file, .. }
         | Step::Allocate { file, .. }
         | Step::Write { file, .. }
+        | Step::WriteDirect { file, .. }
         | Step::Read { file, .. }
         | Step::Truncate { file, .. }
         | Step::Sync { file }

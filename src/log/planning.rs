@@ -1,4 +1,8 @@
-//! Plans of the append lane: everything staged becomes one plan, and one is in flight at a time.
+//! Staged batches become a plan: writes to `.log`, then to both indexes, then a sync if the tier
+//! asks for one. A log has one such plan in flight, and batches that arrive meanwhile form the next
+//! one.
+//!
+//! A plan also writes the log's earlier bytes that are still in the write cache.
 
 use super::partition::{InFlight, LogState, PartitionLog, Target};
 use super::segment::{Largest, Planner};
@@ -11,9 +15,9 @@ use crate::units::{Offset, Position, Timestamp};
 const SEALS_PER_PLAN_MAX: usize = 4;
 
 impl PartitionLog {
-    /// The next plan for the active segment: what was staged since the last one, and a sync when
-    /// one is due. `None` while one is in flight, while there is nothing to do, and while the log
-    /// doesn't serve.
+    /// The plan for everything staged since the last one, with a sync if one is due. `None` if
+    /// there is nothing to do, if another plan must complete first, or if the log is out of
+    /// service.
     pub fn plan(&mut self, now: Timestamp) -> Option<Plan> {
         if self.state != LogState::Serving {
             return None;
@@ -24,8 +28,9 @@ impl PartitionLog {
         if self.in_flight.is_some() || !(self.is_dirty() || self.is_sync_due(now)) {
             return None;
         }
-        // Of two syncs of one file only one hears of an error: this one waits for the other.
-        if self.housekeeping.is_segment_sync_in_flight() && self.wants_sync(now) {
+        // The kernel reports a failed writeback to only one of two concurrent syncs of a file.
+        let awaits_sync = self.housekeeping.is_segment_sync_in_flight() && self.wants_sync(now);
+        if awaits_sync || self.housekeeping.is_writing_out() {
             return None;
         }
         Some(self.plan_staged(now))
@@ -45,9 +50,9 @@ impl PartitionLog {
         unsynced >= self.config.flush_messages || waited >= self.config.flush_ms
     }
 
-    /// Whether the next plan syncs. What a roll makes and ends is synced in the device tier even if
-    /// no record asks for it (a retention pass rolled): the commit journal names only segments
-    /// whose names are durable.
+    /// Whether the next plan syncs. In the device tier a roll is synced even without a new record,
+    /// as after retention, because the commit journal may refer only to segments whose names are
+    /// durable.
     fn wants_sync(&self, now: Timestamp) -> bool {
         self.is_sync_due(now) || (self.is_device_tier() && !self.sealing.is_empty())
     }
@@ -60,12 +65,14 @@ impl PartitionLog {
         self.plan_steps(is_synced)
     }
 
-    /// Everything staged, as far as one plan takes it.
+    /// Builds the plan and marks it as in flight.
     pub(super) fn plan_steps(&mut self, is_synced: bool) -> Plan {
         let end = self.active_target();
         self.number_aborted_files();
+        self.cache.unwritten_since = None;
         let mut planner = Planner {
             directory: &self.directory,
+            cache: &self.cache,
             steps: Steps::new(),
             scratch: &mut self.scratch,
             spare: &mut self.spare,
@@ -76,8 +83,8 @@ impl PartitionLog {
             let mut active = self.sealing.pop_front().expect("counted before");
             active.seal_steps(&mut planner);
             has_unsynced_name |= std::mem::take(&mut planner.has_new_log);
-            // Before the next segment gets its first byte: whatever a crash leaves of that one,
-            // this one is whole.
+            // A sealed segment is synced before the next one is written, so that a crash cannot
+            // leave a gap between the two.
             if is_synced {
                 planner.steps.push(Step::Sync { file: active.files.log });
             }
@@ -120,7 +127,7 @@ impl PartitionLog {
 
 impl InFlight {
     pub(super) fn new(target: Target, is_synced: bool) -> InFlight {
-        InFlight { target, is_synced, record: None, tries: 0, is_given_up: false }
+        InFlight { target, is_synced, has_steps: true, record: None, tries: 0, is_given_up: false }
     }
 }
 

@@ -1,18 +1,19 @@
 //! Segments: three files with one base offset. The last one of a log is active, the others are
 //! sealed.
 //!
-//! An [`ActiveSegment`] runs ahead of its files: what was staged counts as present, and is kept as
-//! pending bytes until a plan takes them. Sealing consumes it.
+//! An [`ActiveSegment`] runs ahead of its files: a staged batch counts as present, and waits in the
+//! write cache, or in its request's memory, until a plan writes it. Sealing consumes the segment.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
+use super::cache::{Location, LogCache};
 use super::config::LogConfig;
 use super::producers::Ended;
 use crate::disk::plan::Parts;
 use crate::disk::{FileId, Place, Step};
 use crate::format::batch::{BatchHeader, RecordBatch};
 use crate::format::durable_points::{BatchMark, Prefix};
-use crate::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
+use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
 
@@ -149,6 +150,9 @@ pub(super) struct ActiveSegment {
     aborted_written: u64,
     /// Number for the file while entries are written.
     pub aborted_file: Option<FileId>,
+    /// No plan and no journal record has taken the bytes from here on.
+    staged_at: Position,
+    /// The staged bytes from `pending_at` on, which are not in the write cache.
     pending: Parts,
     pending_at: Position,
     entries: Entries,
@@ -193,6 +197,7 @@ impl ActiveSegment {
             aborted: Vec::new(),
             aborted_written: 0,
             aborted_file: None,
+            staged_at: Position(0),
             pending: Parts::new(),
             pending_at: Position(0),
             entries: Entries::AtOnce,
@@ -217,6 +222,7 @@ impl ActiveSegment {
             last_batch: found.last_batch,
             txn_index: found.txn_index,
             aborted_written: found.txn_index.length.0,
+            staged_at: Position(found.size.0),
             pending_at: Position(found.size.0),
             offsets_written: found.index.offsets.len(),
             times_written: found.index.times.len(),
@@ -261,12 +267,29 @@ impl ActiveSegment {
         self.index_batch(&header, last_offset, interval);
         self.first_timestamp.get_or_insert(header.max_timestamp);
         self.last_batch = Some(BatchMark { at, crc: header.crc, epoch: header.leader_epoch });
-        if self.pending.is_empty() {
-            self.pending_at = at;
-        }
         self.size += batch.size();
         self.modified_ms = now.0;
         self.pending.push(batch.freeze());
+    }
+
+    /// Moves the staged bytes to the write cache. If that needs another chunk, returns where the
+    /// chunk starts and how large it should be.
+    pub fn move_to(&mut self, cache: &mut LogCache) -> Option<(Location, usize)> {
+        while !self.pending.is_empty() {
+            let count = cache.append(self.pending_location(), &self.pending[0]);
+            self.pending_at += byte_count(count);
+            self.pending[0].advance(count);
+            if !self.pending[0].is_empty() {
+                let to = self.pending_location();
+                return Some((to, cache.chunk_wanted(to, self.pending[0].len())));
+            }
+            self.pending.remove(0);
+        }
+        None
+    }
+
+    fn pending_location(&self) -> Location {
+        Location { segment: self.base, file: self.files.log, at: self.pending_at }
     }
 
     fn index_batch(&mut self, header: &BatchHeader, last_offset: Offset, interval: ByteCount) {
@@ -296,7 +319,13 @@ impl ActiveSegment {
 
     /// Whether a plan has anything to do for this segment.
     pub fn is_dirty(&self) -> bool {
+        0 < self.staged_bytes().0 || self.needs_steps()
+    }
+
+    /// Whether anything has to be written that cannot wait in the write cache.
+    pub fn needs_steps(&self) -> bool {
         !self.pending.is_empty()
+            || self.has_aborted()
             || self.are_entries_due()
             || [self.log, self.offset_index, self.time_index].contains(&Presence::Wanted)
     }
@@ -329,9 +358,25 @@ impl ActiveSegment {
         self.are_entries_due() || (self.entries == Entries::Planned && is_plan_in_flight)
     }
 
-    /// What no plan has taken yet: segment, position of the first batch, batches.
-    pub fn staged(&self) -> Option<(Offset, Position, &Parts)> {
-        (!self.pending.is_empty()).then_some((self.base, self.pending_at, &self.pending))
+    /// Length of the batches that no plan and no journal record has taken.
+    pub fn staged_bytes(&self) -> ByteCount {
+        Position(self.size.0) - self.staged_at
+    }
+
+    /// Those batches: first the range that is in the write cache, then the parts that are not.
+    pub fn staged(&self) -> (std::ops::Range<Position>, &Parts) {
+        (self.staged_at..self.pending_at, &self.pending)
+    }
+
+    /// A plan or a journal record has taken the staged batches, or they have failed.
+    pub fn clear_staged(&mut self) {
+        self.pending.clear();
+        (self.staged_at, self.pending_at) = (Position(self.size.0), Position(self.size.0));
+    }
+
+    /// Whether the `.log` is longer than its data.
+    pub fn is_preallocated(&self) -> bool {
+        self.preallocated.is_some()
     }
 
     /// Whether a plan has made the `.log`.
@@ -402,10 +447,13 @@ impl ActiveSegment {
             out.create(self.files.log, self.base, FileKind::Log, self.preallocated);
             out.has_new_log = true;
         }
+        let place = || place(out.directory, self.base, FileKind::Log);
+        out.cache.write_steps(self.pending_location(), place, &mut out.steps);
         if !self.pending.is_empty() {
             let parts = std::mem::replace(&mut self.pending, std::mem::take(out.spare));
             out.write(self.files.log, self.pending_at, parts);
         }
+        self.clear_staged();
     }
 
     /// Adds to `.txnindex`, which isn't kept open: aborted transactions are rare.
@@ -425,11 +473,30 @@ impl ActiveSegment {
         ]);
     }
 
+    /// Writes the index entries of the batches before `next`, unless entries are held back. An
+    /// index file never names a batch that its `.log` lacks.
+    pub fn written_entry_steps(&mut self, next: Offset, out: &mut Planner<'_>) {
+        if self.entries != Entries::AtOnce {
+            return;
+        }
+        let is_before = |offset: Offset| offset < next;
+        let offsets = index::offset_entries(&self.index.offsets[self.offsets_written..]);
+        let offsets = offsets.take_while(|it| is_before(it.offset(self.base))).count();
+        let times = index::time_entries(&self.index.times[self.times_written..]);
+        let times = times.take_while(|it| is_before(it.offset(self.base))).count();
+        let offsets_end = self.offsets_written + offsets * OFFSET_ENTRY_BYTES;
+        self.entry_steps_to((offsets_end, self.times_written + times * TIME_ENTRY_BYTES), out);
+    }
+
     fn entry_steps(&mut self, out: &mut Planner<'_>) {
-        let from = std::mem::replace(&mut self.offsets_written, self.index.offsets.len());
-        out.entries(self.files.index, from, &self.index.offsets[from..]);
-        let from = std::mem::replace(&mut self.times_written, self.index.times.len());
-        out.entries(self.files.time_index, from, &self.index.times[from..]);
+        self.entry_steps_to((self.index.offsets.len(), self.index.times.len()), out);
+    }
+
+    fn entry_steps_to(&mut self, (offsets_end, times_end): (usize, usize), out: &mut Planner<'_>) {
+        let from = std::mem::replace(&mut self.offsets_written, offsets_end);
+        out.entries(self.files.index, from, &self.index.offsets[from..offsets_end]);
+        let from = std::mem::replace(&mut self.times_written, times_end);
+        out.entries(self.files.time_index, from, &self.index.times[from..times_end]);
     }
 
     /// The files that a plan has opened, and those that none has.
@@ -443,11 +510,6 @@ impl ActiveSegment {
             files.into_iter().partition(|(_, presence)| *presence == Presence::Present);
         let ids = |files: Vec<(FileId, Presence)>| files.into_iter().map(|(file, _)| file);
         (ids(open).collect(), ids(absent).collect())
-    }
-
-    /// Gives up what no plan has taken.
-    pub fn discard_pending(&mut self) {
-        self.pending.clear();
     }
 
     /// The sealed form, closing time entry included; the files follow with `seal_steps`.
@@ -577,6 +639,7 @@ pub(super) fn u32_of(length: usize) -> u32 {
 /// Collects the steps of one plan.
 pub(super) struct Planner<'a> {
     pub directory: &'a std::sync::Arc<std::path::Path>,
+    pub cache: &'a LogCache,
     pub steps: crate::disk::plan::Steps,
     /// Index entries on their way out; refilled without allocating while plans come home.
     pub scratch: &'a mut BytesMut,

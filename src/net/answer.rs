@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use crate::net::sendfile;
 use crate::net::transport::Transport;
+use crate::net::{cached, sendfile};
 use crate::ring::SendError;
 use crate::shard::runtime::{self, Socket};
 use crate::shard::{ReadError, ReadSlice};
@@ -191,13 +191,20 @@ async fn splice(
     if !slice.is_small() {
         runtime::yield_to_reactor().await;
     }
-    match slice.core.send_slice(slice, socket.descriptor()) {
-        Some(sent) => sent.await.expect("the engine answers every splice")?,
-        None if sendfile::send(socket, slice, progress).await? => {}
-        None => return Ok(false),
+    loop {
+        cached::send(socket, slice, &progress).await?;
+        if slice.length.0 == 0 {
+            break;
+        }
+        let in_file = slice.prefix(slice.cached().start() - slice.at);
+        match slice.core.send_slice(&in_file, socket.descriptor()) {
+            Some(sent) => sent.await.expect("the engine answers every splice")?,
+            None if sendfile::send(socket, &in_file, &progress).await? => {}
+            None => return Ok(false),
+        }
+        slice.split_to(in_file.length).count_sent();
     }
     slice.core.stats.slices_spliced.add(1);
-    slice.count_sent();
     Ok(true)
 }
 

@@ -22,6 +22,7 @@ mod frames;
 
 mod answer;
 
+mod cached;
 mod sendfile;
 
 mod info;

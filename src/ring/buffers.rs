@@ -139,6 +139,8 @@ impl Buffers {
     }
 
     fn register_mapping(&mut self, ring: &IoUring, mapping: &Arc<Mapping>) -> io::Result<()> {
+        // The cache may have traded them for this one, and no longer counts their memory.
+        self.unregister_dropped(ring);
         let in_use = u16::try_from(self.mappings.len()).expect("at most MAPPINGS_MAX");
         if in_use == MAPPINGS_MAX {
             return Err(table_full());

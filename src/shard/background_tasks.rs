@@ -1,20 +1,20 @@
 //! What a shard does from time to time: housekeeping of its logs, retention passes, and another
 //! try for partitions that ran out of space.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::disk::DiskError;
+use crate::disk::{Disk, DiskError};
 use crate::log::{Completed, OpenError};
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
 use crate::shard::runtime;
-use crate::units::{Offset, Timestamp, u64_of};
+use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// How often the shard looks. Delays of deletion and flushing are exact to this.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -104,6 +104,8 @@ pub struct BackgroundTasks {
     pub is_opening: Cell<bool>,
     /// Until when retention and compaction pause.
     pub keep_all_until: Cell<Option<Timestamp>>,
+    /// Frees disk space that was set aside for so many unwritten bytes.
+    pub spend_reserve: OnceCell<Box<dyn Fn(ByteCount)>>,
 }
 
 impl BackgroundTasks {
@@ -176,6 +178,11 @@ impl Core {
         // little room for producers, but as a rule enough for the roll that lets it go.
         let is_stuck = retained.is_held_up && retained.segments == 0;
         if is_stuck && self.in_turn(|logs| logs.may_resume(cell.number)) {
+            // Acknowledged records cannot be cut off, and have to be written first.
+            let unwritten = Some(cell.log().unwritten_bytes()).filter(|it| 0 < it.0);
+            if let Some((spend, bytes)) = self.background.spend_reserve.get().zip(unwritten) {
+                spend(bytes);
+            }
             self.resume_one(cell, now);
             retained = retain();
         }
@@ -200,6 +207,7 @@ impl Core {
     /// Starts every housekeeping plan that is due.
     fn start_due_housekeeping(&self, now: Timestamp) {
         self.in_turn(|logs| logs.tick(now, nonce()));
+        self.storage.borrow_mut().unregister_dropped();
         // Slices of cleaning queue up: appends wait for one of them at most.
         for cell in self.cells().iter().filter(|cell| cell.log().is_cleaning()) {
             self.queue_housekeeping(cell);

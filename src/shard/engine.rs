@@ -36,6 +36,7 @@ use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::turn;
+use crate::shard::write_behind::{self, WriteBehind};
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
 /// How one shard's engine is set up.
@@ -66,6 +67,8 @@ pub struct EngineOptions {
     pub journals: JournalOptions,
     /// The commit journal, made ready; `None`: every plan of the device tier syncs its own files.
     pub journal: Option<JournalFile>,
+    /// `None`: an append is in its segment's file when it is acknowledged.
+    pub write_behind: Option<WriteBehind>,
     /// Faults for tests; `None` in production.
     pub faults: Option<FaultHook>,
 }
@@ -87,6 +90,7 @@ impl EngineOptions {
             cleaner: CleanerOptions::default(),
             journals: JournalOptions::default(),
             journal: None,
+            write_behind: None,
             faults: None,
         }
     }
@@ -135,6 +139,8 @@ pub(crate) struct Core {
     /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
     pub logs: Rc<RefCell<Logs>>,
     pub turn_begun: Notify,
+    /// Told when the write cache gets its first unwritten bytes.
+    pub unwritten_begun: Notify,
     /// Plans that somebody waits for.
     runs: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
     /// Splices that somebody waits for, by token.
@@ -184,6 +190,7 @@ impl Engine {
             numbers: Cell::new(0),
             logs: Rc::default(),
             turn_begun: Notify::new(),
+            unwritten_begun: Notify::new(),
             runs: RefCell::default(),
             sends: RefCell::default(),
             next_token: Cell::new(0),
@@ -207,6 +214,7 @@ impl Engine {
         runtime::spawn(turn::flusher(core.clone()));
         let watched = runtime::watch(completions).map_err(EngineError::Runtime)?;
         runtime::spawn(turn::reaper(core.clone(), watched));
+        runtime::spawn(write_behind::run(core.clone()));
         runtime::spawn(crate::shard::background_tasks::run(core.clone()));
         runtime::spawn(crate::shard::background_tasks::run_queued(core.clone()));
         Ok(Engine { core })
@@ -310,6 +318,13 @@ impl Engine {
     /// Counters and stage histograms as of now.
     pub fn stats(&self) -> ShardStats {
         let ring = self.core.storage.borrow_mut().below().ring().map(|ring| ring.counters());
+        let (stats, cache) = (&self.core.stats, self.core.logs.borrow().cache_stats());
+        let cache = cache.unwrap_or_default();
+        stats.write_cache_bytes.set(cache.bytes.0);
+        stats.unwritten_bytes.set(cache.unwritten.0);
+        stats.unwritten_limit_bytes.set(cache.unwritten_max.0);
+        stats.write_cache_full.set(cache.full);
+        stats.direct_bytes.set(self.core.storage.borrow_mut().below().direct_bytes());
         self.core.stats.snapshot(ring, self.core.journal_stats())
     }
 
@@ -389,7 +404,10 @@ fn storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
             Reopening::new(Storage::Ring(Box::new(ring)), files_max)
         }
         EngineKind::PlainFile => {
-            let plain = PlainDisk::new(descriptors, options.faults.clone());
+            let mut plain = PlainDisk::new(descriptors, options.faults.clone());
+            if options.write_behind.is_some_and(|it| it.is_direct_on_plain_files) {
+                plain.write_directly();
+            }
             Reopening::new(Storage::Plain(Box::new(plain)), descriptors)
         }
     })

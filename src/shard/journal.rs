@@ -1,10 +1,12 @@
 //! The file of the shard's commit journal while the engine runs: opened, watched, emptied.
 
 use crate::disk::Disk;
+use crate::disk::plain::path_of;
 use crate::log::journal::{JournalCounters, JournalState};
-use crate::log::{Journal, JournalError, Logs};
+use crate::log::{CacheLimits, Journal, JournalError, Logs};
 use crate::shard::engine::Core;
 use crate::shard::journals::{JournalFile, nonce};
+use crate::shard::write_behind::check_direct_writes;
 use crate::units::ByteCount;
 
 /// How the journal is, for whoever asks.
@@ -45,8 +47,23 @@ impl Core {
     pub fn use_journal(&self, file: JournalFile) -> Result<(), JournalError> {
         assert!(self.cells().is_empty(), "a log would be lost");
         let owner = self.next_number();
+        let path = path_of(&file.place);
         let journal = self.blocking(owner, |disk| file.open(disk, owner))?;
-        self.logs.replace(Logs::new(Some(journal)));
+        let (preparation, mut logs) = (journal.write_behind_plan(), Logs::new(Some(journal)));
+        if let Some(wanted) = self.options.write_behind
+            && check_direct_writes(&path).is_ok()
+        {
+            // A full disk may have no room for a folder, and must not keep the shard from starting.
+            match self.blocking(owner, |disk| disk.run(preparation)).result {
+                Ok(()) => logs.write_behind(CacheLimits::new(wanted.cache_bytes_max)),
+                Err(failure) => tracing::warn!(
+                    "{}: {}; segments are written through the page cache until the next start",
+                    path.display(),
+                    failure.error
+                ),
+            }
+        }
+        self.logs.replace(logs);
         Ok(())
     }
 
@@ -80,6 +97,14 @@ impl Core {
         if is_writing && let Some(finished) = self.blocking(owner, |disk| disk.reap(true)) {
             self.complete(finished);
         }
+        let failure = self.empty_journal(owner);
+        // This ends the lock, which the next engine of this process may wait for.
+        let close = self.logs.borrow().journal()?.close_plan();
+        self.blocking(owner, |disk| disk.run(close));
+        failure
+    }
+
+    fn empty_journal(&self, owner: u32) -> Option<String> {
         let Some(plan) = self.in_turn(|logs| logs.journal_mut()?.close(nonce())) else {
             return Some("it has records of partitions that are not synced".to_owned());
         };

@@ -1,9 +1,9 @@
-//! *Internal.*
-//! The loop that joins logs and disk.
+//! The event loop that runs the logs' plans on a disk.
 //!
-//! A shard is one thread, pinned to a core. It owns its partitions outright: no lock, nothing
-//! shared. Its runtime comes from [`runtime`]; its storage from a ring of its own or from plain
-//! files (`storage`). [`Engine`] and [`Partition`] are the library's face.
+//! A shard is one thread, pinned to a core. Only that thread touches its partitions, so they have
+//! no locks. Its async runtime comes from [`runtime`], and its disk is a ring of its own or plain
+//! files (`storage`). [`Engine`] and [`Partition`] are the library's API; the rest of this module
+//! is not a stable interface.
 
 mod background_tasks;
 mod channel;
@@ -32,6 +32,7 @@ mod storage;
 mod thread;
 mod turn;
 mod waiting;
+pub mod write_behind;
 
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
@@ -52,3 +53,4 @@ pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;
 pub use thread::{ThreadOptions, start_thread};
 pub use watchdog::Watchdog;
+pub use write_behind::WriteBehind;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::disk::{DiskError, FileId, Place, Plan, Step};
+use crate::disk::{DiskError, FileId, Place};
 use crate::format::batch::RecordBatch;
 use crate::format::control;
 use crate::format::producer_snapshot::ProducerEntry;
@@ -122,10 +122,9 @@ impl PartitionCell {
         log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
     }
 
-    /// A plan of the append lane leaves.
-    pub fn planned(&self, plan: &Plan, stats: &Stats) {
+    /// The staged batches were planned, or given to the journal; `syncs` if their plan has a sync.
+    pub fn planned(&self, syncs: bool, stats: &Stats) {
         let started = Instant::now();
-        let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
         self.submitted.set(Some((started, syncs || self.log().is_journaled())));
         if let Some(staged) = self.staged_at.take() {
             stats.wait_for_turn.record(started - staged);
@@ -419,6 +418,9 @@ impl Partition {
     /// [`EngineError::Disk`] when the renaming fails.
     pub async fn retire(&self, renamed: Place) -> Result<(), EngineError> {
         self.core.drained(&self.cell).await;
+        // Answers that are under way go on from the file. On a full disk they fail instead.
+        let _ =
+            self.core.blocking(self.cell.number, |disk| self.cell.log_mut().write_out_now(disk));
         let plan = self.cell.log_mut().retire(renamed);
         self.cell.waiting.borrow_mut().release_all();
         let (running, partition) = (self.core.run(plan), self.clone());

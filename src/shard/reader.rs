@@ -21,7 +21,9 @@ use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
 use crate::shard::runtime;
 use crate::shard::slice::{FilePin, ReadSlice};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of, usize_of};
+use crate::units::{
+    ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, u64_of, usize_of,
+};
 
 /// How much of a file is read at a time while only headers matter.
 const WINDOW_BYTES: u64 = 8 << 10;
@@ -297,7 +299,19 @@ impl Core {
         Plan { tag, steps: [step].into_iter().collect() }
     }
 
-    pub async fn fill(
+    /// Fills `bytes` from a position of a `.log` on, from the write cache where that has them.
+    async fn fill(
+        &self,
+        file: FileId,
+        at: Position,
+        mut bytes: BytesMut,
+    ) -> Result<BytesMut, ReadError> {
+        let missing = self.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
+        fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
+    }
+
+    /// The same for bytes that the file is known to have.
+    pub async fn read_file(
         &self,
         file: FileId,
         at: Position,
@@ -315,6 +329,26 @@ impl Core {
             _ => unreachable!("the plan was one read"),
         }
     }
+}
+
+/// Has `read` fill the first `missing` bytes of a buffer whose other bytes came from the cache.
+pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, ReadError>>>(
+    mut bytes: BytesMut,
+    missing: usize,
+    read: impl FnOnce(BytesMut) -> F,
+) -> Result<BytesMut, ReadError> {
+    if missing == 0 {
+        // A long scan would hold the shard.
+        tokio::task::coop::consume_budget().await;
+        return Ok(bytes);
+    }
+    if missing == bytes.len() {
+        return read(bytes).await;
+    }
+    let cached = bytes.split_off(missing);
+    let mut bytes = read(bytes).await?;
+    bytes.unsplit(cached);
+    Ok(bytes)
 }
 
 /// Batch headers of a file, one after the other, read in windows.

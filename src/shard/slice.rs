@@ -3,6 +3,9 @@
 //! A range stays readable to its end whatever becomes of its segment: deletion is unlink, and the
 //! file stays open. Here it does because a plan's `Close` of it is put off until the last slice is
 //! gone; another shard is lent a descriptor of its own.
+//!
+//! The end of a range may be in the write cache and not yet in the file. A slice looks there first,
+//! at the moment at which it is read, and keeps nothing from being evicted.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
@@ -13,11 +16,12 @@ use std::sync::{Arc, Weak};
 use bytes::{Bytes, BytesMut};
 
 use crate::disk::{FileId, Plan, PlanTag, Step, plain};
+use crate::log::{CachedSuffix, WeakSuffix};
 use crate::ring::Source;
 use crate::shard::engine::{Core, Engine};
 use crate::shard::lent;
 use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::reader::ReadError;
+use crate::shard::reader::{ReadError, fill_start};
 use crate::shard::storage::{EngineKind, Storage};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
@@ -33,14 +37,20 @@ pub struct ReadSlice {
 #[derive(Clone)]
 enum Origin {
     Own(FilePin),
-    /// With its partition's count of bytes sent.
-    Lent(Arc<OwnedFd>, Arc<AtomicU64>),
+    Lent(Rc<Loan>),
+}
+
+/// What another shard needs to read a range.
+struct Loan {
+    file: Arc<OwnedFd>,
+    cached: WeakSuffix,
+    /// Its partition's count of bytes sent.
+    sent: Arc<AtomicU64>,
 }
 
 /// A slice that can go to another shard, which makes it its own by [`Engine::borrow_slice`].
 pub(crate) struct LentSlice {
-    file: Arc<OwnedFd>,
-    sent: Arc<AtomicU64>,
+    loan: Loan,
     at: Position,
     length: ByteCount,
 }
@@ -99,15 +109,29 @@ impl ReadSlice {
     /// When the lengths differ.
     pub async fn read_into(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
         assert!(u64_of(buffer.len()) == self.length.0);
+        let missing = self.cached().copy_to_end_of(&mut buffer);
+        self.core.stats.cache_bytes_out.add(u64_of(buffer.len() - missing));
+        fill_start(buffer, missing, |start| self.read_file(start)).await
+    }
+
+    async fn read_file(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
         match &self.origin {
-            Origin::Own(pin) => self.core.fill(pin.file, self.at, buffer).await,
-            Origin::Lent(file, _) if self.core.options.kind == EngineKind::Ring => {
-                lent::read(file.clone(), self.at, buffer).await.map_err(ReadError::Disk)
+            Origin::Own(pin) => self.core.read_file(pin.file, self.at, buffer).await,
+            Origin::Lent(loan) if self.core.options.kind == EngineKind::Ring => {
+                lent::read(loan.file.clone(), self.at, buffer).await.map_err(ReadError::Disk)
             }
-            Origin::Lent(file, _) => match plain::read_at(file, self.at, &mut buffer) {
+            Origin::Lent(loan) => match plain::read_at(&loan.file, self.at, &mut buffer) {
                 Ok(()) => Ok(buffer),
                 Err((_, error)) => Err(ReadError::Disk(error)),
             },
+        }
+    }
+
+    /// What the write cache has of its end right now. The file has the bytes before that.
+    pub(crate) fn cached(&self) -> CachedSuffix {
+        match &self.origin {
+            Origin::Own(pin) => self.core.cached(pin.file, self.at, self.length),
+            Origin::Lent(loan) => loan.cached.upgrade(self.at..self.at + self.length),
         }
     }
 
@@ -115,7 +139,7 @@ impl ReadSlice {
     pub(crate) fn meter(&self) -> &Arc<AtomicU64> {
         match &self.origin {
             Origin::Own(pin) => &pin.partition.cell.meter.bytes_out,
-            Origin::Lent(_, sent) => sent,
+            Origin::Lent(loan) => &loan.sent,
         }
     }
 
@@ -143,7 +167,7 @@ impl ReadSlice {
         let Storage::Plain(plain) = storage.below() else { return None };
         let descriptor = match &self.origin {
             Origin::Own(pin) => plain.share(pin.file).filter(|_| storage.hold(pin.file))?,
-            Origin::Lent(file, _) => file.clone(),
+            Origin::Lent(loan) => loan.file.clone(),
         };
         Some(HeldFile { slice: self, descriptor })
     }
@@ -152,7 +176,7 @@ impl ReadSlice {
     pub(crate) fn source(&self) -> Source {
         match &self.origin {
             Origin::Own(pin) => Source::Own(pin.file),
-            Origin::Lent(file, _) => Source::Lent(file.clone()),
+            Origin::Lent(loan) => Source::Lent(loan.file.clone()),
         }
     }
 
@@ -164,13 +188,17 @@ impl ReadSlice {
         }
     }
 
+    /// Its first `length` bytes.
+    pub(crate) fn prefix(&self, length: ByteCount) -> ReadSlice {
+        assert!(length <= self.length);
+        ReadSlice { origin: self.origin.clone(), at: self.at, length, core: self.core.clone() }
+    }
+
     /// Takes the first `length` bytes off, to be read on their own.
     pub(crate) fn split_to(&mut self, length: ByteCount) -> ReadSlice {
-        let rest = self.length.0.checked_sub(length.0).expect("no more than there is");
-        let (origin, core) = (self.origin.clone(), self.core.clone());
-        let first = ReadSlice { origin, at: self.at, length, core };
+        let first = self.prefix(length);
         self.at += length;
-        self.length = ByteCount(rest);
+        self.length = ByteCount(self.length.0 - length.0);
         first
     }
 
@@ -179,7 +207,8 @@ impl ReadSlice {
     pub(crate) fn lend(&self, files_max: usize) -> Option<LentSlice> {
         let file = self.core.loan_of(self.pin()?.file, files_max)?;
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
-        Some(LentSlice { file, sent, at: self.at, length: self.length })
+        let loan = Loan { file, cached: self.cached().downgrade(), sent };
+        Some(LentSlice { loan, at: self.at, length: self.length })
     }
 }
 
@@ -193,11 +222,8 @@ impl Drop for HeldFile<'_> {
 
 impl Engine {
     /// What another shard has lent, to be sent by this one.
-    pub(crate) fn borrow_slice(
-        &self,
-        LentSlice { file, sent, at, length }: LentSlice,
-    ) -> ReadSlice {
-        ReadSlice { origin: Origin::Lent(file, sent), at, length, core: self.core.clone() }
+    pub(crate) fn borrow_slice(&self, LentSlice { loan, at, length }: LentSlice) -> ReadSlice {
+        ReadSlice { origin: Origin::Lent(Rc::new(loan)), at, length, core: self.core.clone() }
     }
 }
 

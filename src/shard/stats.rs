@@ -26,6 +26,11 @@ impl Count {
         self.0.set(self.0.get().wrapping_add(more));
     }
 
+    /// Takes over a count that is kept elsewhere.
+    pub fn set(&self, count: u64) {
+        self.0.set(count);
+    }
+
     /// As it stands.
     pub fn get(&self) -> u64 {
         self.0.get()
@@ -163,6 +168,12 @@ stats! {
         bytes_in,
         #[doc = "Bytes of batches sent to consumers."]
         bytes_out,
+        #[doc = "Bytes that readers got from the write cache."]
+        cache_bytes_out,
+        #[doc = "Bytes written to segments past the page cache, by direct I/O."]
+        direct_bytes,
+        #[doc = "Times that the write cache had no room for a batch."]
+        write_cache_full,
         #[doc = "Writes of appended batches to a partition."]
         plans,
         #[doc = "Passes of the event loop that began a write."]
@@ -211,6 +222,12 @@ stats! {
         scrub_passes,
     }
     levels {
+        #[doc = "Memory of the write cache."]
+        write_cache_bytes,
+        #[doc = "Disk space for acknowledged records that their segments do not have yet."]
+        unwritten_bytes,
+        #[doc = "How much of that the reserve covers. Further records are written at once."]
+        unwritten_limit_bytes,
         #[doc = "Partitions that have yet to be opened or recovered."]
         partitions_unopened,
         #[doc = "Bytes that a start after a kill would read."]

@@ -71,6 +71,14 @@ impl Storage {
         }
     }
 
+    /// Bytes that were written past the page cache to segments.
+    pub fn direct_bytes(&self) -> u64 {
+        match self {
+            Storage::Ring(ring) => ring.counters().direct_bytes,
+            Storage::Plain(plain) => plain.direct_bytes(),
+        }
+    }
+
     /// The ring, when this is one and splices are to be had.
     pub fn ring(&mut self) -> Option<&mut RingDisk> {
         match self {

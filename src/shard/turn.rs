@@ -1,40 +1,46 @@
-//! The shard's loop around [`Logs`]: one task ends turns, one takes in completions. What a turn
-//! decides is in [`crate::log::log_manager`]; here are clock, disk, counters, and who is woken.
+//! The shard's event loop around [`Logs`]. One task ends each turn and submits its plans, and
+//! another takes the completions. The decisions are made in [`crate::log::log_manager`]; this file
+//! adds the clock, the disk, the counters and the wake-ups.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use tokio::io::unix::AsyncFd;
 
-use crate::disk::{Finished, Lane};
+use crate::disk::{Finished, Lane, Step};
 use crate::log::Logs;
 use crate::shard::engine::{Core, now};
 
-/// Ends each turn in which something was begun.
+/// Ends every turn that has work: asks the logs for their plans and submits them in one system
+/// call.
 pub async fn flusher(core: Rc<Core>) {
     let mut plans = Vec::new();
     loop {
         core.turn_begun.notified().await;
-        // Every task that was ready with this one appends before the turn's plans are made.
+        // All tasks that are ready get to append first, so that they share one journal record.
         tokio::task::yield_now().await;
         core.stats.turns.add(u64::from(core.logs.borrow().is_dirty()));
         core.cleaner.turn_ends();
         core.logs.borrow_mut().end(now(), &mut plans);
         for plan in plans.drain(..) {
             if let (Lane::Append, Some(cell)) = (plan.tag.lane, core.cell(plan.tag.owner)) {
-                cell.planned(&plan, &core.stats);
+                let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
+                cell.planned(syncs, &core.stats);
             }
             core.submit(plan);
+        }
+        for cell in core.logs.borrow().cached().iter().filter_map(|number| core.cell(*number)) {
+            cell.planned(false, &core.stats);
         }
         core.enter_and_reap();
     }
 }
 
-/// Completes what the ring says is over.
+/// Takes the completions whenever the disk's descriptor signals some.
 pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
     loop {
         match descriptor.readable().await {
-            // Cleared before draining: a completion that comes meanwhile is a new edge.
+            // Readiness is cleared before draining, so that a later completion signals again.
             Ok(mut ready) => ready.clear_ready(),
             Err(error) => {
                 tracing::error!(%error, "the storage ring can't be waited for");
@@ -46,18 +52,21 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
 }
 
 impl Core {
-    /// Acts on the logs, and wakes the flusher if that begins a turn.
+    /// Changes the logs, and wakes the tasks for which that makes work.
     pub fn in_turn<T>(&self, act: impl FnOnce(&mut Logs) -> T) -> T {
         let mut logs = self.logs.borrow_mut();
-        let was_begun = logs.wants_end();
+        let (was_begun, had_unwritten) = (logs.wants_end(), logs.has_unwritten());
         let outcome = act(&mut logs);
         if logs.wants_end() && !was_begun {
             self.turn_begun.notify_one();
         }
+        if logs.has_unwritten() && !had_unwritten {
+            self.unwritten_begun.notify_one();
+        }
         outcome
     }
 
-    /// The logs take an outcome in; whoever waited for what moved is woken.
+    /// Hands a completion to the logs, and wakes the producers and consumers that waited for it.
     pub fn complete(&self, finished: Finished) {
         let lane = finished.plan.tag.lane;
         for (number, completed) in self.in_turn(|logs| logs.complete(finished, now())) {
@@ -66,7 +75,7 @@ impl Core {
             if completed.stopped.is_some() {
                 self.note_unsynced(&cell);
             }
-            if lane == Lane::Housekeeping {
+            if matches!(lane, Lane::WriteOut | Lane::Housekeeping) {
                 self.housekeeping_completed(&cell, &completed);
             }
         }

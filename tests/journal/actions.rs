@@ -48,6 +48,8 @@ impl World {
             self.fault();
         } else if is_in(40) {
             self.appends(slot);
+        } else if self.settings.cache.is_some() && weights.space + weights.faults == 0 && is_in(3) {
+            self.check_idle();
         } else {
             self.work();
         }
@@ -95,6 +97,7 @@ impl World {
             self.tick();
             self.pace();
         }
+        self.use_cache();
         self.turn();
         match self.random.below(4) {
             0 => while self.reap(true) {},

@@ -27,6 +27,7 @@ pub struct Kind {
     /// Whether some histories are played in the page-cache tier.
     has_both_tiers: bool,
     is_crowded: bool,
+    has_cache: bool,
 }
 
 const PLAIN: Kind = Kind {
@@ -38,6 +39,7 @@ const PLAIN: Kind = Kind {
     has_producers: false,
     has_both_tiers: false,
     is_crowded: false,
+    has_cache: false,
 };
 
 const QUIET: Weights = Weights { retention: 6, topics: 0, space: 0, faults: 0 };
@@ -103,6 +105,9 @@ impl Kind {
     pub fn play(self, history: &History, is_told: bool) -> Counts {
         let mut random = Random::new(history.seed);
         let mut settings = Settings::of(history.disk, &mut random);
+        if self.has_cache {
+            settings = settings.with_cache(&mut random);
+        }
         if self.has_both_tiers {
             settings.config.flush_messages = random.of(&[1, 20, u64::MAX]);
         }
@@ -348,4 +353,51 @@ fn producers_and_transactions_are_as_the_batches_say() {
     let kind =
         Kind { name: "producers", weights, has_producers: true, has_both_tiers: true, ..PLAIN };
     play_all(kind, 10_000, |it| it.tails > it.histories / 8);
+}
+
+const CACHED: Kind = Kind { has_cache: true, ..PLAIN };
+
+fn has_used_cache(it: &Counts) -> bool {
+    it.direct_writes > it.histories / 2 && it.cached_reads > it.histories / 8
+}
+
+#[test]
+fn with_a_cache_power_cuts_cost_nothing() {
+    let kind = Kind { name: "cached power cuts", stops: 1, kills: 0, ..CACHED };
+    play_all(kind, 25_000, |it| has_used_cache(it) && it.written > it.histories / 4);
+}
+
+#[test]
+fn with_a_cache_kills_and_late_writes_cost_nothing() {
+    let weights = Weights { retention: 10, topics: 2, ..QUIET };
+    let kind = Kind { name: "cached kills", weights, stops: 2, kills: 7, ..CACHED };
+    play_all(kind, 25_000, |it| has_used_cache(it) && it.clean_stops > it.histories / 8);
+}
+
+#[test]
+fn with_a_cache_full_and_failing_disks_cost_nothing() {
+    let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
+    let kind = Kind { name: "cached failing disks", weights, stops: 2, kills: 3, ..CACHED };
+    play_all(kind, 35_000, |it| it.failed_write_outs > it.histories / 20 && it.resumed > 0);
+}
+
+#[test]
+fn with_a_cache_damage_is_reported() {
+    let weights = Weights { retention: 6, topics: 1, space: 2, faults: 1 };
+    let kind = Kind { name: "cached damage", weights, stops: 0, is_damaged: true, ..CACHED };
+    play_all(kind, 10_000, |it| it.damaged > it.histories / 2);
+}
+
+#[test]
+fn with_a_cache_checkpoints_hold_while_index_entries_wait() {
+    let weights = Weights { retention: 8, topics: 1, space: 2, faults: 2 };
+    let kind = Kind { name: "cached crowded", weights, is_crowded: true, ..CACHED };
+    play_all(kind, 15_000, |it| has_used_cache(it) && it.tails > it.histories / 8);
+}
+
+#[test]
+fn with_a_cache_producers_and_transactions_are_as_the_batches_say() {
+    let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
+    let kind = Kind { name: "cached producers", weights, has_producers: true, ..CACHED };
+    play_all(kind, 15_000, |it| it.cached_reads > 0 && it.tails > it.histories / 8);
 }

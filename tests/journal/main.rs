@@ -7,6 +7,7 @@
 //! may be missing.
 
 mod actions;
+mod cache;
 mod check;
 mod crowded;
 mod deferred;

@@ -1,4 +1,5 @@
-//! Whether a log with a journal leaves the very files that one without leaves.
+//! Whether a log with a journal, and with a write cache, leaves the very files that one without
+//! leaves.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,9 @@ use uringlog::units::Offset;
 
 use crate::random::Random;
 use crate::world::{ROOT, Settings, World};
+
+/// From this seed on, a shard with a journal also has a write cache.
+const CACHED_FROM: u64 = 500;
 
 /// Everything but the journals.
 fn tree(world: &World) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -21,7 +25,10 @@ fn tree(world: &World) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Plays a history without faults: its files after a clean stop, and after a kill and a start.
 fn play(seed: u64, is_journaled: bool) -> (Vec<BTreeMap<PathBuf, Vec<u8>>>, u64) {
     let mut random = Random::new(seed);
-    let settings = Settings { is_journaled, ..Settings::of(seed, &mut random) };
+    let mut settings = Settings { is_journaled, ..Settings::of(seed, &mut random) };
+    if CACHED_FROM <= seed {
+        settings = settings.with_cache(&mut random);
+    }
     let mut world = World::new(settings, random);
     world.start(false).expect("nothing is wrong");
     (0..world.slots.len()).for_each(|slot| world.create(slot));
@@ -55,7 +62,7 @@ fn play(seed: u64, is_journaled: bool) -> (Vec<BTreeMap<PathBuf, Vec<u8>>>, u64)
 #[test]
 fn files_are_those_of_a_log_without_a_journal() {
     let mut files = 0;
-    for seed in 0..500 {
+    for seed in 0..CACHED_FROM + 250 {
         let (with, count) = play(seed, true);
         let (without, _) = play(seed, false);
         for (number, (with, without)) in with.iter().zip(&without).enumerate() {

@@ -27,6 +27,7 @@ impl World {
         }
         self.shards.clear();
         self.pending_opens.clear();
+        self.reader = None;
         let mut report = self.replay()?;
         self.make_journals()?;
         self.load_points();
@@ -75,8 +76,14 @@ impl World {
             let place = World::journal_place(shard);
             let limit = self.settings.plan_bytes_max;
             let (journal, plan) = Journal::new(owner, place, superblock, limit);
-            self.shards.push(Logs::new(Some(journal)));
             self.pending_opens.push(plan);
+            self.pending_opens.extend(self.settings.cache.map(|_| journal.write_behind_plan()));
+            let mut logs = Logs::new(Some(journal));
+            if let Some(cache) = self.settings.cache {
+                logs.write_behind(cache.limits);
+                logs.limit_unwritten(cache.unwritten_max);
+            }
+            self.shards.push(logs);
         }
         Ok(())
     }

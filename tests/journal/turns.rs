@@ -1,9 +1,10 @@
 //! The loop around [`Logs`](uringlog::log::Logs): its plans go to a disk that gives them back in
 //! any order.
 
-use uringlog::disk::{Disk, Finished, Step};
+use uringlog::disk::{Disk, Finished, Lane, Step};
 use uringlog::log::LogState;
 use uringlog::log::journal::JournalState;
+use uringlog::units::u64_of;
 
 use crate::world::{HANDS, JOURNAL_OWNER, Phase, World};
 
@@ -45,6 +46,10 @@ impl World {
         if owner == HANDS {
             return;
         }
+        let is_direct = |step: &&Step| matches!(step, Step::WriteDirect { .. });
+        self.counts.direct_writes += u64_of(finished.plan.steps.iter().filter(is_direct).count());
+        let is_write_out = finished.plan.tag.lane == Lane::WriteOut;
+        self.counts.failed_write_outs += u64::from(is_write_out && finished.result.is_err());
         let slot = self.slot_of(owner);
         let shard = match owner.checked_sub(JOURNAL_OWNER) {
             Some(shard) => usize::try_from(shard).expect("small"),
@@ -125,6 +130,10 @@ fn told(finished: &Finished) -> String {
         Step::Write { file, at, parts } => {
             let bytes: usize = parts.iter().map(bytes::Bytes::len).sum();
             format!("write {} at {at} {bytes}", file.number)
+        }
+        Step::WriteDirect { file, at, parts, .. } => {
+            let bytes: usize = parts.iter().map(|it| it.len()).sum();
+            format!("direct {} at {at} {bytes}", file.number)
         }
         Step::WriteDurable { at, buffer, .. } => format!("record at {at} {}", buffer.length()),
         Step::Sync { file } => format!("sync {}", file.number),

@@ -12,6 +12,7 @@ use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, LogState, Logs, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
 
+use crate::cache::{Cache, WaitingReader};
 use crate::known::Known;
 use crate::points::Points;
 use crate::random::Random;
@@ -37,6 +38,8 @@ pub struct Settings {
     pub journal_bytes: ByteCount,
     pub plan_bytes_max: ByteCount,
     pub config: LogConfig,
+    /// `None`: every append is in its file when it is acknowledged.
+    pub cache: Option<Cache>,
 }
 
 impl Settings {
@@ -63,6 +66,7 @@ impl Settings {
             journal_bytes: ByteCount(4096 * (2 + random.of(&[8, 12, 24]))),
             plan_bytes_max: ByteCount(random.of(&[1_500, 4_000, 12_000])),
             config,
+            cache: None,
         }
     }
 }
@@ -116,6 +120,10 @@ pub struct Counts {
     pub points: u64,
     /// Openings that read less than the active segment.
     pub tails: u64,
+    pub direct_writes: u64,
+    pub failed_write_outs: u64,
+    /// Reads of bytes that only the write cache had.
+    pub cached_reads: u64,
 }
 
 impl Counts {
@@ -143,6 +151,9 @@ impl Counts {
         self.refused += other.refused;
         self.points += other.points;
         self.tails += other.tails;
+        self.direct_writes += other.direct_writes;
+        self.failed_write_outs += other.failed_write_outs;
+        self.cached_reads += other.cached_reads;
     }
 }
 
@@ -161,6 +172,7 @@ pub struct World {
     pub pending_opens: Vec<Plan>,
     pub counts: Counts,
     pub points: Points,
+    pub reader: Option<WaitingReader>,
     /// Whether batches are those of idempotent and transactional producers.
     pub has_producers: bool,
     /// A sync was made to fail since the last check. What stood behind what was lost with it, in
@@ -195,6 +207,7 @@ impl World {
             counts: Counts::default(),
             may_gap: false,
             points: Points::new(),
+            reader: None,
             has_producers: false,
             is_told: false,
             numbers: 0,

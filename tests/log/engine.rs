@@ -8,11 +8,14 @@ use std::time::Duration;
 use uringlog::disk::Place;
 use uringlog::disk::faults::FaultHook;
 use uringlog::format::batch::{Codec, RecordBatch};
+use uringlog::format::journal_count::KAFKA_GUARD_NAME;
 use uringlog::format::names::TopicName;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{Durability, LogConfig};
 use uringlog::ring::RingOptions;
+use uringlog::shard::journals::JournalMode;
 use uringlog::shard::runtime::{self, RuntimeKind};
+use uringlog::shard::write_behind::{WriteBehind, check_direct_writes};
 use uringlog::shard::{Engine, EngineError, EngineKind, EngineOptions, Partition, PartitionSpec};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
@@ -304,6 +307,42 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
             assert!(found.expect("readable").is_some());
             assert!(0 < turns.get(), "{kind:?}");
             other.abort();
+        });
+        run.expect("a runtime");
+    }
+}
+
+/// The library's files are complete at each acknowledgement unless it asks for write-behind, and
+/// either way once it has closed the directory.
+#[test]
+fn write_behind_is_an_option() {
+    for write_behind in [None, Some(WriteBehind::new(ByteCount(8 << 20)))] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let guard = directory.path().join(KAFKA_GUARD_NAME);
+        let file = directory.path().join("topic-0/00000000000000000000.log");
+        let length = move || std::fs::metadata(&file).expect("a segment").len();
+        let mut options = EngineOptions::new(directory.path(), EngineKind::Ring);
+        options.journals.mode = JournalMode::Always;
+        options.write_behind = write_behind;
+        let run = runtime::run(RuntimeKind::Uring, async move {
+            let engine = Engine::open_directory(options).expect("io_uring");
+            let spec = spec(0, LogConfig::defaults(DEVICE));
+            let partition = within("creating", engine.create(spec)).await.expect("created");
+            let possible = check_direct_writes(&partition.directory().join("partition.metadata"));
+            let is_behind = write_behind.is_some() && possible.is_ok();
+
+            let appended = partition.append(batch(1_000)).expect("serving");
+            let acknowledged = partition.wait_for_high_watermark(appended.due);
+            woken("an append", acknowledged).await.expect("serving");
+            assert!(is_behind || length() == partition.size().0);
+            assert_eq!(guard.is_dir(), is_behind);
+            let read = within("a read", partition.follow(Offset(0)).next()).await;
+            assert_eq!(read.expect("serving").payload(), batch(1_000).payload());
+            assert_eq!(engine.stats().count("cache_bytes_out") != Some(0), is_behind);
+
+            let size = partition.size();
+            assert!(within("the stop", engine.close()).await.is_empty());
+            assert_eq!((length(), guard.exists()), (size.0, false));
         });
         run.expect("a runtime");
     }

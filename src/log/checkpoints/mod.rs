@@ -179,7 +179,11 @@ impl PartitionLog {
         self.checkpoints.noted.take_if(|it| !is_serving || it.point.segment < first);
         let Some(noted) = &self.checkpoints.noted else { return CheckpointProgress::Over(None) };
         let RecoveryCheckpoint { segment, next, .. } = noted.point;
-        if !self.is_written(noted) {
+        // The sync writes what is only cached.
+        let is_cached = self.cache.written.next < next && next <= self.cursors.log_end;
+        if !self.is_written(noted)
+            && !(is_cached && self.sealing.is_empty() && !self.active.are_entries_due())
+        {
             return CheckpointProgress::Writing;
         }
         if self.on_file_end() < next {
@@ -229,11 +233,11 @@ impl PartitionLog {
     /// Whether the files have the batches before a point, and their index entries.
     fn is_written(&self, Noted { point, has_held_entries, .. }: &Noted) -> bool {
         let awaits_entries = match point.segment == self.active.base {
-            true => self.active.awaits_entries(self.in_flight.is_some()),
+            true => self.active.awaits_entries(self.has_steps_in_flight()),
             // The plan that seals a segment writes them.
             false => self.end.segment <= point.segment,
         };
-        point.next <= self.cursors.log_end && !(*has_held_entries && awaits_entries)
+        point.next <= self.cache.written.next && !(*has_held_entries && awaits_entries)
     }
 
     /// Without producers and sealed segments.

@@ -9,7 +9,7 @@ use crate::disk::{Disk, DiskError, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Generation, RECORDS_START, Superblock, SuperblockError, file_name,
 };
-use crate::format::journal_count;
+use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
 use crate::format::properties::DirectoryId;
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
@@ -276,6 +276,8 @@ pub fn retire(disk: &mut dyn Disk, (owner, root): (u32, &Arc<Path>)) -> Result<(
 }
 
 pub(super) fn forget_count(files: &mut Files<'_>) -> Result<(), OpenError> {
+    // If somebody has put a file into it, it stays: that only keeps Kafka out.
+    let _ = files.step(Step::RemoveDirectory { place: files.place(KAFKA_GUARD_NAME) });
     files.remove(journal_count::FILE_NAME)?;
     files.sync_directory()
 }

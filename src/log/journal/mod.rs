@@ -1,9 +1,10 @@
 //! The commit journal of a shard: one durable write for all small plans of a turn.
 //!
-//! A small plan that needs an fdatasync of its own file pays for a device round trip and, on most
-//! file systems, for a transaction. The journal makes the plans of a whole turn durable with one
-//! write in place ([`Step::WriteDurable`]), while their files are written to the page cache in the
-//! same submit. The files are synced later, before the journal's space is used again.
+//! An fdatasync of each partition's file costs a round trip to the device and, on most file
+//! systems, a transaction. The journal makes the small appends of a whole turn durable with one
+//! write in place ([`Step::WriteDurable`]). Their bytes wait in the write cache, or without one are
+//! written to the page cache at the same time. The files are synced later, before the journal's
+//! space is used again.
 //!
 //! How a turn goes: [`Journal::plan`] for every log with something staged, [`Journal::seal`] once,
 //! then the plans and the record are submitted together. When the record is over,
@@ -33,6 +34,7 @@ use crate::format::journal::{
     BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, Generation, RECORDS_START, RecordBuilder, RecordHeader,
     Superblock,
 };
+use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::log::PartitionLog;
 use crate::units::{ByteCount, Position, Timestamp, byte_count, u64_of, usize_of};
 use circle::Circle;
@@ -56,6 +58,8 @@ const SYNCS_MAX: [usize; 8] = [0, 1, 2, 4, 8, 16, 32, 32];
 pub enum PlanDecision {
     /// Submit this.
     Plan(Plan),
+    /// Nothing to submit: the record has its batches, and they stay in the write cache.
+    Cached,
     /// Wait for the record in flight, or for the one that this turn fills: the next one takes it.
     Later,
     /// Nothing.
@@ -200,6 +204,25 @@ impl Journal {
         (journal, plan)
     }
 
+    /// What has to be done before segments are written behind the journal.
+    ///
+    /// A replay waits for the lock, and so for every direct write that a killed process left in
+    /// flight on the same disk. The folder keeps Kafka from serving segments that lack records.
+    pub fn write_behind_plan(&self) -> Plan {
+        let directory = self.place.directory.clone();
+        let guard = Place { directory: directory.clone(), name: KAFKA_GUARD_NAME.into() };
+        self.tagged([
+            Step::Lock { file: self.file, is_exclusive: false },
+            Step::CreateDirectory { place: guard },
+            Step::SyncDirectory { directory },
+        ])
+    }
+
+    /// Closes the file, after the last write.
+    pub fn close_plan(&self) -> Plan {
+        self.tagged([Step::Close { file: self.file }])
+    }
+
     /// The buffer of its records, to be registered with the disk.
     pub fn buffer(&mut self) -> Option<&mut Aligned> {
         self.buffer.as_deref_mut()
@@ -246,13 +269,23 @@ impl Journal {
         self.passing = self.passing.max(Some(record)).filter(|record| self.tail <= *record);
     }
 
-    /// What a log does at the end of a turn.
-    pub fn plan(&mut self, log: &mut PartitionLog, now: Timestamp) -> PlanDecision {
+    /// What a log does at the end of a turn. With `may_write_behind`, batches that are in the write
+    /// cache need not be written to their file before they are acknowledged.
+    pub fn plan(
+        &mut self,
+        log: &mut PartitionLog,
+        may_write_behind: bool,
+        now: Timestamp,
+    ) -> PlanDecision {
         let bytes = log.recordable_bytes().filter(|_| self.state == JournalState::Serving);
         let Some(bytes) = bytes else { return plan_of(log, now) };
         if bytes > usize_of(self.plan_bytes_max.0) {
             self.counters.large += 1;
             return plan_of(log, now);
+        }
+        let writes_behind = may_write_behind && !log.active.needs_steps();
+        if !writes_behind && log.housekeeping.is_writing_out() {
+            return PlanDecision::Nothing;
         }
         if self.writing.is_some() {
             return PlanDecision::Later;
@@ -268,17 +301,17 @@ impl Journal {
             return plan_of(log, now);
         };
         self.building.at = at;
-        PlanDecision::Plan(self.take(log, bytes))
+        self.take(log, bytes, writes_behind).map_or(PlanDecision::Cached, PlanDecision::Plan)
     }
 
-    fn take(&mut self, log: &mut PartitionLog, bytes: usize) -> Plan {
+    fn take(&mut self, log: &mut PartitionLog, bytes: usize, writes_behind: bool) -> Option<Plan> {
         let buffer = self.buffer.as_mut().expect("no write is under way");
         let mut record = OpenRecord {
             builder: &mut self.building.builder,
             memory: buffer.memory_mut(),
             sequence: self.next,
         };
-        let plan = log.plan_journaled(&mut record);
+        let plan = log.plan_journaled(&mut record, writes_behind);
         self.building.members.push(log.number());
         self.holders.note(log.number(), self.next, (log.cursors().next, u64_of(bytes)));
         self.counters.plans += 1;

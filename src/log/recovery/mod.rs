@@ -200,6 +200,8 @@ impl PartitionLog {
         assert!(matches!(self.state, LogState::ReadOnly(_)), "there is nothing to resume");
         assert!(!self.is_in_flight(), "a plan is still under way");
         assert!(!self.awaits_abort(), "the journal would bring back what failed");
+        let what = || "write the cached records".to_owned();
+        self.write_out_now(disk).map_err(|error| OpenError::Disk { what: what(), error })?;
         let cursors = self.cursors;
         let how = Opening {
             clean: false,
@@ -235,6 +237,7 @@ impl PartitionLog {
             disk.run(crate::disk::Plan { tag, steps });
         }
         self.inherit_record(&before);
+        self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_corrupt_ranges(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;

@@ -68,18 +68,22 @@ impl Found {
 }
 
 impl Head {
-    /// Waits until nothing that a former process wrote to the journal is on its way.
+    /// Waits until no write of a former process is in flight, to the journal or to a segment.
     ///
     /// A direct write that a ring has submitted outlives its process, and with it the directory's
     /// lock. Held back by a write limit or a stalled disk, it would land on the records of the next
-    /// round. A file system must let direct writes end before it shortens a file, and need not for
-    /// a length that stays: so the file grows by a byte first. No other write outlives a process:
-    /// buffered ones run on its own threads.
+    /// round, or on a segment that was recovered since. No other write outlives a process: buffered
+    /// ones run on its own threads.
+    ///
+    /// A ring that writes segments directly holds a lock on its journal until its last write has
+    /// landed. Other rings hold none, so the file also grows by a byte and is cut back: a file
+    /// system lets direct writes end before it shortens a file.
     pub fn await_late_writes(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
         let Superblock { directory, shard, .. } = self.superblock;
         let (file, place) = (files.new_file(), files.place(&file_name(shard)));
         let steps = [
             Step::Create { file, place },
+            Step::Lock { file, is_exclusive: true },
             Step::Allocate { file, length: self.length + ByteCount(1) },
             Step::Truncate { file, length: self.length },
             Step::Close { file },

@@ -1,0 +1,385 @@
+//! The write cache: the newest bytes of a log's segments, in memory that is aligned for direct I/O.
+//!
+//! A batch is copied here when it is appended. It stays at least until its `.log` has it, and
+//! readers take it from here meanwhile. Chunks start at block boundaries of the file, so that whole
+//! blocks of the file are whole blocks in memory:
+//!
+//! ```text
+//!            written                                     end of the batches
+//!               v                                                v
+//! .log   ...|###:   |       |       |       |       |       |    :  |
+//! cache     [###:===========chunk===================][==chunk=====        ]
+//!           \--------------- one direct write --------------/\---/
+//!                                                          remainder, buffered
+//! ```
+//!
+//! The file is always a prefix of the segment: nothing is padded. The block of the remainder is
+//! written again by the next direct write.
+
+mod pool;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+pub(super) use self::pool::Pool;
+use super::partition::Target;
+use crate::disk::aligned::whole_blocks;
+use crate::disk::mmap::{Chunk, ChunkSlice, WeakSlice};
+use crate::disk::plan::{Blocks, Parts, Steps};
+use crate::disk::{BLOCK_BYTES, FileId, Place, Step};
+use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
+
+/// The sizes of a shard's write cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CacheLimits {
+    /// All chunks together, in use or free.
+    pub bytes_max: ByteCount,
+    /// The smallest chunk: a power of two, and at least one block.
+    pub chunk_bytes_min: ByteCount,
+    /// Fewer whole blocks than this are written through the page cache, together with the
+    /// remainder: a direct write would cost a second round trip to the device.
+    pub direct_bytes_min: ByteCount,
+}
+
+impl CacheLimits {
+    /// The usual sizes for a cache of so many bytes.
+    pub fn new(bytes_max: ByteCount) -> CacheLimits {
+        let (chunk_bytes_min, direct_bytes_min) = (ByteCount(16 << 10), ByteCount(32 << 10));
+        CacheLimits { bytes_max, chunk_bytes_min, direct_bytes_min }
+    }
+}
+
+/// One log's part of the write cache.
+#[derive(Debug)]
+pub(super) struct LogCache {
+    /// The `.log` files have every byte before this. Later bytes up to the log end are cached.
+    pub written: Target,
+    /// Since when the log has had journaled bytes that no plan has taken.
+    pub unwritten_since: Option<Timestamp>,
+    /// Whether every append is written to its file before it is acknowledged.
+    pub is_write_through: bool,
+    /// Whether a reader has asked for an offset since this was last cleared.
+    pub was_read: bool,
+    /// Oldest first, which is also the order of their files and positions.
+    extents: VecDeque<Extent>,
+    direct_bytes_min: ByteCount,
+    /// Length of the last write, from which the size of the next chunk is chosen.
+    last_write: ByteCount,
+}
+
+/// Where in a log bytes belong.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Location {
+    pub segment: Offset,
+    pub file: FileId,
+    pub at: Position,
+}
+
+/// A chunk, and the range of a `.log` that it holds.
+#[derive(Debug)]
+struct Extent {
+    /// Rises with each chunk that the shard hands out.
+    serial: u64,
+    segment: Offset,
+    file: FileId,
+    /// The chunk's first byte stands for the start of the block in which this range starts.
+    range: Range<Position>,
+    chunk: Chunk,
+}
+
+/// The end of a range of a `.log`, as far back as the cache has it without a gap. The file has
+/// the rest. It keeps chunks from being reused, so it must not be held across a wait.
+#[derive(Debug)]
+pub struct CachedSuffix {
+    start: Position,
+    parts: SmallVec<[ChunkSlice; 2]>,
+}
+
+/// The same for a reader that may wait: its chunks can be evicted meanwhile.
+#[derive(Clone, Debug, Default)]
+pub struct WeakSuffix {
+    parts: Vec<(Range<Position>, WeakSlice)>,
+}
+
+impl LogCache {
+    /// An empty cache of a log whose files end at `written`.
+    pub fn new(written: Target) -> LogCache {
+        LogCache {
+            written,
+            unwritten_since: None,
+            is_write_through: false,
+            was_read: false,
+            extents: VecDeque::new(),
+            direct_bytes_min: ByteCount(0),
+            last_write: ByteCount(0),
+        }
+    }
+
+    /// Copies as many of the bytes as the newest chunk can continue with; returns their number.
+    pub fn append(&mut self, to: Location, bytes: &[u8]) -> usize {
+        let continues = |it: &&mut Extent| it.file == to.file && it.range.end == to.at;
+        let Some(extent) = self.extents.back_mut().filter(continues) else { return 0 };
+        let count = extent.chunk.append(bytes);
+        extent.range.end += byte_count(count);
+        count
+    }
+
+    /// How large the chunk should be that `bytes` more need. A busy log gets large ones, so that
+    /// most of its writes come from one chunk; a quiet log wastes little.
+    pub fn chunk_wanted(&self, to: Location, bytes: usize) -> usize {
+        let unwritten = to.at - self.written_in(to.segment);
+        2 * usize_of(unwritten.max(self.last_write).0).max(bytes)
+    }
+
+    /// Takes an empty chunk for the bytes from `to` on.
+    pub fn add(&mut self, to: Location, (serial, mut chunk): (u64, Chunk), limits: CacheLimits) {
+        let Location { segment, file, at } = to;
+        chunk.skip(usize_of((at - block_start(at)).0));
+        self.extents.push_back(Extent { serial, segment, file, range: at..at, chunk });
+        self.direct_bytes_min = limits.direct_bytes_min;
+    }
+
+    /// How far the `.log` of the active segment, or of one that is being sealed, is written.
+    pub fn written_in(&self, segment: Offset) -> Position {
+        if self.written.segment == segment { self.written.at } else { Position(0) }
+    }
+
+    /// Notes that a plan has written everything before `target`.
+    pub fn advance_written(&mut self, target: Target) {
+        self.last_write = target.at - self.written_in(target.segment);
+        self.written = target;
+    }
+
+    /// Adds the steps that bring a segment's `.log` up to `to.at`, all of which is cached.
+    pub fn write_steps(&self, to: Location, place: impl FnOnce() -> Place, steps: &mut Steps) {
+        let (file, from) = (to.file, self.written_in(to.segment));
+        if from == to.at {
+            return;
+        }
+        // The start of the first block is not cached after a start or an eviction.
+        let first = self.suffix(file, block_start(from)..to.at).start;
+        assert!(first <= from, "unwritten bytes are never evicted");
+        let blocks = Position(first.0.next_multiple_of(u64_of(BLOCK_BYTES)))..block_start(to.at);
+        if blocks.end < blocks.start + self.direct_bytes_min {
+            return steps.extend(self.buffered_write(file, from..to.at));
+        }
+        steps.extend(self.buffered_write(file, from..blocks.start));
+        let parts: Blocks = self.suffix(file, blocks.clone()).parts;
+        steps.push(Step::WriteDirect { file, place: place(), at: blocks.start, parts });
+        steps.extend(self.buffered_write(file, blocks.end..to.at));
+    }
+
+    fn buffered_write(&self, file: FileId, range: Range<Position>) -> Option<Step> {
+        let at = Some(range.start).filter(|start| *start < range.end)?;
+        let parts = self.suffix(file, range).parts.into_iter().map(Bytes::from_owner);
+        Some(Step::Write { file, at, parts: Parts::from_iter(parts) })
+    }
+
+    /// What is cached of the end of a range.
+    pub fn suffix(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
+        let count =
+            self.extents.partition_point(|it| (it.file, it.range.start) < (file, range.end));
+        let extents = self.extents.range(..count).rev().take_while(|it| it.file == file);
+        let newest_first = extents.map(|it| Some((it.range.clone(), it.slice())));
+        CachedSuffix::collect(range, newest_first)
+    }
+
+    /// Takes out the oldest chunk if its file has all its bytes and its serial is at most `serial`.
+    pub fn evict(&mut self, serial: u64) -> Option<Chunk> {
+        let written = (self.written.segment, self.written.at);
+        let oldest = self.extents.front()?;
+        let may_go = oldest.serial <= serial && (oldest.segment, oldest.range.end) <= written;
+        may_go.then(|| self.extents.pop_front().expect("it was just seen").chunk)
+    }
+
+    /// The same for any chunk but the newest, which the next batch continues.
+    pub fn evict_full(&mut self) -> Option<Chunk> {
+        let newest = self.extents.back()?.serial;
+        self.evict(newest.checked_sub(1)?)
+    }
+
+    /// Whether the chunk with this serial is still here.
+    pub fn has(&self, serial: u64) -> bool {
+        self.extents.binary_search_by_key(&serial, |it| it.serial).is_ok()
+    }
+
+    /// Forgets the bytes after `end`, whose appends have failed.
+    pub fn truncate(&mut self, end: Target) {
+        self.extents.retain(|it| (it.segment, it.range.start) < (end.segment, end.at));
+        if let Some(last) = self.extents.back_mut().filter(|it| it.segment == end.segment) {
+            last.range.end = last.range.end.min(end.at);
+        }
+    }
+
+    /// Takes out all chunks, written or not.
+    pub fn drain(&mut self) -> impl Iterator<Item = Chunk> + '_ {
+        self.extents.drain(..).map(|it| it.chunk)
+    }
+}
+
+impl Extent {
+    fn slice(&self) -> ChunkSlice {
+        let index = |at: Position| usize_of((at - block_start(self.range.start)).0);
+        self.chunk.slice(index(self.range.start)..index(self.range.end))
+    }
+}
+
+impl CachedSuffix {
+    /// Nothing of a range that ends at `end`.
+    pub fn empty(end: Position) -> CachedSuffix {
+        CachedSuffix { start: end, parts: SmallVec::new() }
+    }
+
+    /// Collects backwards from the end of `range`, up to the first gap or evicted part.
+    fn collect(
+        range: Range<Position>,
+        newest_first: impl Iterator<Item = Option<(Range<Position>, ChunkSlice)>>,
+    ) -> CachedSuffix {
+        let mut suffix = CachedSuffix::empty(range.end);
+        for (held, slice) in newest_first.map_while(|it| it) {
+            if suffix.start == range.start || held.end < suffix.start {
+                break;
+            }
+            let start = held.start.max(range.start);
+            let index = |at: Position| usize_of((at - held.start).0);
+            suffix.parts.push(slice.narrow(index(start)..index(suffix.start)));
+            suffix.start = start;
+        }
+        suffix.parts.reverse();
+        suffix
+    }
+
+    /// Position of its first byte; the end of the range if nothing is cached.
+    pub fn start(&self) -> Position {
+        self.start
+    }
+
+    /// Its bytes, in order.
+    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.iter().map(|part| &**part)
+    }
+
+    /// Copies it to the end of `buffer`, and returns how many bytes before it are left to fill.
+    pub fn copy_to_end_of(&self, buffer: &mut [u8]) -> usize {
+        self.parts.iter().rev().fold(buffer.len(), |end, part| {
+            buffer[end - part.len()..end].copy_from_slice(part);
+            end - part.len()
+        })
+    }
+
+    /// The same bytes for as long as they are not evicted.
+    pub fn downgrade(&self) -> WeakSuffix {
+        let parts = self.parts.iter().scan(self.start, |end, part| {
+            let start = std::mem::replace(end, *end + byte_count(part.len()));
+            Some((start..*end, part.downgrade()))
+        });
+        WeakSuffix { parts: parts.collect() }
+    }
+}
+
+impl WeakSuffix {
+    /// What is still cached of the end of a range.
+    pub fn upgrade(&self, range: Range<Position>) -> CachedSuffix {
+        let before_end = self.parts.iter().rev().skip_while(|(held, _)| range.end <= held.start);
+        let newest_first = before_end.map(|(held, weak)| Some((held.clone(), weak.upgrade()?)));
+        CachedSuffix::collect(range.clone(), newest_first)
+    }
+}
+
+fn block_start(at: Position) -> Position {
+    Position(whole_blocks(at.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use super::*;
+
+    const FILE: FileId = FileId { owner: 1, number: 0 };
+    const CHUNK_BYTES: usize = 4 * BLOCK_BYTES;
+    const LIMITS: CacheLimits = CacheLimits {
+        bytes_max: ByteCount(1 << 20),
+        chunk_bytes_min: ByteCount(4096),
+        direct_bytes_min: ByteCount(8192),
+    };
+
+    fn target(at: u64) -> Target {
+        Target { at: Position(at), ..Target::base_of(Offset(0)) }
+    }
+
+    fn location(at: u64) -> Location {
+        Location { segment: Offset(0), file: FILE, at: Position(at) }
+    }
+
+    fn bytes_of(range: Range<u64>) -> Vec<u8> {
+        range.map(|at| u8::try_from(at % 251).expect("below 251")).collect()
+    }
+
+    /// A cache that holds this range of a file, which is written up to the range's start.
+    fn filled(range: Range<u64>) -> LogCache {
+        let (mut cache, mut at) = (LogCache::new(target(range.start)), range.start);
+        while at < range.end {
+            let chunk = Chunk::new(CHUNK_BYTES, &Arc::default()).expect("a few pages");
+            cache.add(location(at), (at, chunk), LIMITS);
+            at += u64_of(cache.append(location(at), &bytes_of(at..range.end)));
+        }
+        cache
+    }
+
+    /// The writes from `written` on: whether each is direct, and its range.
+    fn writes(cached: Range<u64>, written: u64) -> Vec<(bool, Range<u64>)> {
+        let (mut cache, mut steps) = (filled(cached.clone()), Steps::new());
+        cache.advance_written(target(written));
+        let place = || Place { directory: Path::new("").into(), name: "".into() };
+        cache.write_steps(location(cached.end), place, &mut steps);
+        let described = steps.iter().map(|step| {
+            let (is_direct, at, bytes) = match step {
+                Step::Write { at, parts, .. } => (false, at.0, parts.concat()),
+                Step::WriteDirect { at, parts, .. } => {
+                    (true, at.0, parts.iter().flat_map(|it| it.to_vec()).collect())
+                }
+                other => panic!("{other:?}"),
+            };
+            let range = at..at + u64_of(bytes.len());
+            assert_eq!(bytes, bytes_of(range.clone()));
+            (is_direct, range)
+        });
+        described.collect()
+    }
+
+    #[test]
+    fn whole_blocks_go_directly_and_the_rest_through_the_page_cache() {
+        assert_eq!(writes(0..20_000, 0), [(true, 0..16_384), (false, 16_384..20_000)]);
+        assert_eq!(writes(0..40_960, 5_000), [(true, 4_096..40_960)]);
+        assert_eq!(writes(0..12_000, 5_000), [(false, 5_000..12_000)]);
+        assert_eq!(writes(0..5_000, 5_000), []);
+        let after_a_start = [(false, 5_000..8_192), (true, 8_192..28_672), (false, 28_672..30_000)];
+        assert_eq!(writes(5_000..30_000, 5_000), after_a_start);
+    }
+
+    #[test]
+    fn only_written_chunks_are_evicted_and_a_waiting_reader_notices() {
+        let mut cache = filled(0..40_000);
+        let weak = cache.suffix(FILE, Position(100)..Position(39_000)).downgrade();
+        let read = |range: Range<u64>| {
+            let suffix = weak.upgrade(Position(range.start)..Position(range.end));
+            let mut buffer = bytes_of(range.clone());
+            buffer[usize_of(suffix.start().0 - range.start)..].fill(0);
+            let missing = suffix.copy_to_end_of(&mut buffer);
+            assert_eq!(buffer, bytes_of(range));
+            missing
+        };
+        assert!(cache.evict(u64::MAX).is_none());
+        assert_eq!([read(100..39_000), read(200..300), read(20_000..33_000)], [0, 0, 0]);
+
+        cache.advance_written(target(20_000));
+        assert!(cache.evict(u64::MAX).is_some());
+        assert!(cache.evict(u64::MAX).is_none());
+        assert_eq!([read(100..39_000), read(200..300), read(20_000..33_000)], [16_284, 100, 0]);
+    }
+}

@@ -1,0 +1,111 @@
+//! Write-behind on a shard: where it is possible, and the timer that writes out what is cached.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+use crate::disk::plain::file_system_type;
+use crate::disk::{BLOCK_BYTES, FileId};
+use crate::log::CachedSuffix;
+use crate::shard::engine::{Core, Engine, now};
+use crate::shard::partition::Partition;
+use crate::units::{ByteCount, Position, u64_of};
+
+/// How often the logs are asked for write-outs while any has unwritten bytes.
+const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// ext4 and XFS. Other file systems refuse `O_DIRECT`, ignore it, or make it slow.
+const DIRECT_FILE_SYSTEMS: [u32; 2] = [0xef53, 0x5846_5342];
+
+/// Lets the device tier acknowledge an append when the commit journal has it, and write its segment
+/// later, in large direct writes. The files are up to two seconds behind, and after a crash they
+/// are complete only when the directory has been opened again.
+///
+/// It takes effect on ext4 and XFS, with a commit journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct WriteBehind {
+    /// Memory for the batches that wait for their file, and for readers at the end of a log.
+    pub cache_bytes_max: ByteCount,
+    /// Whether the plain-file engine also bypasses the page cache. The ring always does.
+    pub is_direct_on_plain_files: bool,
+}
+
+impl WriteBehind {
+    /// With a write cache of at most so many bytes.
+    pub fn new(cache_bytes_max: ByteCount) -> WriteBehind {
+        WriteBehind { cache_bytes_max, is_direct_on_plain_files: false }
+    }
+}
+
+/// Why a directory's segments are written through the page cache, before each acknowledgement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum NoDirectWrites {
+    /// The file system is another one.
+    #[error("the file system is neither ext4 nor XFS")]
+    FileSystem,
+    /// As on ext4 with `data=journal`.
+    #[error("the file system is mounted without direct I/O")]
+    Unsupported,
+    /// The device's sectors are larger than a block of the cache.
+    #[error("direct I/O needs an alignment of {0} bytes here")]
+    Alignment(u32),
+}
+
+/// Whether segments can be written directly on the file system of this regular file.
+///
+/// # Errors
+/// Why not.
+pub fn check_direct_writes(file: &Path) -> Result<(), NoDirectWrites> {
+    if !file_system_type(file).is_some_and(|it| DIRECT_FILE_SYSTEMS.contains(&it)) {
+        return Err(NoDirectWrites::FileSystem);
+    }
+    // Before Linux 6.1 the kernel does not tell, and the journal's own probe has to do.
+    let status = statx(CWD, file, AtFlags::empty(), StatxFlags::DIOALIGN).ok();
+    let status = status.filter(|it| it.stx_mask & StatxFlags::DIOALIGN.bits() != 0);
+    match status.map(|it| it.stx_dio_offset_align.max(it.stx_dio_mem_align)) {
+        Some(0) => Err(NoDirectWrites::Unsupported),
+        Some(bytes) if u64_of(BLOCK_BYTES) < bytes.into() => Err(NoDirectWrites::Alignment(bytes)),
+        _ => Ok(()),
+    }
+}
+
+/// The timer; it sleeps for good while the files have everything.
+pub(super) async fn run(core: Rc<Core>) {
+    loop {
+        core.unwritten_begun.notified().await;
+        while core.logs.borrow().has_unwritten() {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if core.is_stopped() {
+                return;
+            }
+            core.in_turn(|logs| logs.write_out(now()));
+        }
+    }
+}
+
+impl Engine {
+    /// Bounds the disk space that a start after a crash needs for the records that only the commit
+    /// journal has. Beyond it, appends are written to their files before they are acknowledged.
+    pub fn limit_unwritten(&self, bytes_max: ByteCount) {
+        self.core.logs.borrow_mut().limit_unwritten(bytes_max);
+    }
+}
+
+impl Partition {
+    /// Exempts this partition from [`WriteBehind`]: its later appends are in its files when they
+    /// are acknowledged.
+    pub fn write_through(&self) {
+        self.cell.log_mut().write_through();
+    }
+}
+
+impl Core {
+    /// What the write cache has of the end of a range of a file.
+    pub fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
+        let (logs, end) = (self.logs.borrow(), at + length);
+        logs.get(file.owner).map_or(CachedSuffix::empty(end), |log| log.cached(file, at..end))
+    }
+}

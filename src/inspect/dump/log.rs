@@ -14,6 +14,7 @@ use crate::format::record::{RecordError, RecordView, RecordsIter};
 use crate::format::schema::{self, Value};
 use crate::format::{control, id};
 use crate::inspect::flat;
+use crate::inspect::holder;
 use crate::inspect::log_file::{Found, LogFile, LogFileError};
 use crate::units::{ByteCount, Sequence, u64_of, usize_of};
 
@@ -108,7 +109,7 @@ pub fn dump(
     } else {
         at = shallow::dump(&mut log, end, &mut records)?;
     }
-    if at < end && options.max_bytes.is_none() {
+    if at < end && options.max_bytes.is_none() && !holder::is_being_written(path, end) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         records.printer.print(&Item::Trailing { bytes: end - at, name })?;
     }

@@ -7,6 +7,7 @@ use super::finding::{Finding, Limited};
 use super::index;
 use super::partition::Partition;
 use crate::format::checkpoint::{self, PartitionOffset};
+use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::{clean_shutdown, properties};
@@ -37,7 +38,8 @@ pub fn partition_of(path: &Path) -> Option<PartitionDirectory> {
 
 /// A folder that is no partition's.
 pub fn stranger(path: &Path) -> Option<Finding> {
-    let is_known = path.file_name().is_some_and(|it| it == REMOTE_INDEXES);
+    let is_known =
+        path.file_name().is_some_and(|it| it == REMOTE_INDEXES || it == KAFKA_GUARD_NAME);
     let what = "no folder of a partition: Kafka refuses to start on a directory with it";
     (!is_known).then(|| Finding::damage(path, None, what))
 }

@@ -10,6 +10,7 @@ use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
 use crate::format::record::RecordsIter;
 use crate::inspect::dump;
+use crate::inspect::holder;
 use crate::inspect::log_file::{Found, LogFile, LogFileError};
 
 /// Offsets of a segment, counted from its base, at most.
@@ -21,23 +22,23 @@ const TAIL_WINDOW_BYTES: u64 = 1 << 20;
 pub fn walk(partition: &Partition, number: usize, is_deep: bool, progress: &ProgressBar) -> Walked {
     let segment = &partition.segments[number];
     let mut walked = Walked { is_seen: true, ..Walked::default() };
+    let is_last = number + 1 == partition.segments.len();
+    let may_have_tail = is_last || partition.is_doomed();
+    let paths = (segment.paths.offsets.as_path(), segment.paths.times.as_path());
+    // First, because a server writes an entry after its batch.
+    let indexes = Indexes::read(segment.base, paths, may_have_tail, &mut walked.findings);
     let mut log = match LogFile::open(&segment.paths.log) {
         Ok(log) => log,
         Err(error) => {
-            walked.findings.push(Finding::of_log(error));
-            walked.is_seen = false;
-            return walked;
+            return Walked { findings: vec![Finding::of_log(error)], ..Walked::default() };
         }
     };
-    let is_last = number + 1 == partition.segments.len();
-    let may_have_tail = is_last || partition.is_doomed();
-    let indexes = (segment.paths.offsets.as_path(), segment.paths.times.as_path());
     let mut walk = Walk {
         base: segment.base,
         next_base: partition.segments.get(number + 1).map(|it| it.base),
         is_deep,
         found: Limited::new(&segment.paths.log),
-        indexes: Indexes::read(segment.base, indexes, may_have_tail, &mut walked.findings),
+        indexes,
         walked: &mut walked,
     };
     if let Err(error) = walk.run(&mut log, progress) {
@@ -76,20 +77,23 @@ impl Walk<'_> {
     fn run(&mut self, log: &mut LogFile, progress: &ProgressBar) -> Result<(), LogFileError> {
         let mut at = 0;
         let end = log.length();
-        loop {
+        let is_cut_short = loop {
             match log.batch(at, end) {
                 Ok(Some(found)) => {
                     self.batch(log, found)?;
                     progress.inc(found.size);
                     at = found.end();
                 }
-                Ok(None) => break,
-                Err(LogFileError::Corrupt { .. }) => break,
+                Ok(None) => break at < end,
+                Err(LogFileError::Corrupt { .. }) => break false,
                 Err(error) => return Err(error),
             }
-        }
+        };
         self.walked.bytes = at;
         progress.inc(end - at);
+        if is_cut_short && holder::is_being_written(log.path(), end) {
+            return Ok(());
+        }
         self.tail(log, at)
     }
 

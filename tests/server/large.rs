@@ -265,7 +265,7 @@ fn too_many_elements_end_the_connection_with_the_reason() {
     wait::until("the log names it", || {
         broker
             .output()
-            .contains("request of API 9 version 5: partition indexes has 1000000 elements")
+            .contains("request of API 9 version 5: partitionIndexes has 1000000 elements")
     });
     assert_eq!(client.call(&fetch(0), 8).groups[0].error_code, 0);
 }

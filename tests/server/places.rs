@@ -148,8 +148,10 @@ fn the_start_line_names_broker_address_shards_and_engine() {
         let broker = Launch::new(engine).shards(2).start();
         let [port, side] = *broker.ports() else { panic!("two shards have a side door") };
         let first = format!("ready: broker 1 on 127.0.0.1:{port}, 2 shards ");
-        let rest = format!(", engine {engine}\nready: the same broker at 127.0.0.1:{side}\n");
-        wait::until("both lines are there", || broker.output().contains(&rest));
-        assert_says(&broker.output(), &[&first]);
+        let rest = format!(", engine {engine}\n");
+        let second = format!("ready: the same broker at 127.0.0.1:{side}\n");
+        // Lines of standard error may come between the two.
+        wait::until("both lines are there", || broker.output().contains(&second));
+        assert_says(&broker.output(), &[&first, &rest]);
     }
 }

@@ -150,6 +150,10 @@ pub struct ServerConfig {
     pub cleaner: CleanerOptions,
     /// `journal.enable`, `journal.bytes` and `journal.plan.bytes.max`.
     pub journal: JournalOptions,
+    /// `uringlog.write.cache.bytes.max`; `None` for the default, which depends on the host.
+    pub write_cache_bytes_max: Option<ByteCount>,
+    /// Whether `uringlog.plain.writes` says `direct`.
+    pub writes_plain_files_directly: bool,
     /// `uringlog.sync.*`; `None` without background syncs.
     pub sync: Option<SyncPolicy>,
     /// `uringlog.reserve.bytes`.
@@ -430,6 +434,8 @@ impl ServerConfig {
                 bytes: ByteCount(values.bytes("journal.bytes").0.next_multiple_of(4096)),
                 plan_bytes_max: values.bytes("journal.plan.bytes.max"),
             },
+            write_cache_bytes_max: values.parsed("uringlog.write.cache.bytes.max").map(ByteCount),
+            writes_plain_files_directly: values.text("uringlog.plain.writes") == "direct",
             sync: values.sync_policy(),
             reserve_bytes: values.bytes("uringlog.reserve.bytes"),
             cache_bytes_max: values.bytes("uringlog.cache.bytes.max"),

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::shard::journals::{JournalProbe, try_journal};
+use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalMode, NoJournal};
 
 pub use findings::{RingFeature, RingFindings};
@@ -83,6 +84,8 @@ pub struct Storage {
     pub syncs: Result<Vec<Duration>, String>,
     /// What a commit journal would cost, or why `journal.enable=auto` does without.
     pub journal: Result<JournalProbe, NoJournal>,
+    /// Why segments would not be written directly, if the journal is not the reason.
+    pub no_direct_writes: Option<NoDirectWrites>,
 }
 
 /// The engine that `--engine auto` takes.
@@ -160,6 +163,7 @@ pub fn examine_storage(asked: &Path) -> Storage {
         asked: asked.to_owned(),
         exists: asked.is_dir(),
         writes: Writes::best_in(&directory),
+        no_direct_writes: try_direct_writes(&directory),
         has_journal: mount.as_ref().and_then(has_journal),
         directory,
         mount,
@@ -312,6 +316,21 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
         Err(why) => out.line("fdatasync", &format!("not measured: {why}")),
     }
     out.line("commit journal", &journal(&storage.journal));
+    let segments = match (&storage.journal, storage.no_direct_writes) {
+        (Ok(_), None) => "written directly (O_DIRECT), from the write cache".to_owned(),
+        (Ok(_), Some(why)) => format!("written through the page cache: {why}"),
+        (Err(_), _) => "written through the page cache: there is no commit journal".to_owned(),
+    };
+    out.line("durable segments", &segments);
+}
+
+/// The kernel answers only for a regular file. Where none can be made, there is no journal either.
+fn try_direct_writes(directory: &Path) -> Option<NoDirectWrites> {
+    let path = directory.join(format!(".uringlog-doctor-{}", std::process::id()));
+    File::create_new(&path).ok()?;
+    let refusal = check_direct_writes(&path).err();
+    let _ = fs::remove_file(path);
+    refusal
 }
 
 fn journal(tried: &Result<JournalProbe, NoJournal>) -> String {
@@ -419,6 +438,7 @@ mod tests {
             }),
             free: Some((3 << 30, 10 << 30)),
             has_journal: Some(false),
+            no_direct_writes: None,
             syncs: Ok([1, 2, 30].map(Duration::from_millis).to_vec()),
             journal: Ok(JournalProbe {
                 in_place: Duration::from_micros(170),
@@ -454,6 +474,7 @@ file system       ext4 on /dev/vdb at /srv (rw,noatime)
 space             3.0 GiB free of 10.0 GiB
 fdatasync         median 2.00 ms, worst 30.00 ms of 3 after 4 KiB each
 commit journal    used: a direct write takes 170 us, an append with fdatasync 390 us
+durable segments  written directly (O_DIRECT), from the write cache
 buffered writes   handed to kernel workers on this file system
 write method      inline: appends without a sync go by system call, all others by io_uring
 engine auto       uring: everything that it needs works

@@ -7,7 +7,8 @@ copied. The node has the directory's node.id, is broker and controller, and its 
 
     uringlog writes, stops    ->  Kafka repairs nothing, serves all of it, appends, stops
     uringlog serves, appends  ->  is killed
-    Kafka recovers, serves    ->  is killed
+    Kafka refuses             ->  uringlog recover
+    Kafka serves              ->  is killed
     uringlog serves, appends  ->  stops; kafka-dump-log reads every file
 
 Topics: several kinds of configuration and of producers, one deleted; all topics of the archives
@@ -438,6 +439,21 @@ def check_grown(report, who, before, after):
             report.equal(f"{who} takes more records for {kind.name}", grown, wanted)
 
 
+def refuse_and_recover(report, uringlog, kafka):
+    """Where segments are written behind the journal, Kafka must not serve them after a kill."""
+    guard = "RUN_uringlog_recover_BEFORE_STARTING_KAFKA"
+    if not (uringlog.data / guard).is_dir():
+        return
+    try:
+        kafka.start()
+        kafka.end("kill")
+        report.check("Kafka refuses the directory of a killed server", False)
+    except RuntimeError:
+        report.check("Kafka's refusal names the remedy", any(guard in line for line in kafka.lines()))
+    answer = lib.run([uringlog.command[0], "recover", str(uringlog.data)])
+    report.check("uringlog recover loses nothing", answer.returncode == 0, answer.stderr[-800:])
+
+
 def second_stay(report, uringlog, kafka, partitions, histories, known):
     uringlog.start()
     client = Confluent(uringlog.bootstrap)
@@ -449,6 +465,7 @@ def second_stay(report, uringlog, kafka, partitions, histories, known):
     check_grown(report, "uringlog", back, known)
     uringlog.kill()
     report.step("uringlog went on and was killed")
+    refuse_and_recover(report, uringlog, kafka)
     kafka.start()
     check_log(report, "after a kill", kafka, repairs=True)
     client = Confluent(kafka.bootstrap)

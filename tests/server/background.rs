@@ -55,12 +55,11 @@ fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
         client.create("topic", 1, &[]);
         client.accepted("topic", 0, batch::of(&["first"]));
 
+        let syncs = faults.syncs();
         faults.delay_syncs(1, Duration::from_secs(5));
         let request = produce_request("topic", 0, batch::of(&["second"]).into(), -1);
         client.post(&request, PRODUCE).expect("it is sent");
-        let log = place.path().join("topic-0/00000000000000000000.log");
-        let is_written = || std::fs::read(&log).expect("it is there").ends_with(b"second\0");
-        wait::until("the batch is written", is_written);
+        wait::until("the sync has begun", || syncs < faults.syncs());
         assert_eq!(Client::open(port).list_offset("topic", 0, -1).1, 1, "it is not durable yet");
         faults.delay_syncs(0, Duration::ZERO);
         let answer = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));

@@ -226,6 +226,9 @@ fn check_spliced(engine: &str, hops: u64) {
     for half in &halves {
         client.accepted("topic", 0, half.clone());
     }
+    // After a start nothing is in the write cache.
+    let broker = broker.stop().1.start();
+    let mut client = broker.connect();
     let counts = || ["slices_spliced", "slices_copied", "ring_splices"].map(|it| broker.count(it));
     let before = counts();
     for _ in 0..10 {

@@ -34,6 +34,8 @@ impl Killed {
         let broker = launch.start();
         let mut load = Load::create(&broker, ("topic", 6), 10);
         load.produce(&broker, 5);
+        // So that a damaged journal costs no records.
+        broker.await_written();
         broker.kill();
         assert_eq!(journals(&launch), ["shard-0.journal", "shard-1.journal"]);
         Killed { launch, load }

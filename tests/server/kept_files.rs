@@ -32,6 +32,7 @@ impl Kept {
             client.accepted("t", 0, of(&[format!("record {number}")]));
         }
         drop(client);
+        broker.await_written();
         let launch = if is_killed { broker.kill() } else { broker.stop().1 };
         std::fs::create_dir(top.path().join("disk")).expect("it is ours");
         Kept { top, launch }

@@ -46,6 +46,7 @@ pub fn filled(launch: &Launch) -> Broker {
     for offset in 0..45 {
         client.accepted("topic", 0, batch::at(Timestamp(1_000 + offset), &[[b'x'; 2_000]]));
     }
+    broker.await_written();
     broker
 }
 

@@ -48,3 +48,4 @@ mod topic_ids;
 mod transactions;
 mod watching;
 mod wire;
+mod write_behind;

@@ -141,6 +141,7 @@ fn illegal_topic_names_are_refused_and_leave_no_directory() {
         .expect("it is there")
         .map(|entry| entry.expect("readable").file_name().into_string().expect("ASCII"))
         .filter(|name| kept.path().join(name).is_dir() && !name.starts_with("__"))
+        .filter(|name| name != uringlog::format::journal_count::KAFKA_GUARD_NAME)
         .collect();
     names.sort();
     assert_eq!(names.len(), 2, "{names:?}");

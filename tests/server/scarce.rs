@@ -52,7 +52,7 @@ os.execv(sys.argv[1], sys.argv[1:])"
     let launch =
         Launch::new("uring").binary(public_binary(&bin)).wrapped(["python3", "-c", &hoard]);
     std::os::unix::fs::chown(launch.place(), Some(USER), None).expect("this test needs root");
-    let broker = launch.start();
+    let broker = launch.set("uringlog.write.cache.bytes.max=0").start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     client.accepted("topic", 0, large(1, 900_000));

@@ -16,8 +16,9 @@ use crate::broker::files::{cache, reserve};
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
+use crate::broker::state::peers::Message;
 use crate::shard::Mailbox;
-use crate::units::ByteCount;
+use crate::units::{ByteCount, u64_of};
 
 /// How often the thread looks whether something is due, at most.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
@@ -55,8 +56,12 @@ impl BackgroundTasks {
     }
 }
 
-/// Starts the thread.
-pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> BackgroundTasks {
+/// Starts the thread. The reserve is to cover `unwritten_max` bytes of the write caches.
+pub fn start(
+    shared: &Arc<Shared>,
+    shards: Vec<Mailbox<ShardCommand>>,
+    unwritten_max: ByteCount,
+) -> BackgroundTasks {
     let config = &shared.config;
     // All are written together: they are small, and agree with each other then.
     let checkpoint_ms = config
@@ -71,6 +76,8 @@ pub fn start(shared: &Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Backgr
         delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
         checkpointed_ms: 0,
         reserve_bytes: config.reserve_bytes,
+        unwritten_max,
+        covered: ByteCount(0),
         sweep: Sweep::default(),
         stopped,
     };
@@ -106,6 +113,9 @@ struct Worker {
     checkpointed_ms: u64,
     /// 0 once the file system has refused it.
     reserve_bytes: ByteCount,
+    unwritten_max: ByteCount,
+    /// How much of that the reserve covers, as the shards were last told.
+    covered: ByteCount,
     sweep: Sweep,
     /// Its sender goes when the thread is to end.
     stopped: mpsc::Receiver<()>,
@@ -128,9 +138,27 @@ impl Worker {
     }
 
     fn hold_reserve(&mut self) {
-        if let Err(error) = reserve::hold(self.shared.root.path(), self.reserve_bytes) {
-            tracing::info!("no space is held in reserve for a full disk: {error}");
-            self.reserve_bytes = ByteCount(0);
+        if self.reserve_bytes.0 == 0 {
+            return;
+        }
+        match reserve::hold(self.shared.root.path(), self.reserve_bytes, self.unwritten_max) {
+            Ok(covered) if covered == self.covered => {}
+            Ok(covered) => self.limit_unwritten(covered),
+            Err(error) => {
+                tracing::info!("no space is held in reserve for a full disk: {error}");
+                self.reserve_bytes = ByteCount(0);
+                self.limit_unwritten(ByteCount(0));
+            }
+        }
+    }
+
+    fn limit_unwritten(&mut self, covered: ByteCount) {
+        self.covered = covered;
+        let share = ByteCount(covered.0 / u64_of(self.shards.len()));
+        for shard in &self.shards {
+            let limit: Message = Box::new(move |broker| broker.engine.limit_unwritten(share));
+            // A shard that has stopped needs no limit.
+            let _ = shard.send_blocking(ShardCommand::Look(limit));
         }
     }
 

@@ -423,6 +423,14 @@ const BROKER: &[Setting] = &[
          file, since the journal writes everything twice.",
     ),
     of(
+        "uringlog.write.cache.bytes.max",
+        Kind::Long(-1, i64::MAX),
+        Some("-1"),
+        "Memory for durable records on their way to their segments, and for consumers at the end \
+         of a log, for the whole server. -1: 256 MiB, or an eighth of a cgroup's limit if that is \
+         less. 0: records are written through the page cache before they are acknowledged.",
+    ),
+    of(
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
@@ -456,7 +464,8 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
         "Size of a file that the server holds while it runs, and gives up so that it can stop, or \
-         start after a crash, on a full disk. 0 turns it off.",
+         start after a crash, on a full disk. Up to 128 MiB are added for the records that only \
+         the commit journals have. 0 turns it off.",
     ),
     of(
         "uringlog.cache.bytes.max",
@@ -544,6 +553,13 @@ const BROKER: &[Setting] = &[
         Some("inline"),
         "Who waits for the device when the plain-file engine makes appends durable: the shard's \
          thread (inline), or up to 32 other threads while the shard goes on (pool).",
+    ),
+    of(
+        "uringlog.plain.writes",
+        Kind::OneOf(&["buffered", "direct"]),
+        Some("buffered"),
+        "How the plain-file engine empties the write cache: through the page cache (buffered), or \
+         with O_DIRECT on other threads (direct).",
     ),
     of(
         "uringlog.pipes.max",

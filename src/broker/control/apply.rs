@@ -10,13 +10,14 @@ use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
+use crate::broker::files::reserve;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::disk::Place;
 use crate::shard::{Inbox, Partition, runtime};
-use crate::units::{Offset, PartitionId, TopicId};
+use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// New partitions of one change that its answer waits for. Each takes five syncs; the others are
 /// made behind the answer, as Kafka makes all, and whoever asks for one has it made next.
@@ -42,7 +43,9 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
                 drop(answer.send(applied));
             }
             ShardCommand::Journal { file, answer } => {
-                drop(answer.send(broker.engine.core.use_journal(file)))
+                let opened = broker.engine.core.use_journal(file);
+                broker.depend_on_reserve();
+                drop(answer.send(opened));
             }
             ShardCommand::Serve => broker.serve(),
             ShardCommand::Stop => stop.notify_one(),
@@ -84,6 +87,21 @@ async fn apply_and_tell(
 }
 
 impl BrokerShard {
+    /// Leaves nothing unwritten until the control thread holds the reserve and raises the limit.
+    fn depend_on_reserve(&self) {
+        let (root, bytes) = (self.shared.root.path().to_owned(), self.shared.config.reserve_bytes);
+        if bytes.0 == 0 {
+            return;
+        }
+        self.engine.limit_unwritten(ByteCount(0));
+        let spend = move |unwritten| {
+            if let Err(error) = reserve::spend(&root, bytes, unwritten) {
+                tracing::warn!("cannot use the reserve: {error}");
+            }
+        };
+        self.engine.core.background.spend_reserve.get_or_init(|| Box::new(spend));
+    }
+
     /// Says how the shard is, if that is what the order asks.
     fn tell(self: &Rc<Self>, command: ShardCommand) {
         // Whoever asked may have given up waiting.

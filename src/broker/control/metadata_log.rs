@@ -148,6 +148,8 @@ impl MetadataLog {
             begin().await?;
             (engine.create(spec).await?, None)
         };
+        // Kafka appends to this log before it finds the folder that makes it refuse the directory.
+        partition.write_through();
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
         let reported = engine.spawn_blocking(move || {

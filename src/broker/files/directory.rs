@@ -15,6 +15,7 @@ pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, Partition
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
 use crate::format::checkpoint::{self, PartitionOffset, RECOVERY_POINTS};
+use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, Unique};
 use crate::format::properties::{self, DirectoryId, MetaProperties, MetaPropertiesError};
 use crate::format::{clean_shutdown, id, partition_metadata};
@@ -211,7 +212,7 @@ impl DataDirectory {
                 }
                 Ok(directory) if is_deleted(&directory) => {}
                 Ok(_) => strangers.push(format!("{path:?} is a copy or a stray partition")),
-                Err(_) if name == LOST_AND_FOUND => {}
+                Err(_) if name == LOST_AND_FOUND || name == KAFKA_GUARD_NAME => {}
                 Err(error) => {
                     strangers
                         .push(format!("{path:?} is not the directory of a partition ({error})"));

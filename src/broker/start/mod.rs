@@ -4,6 +4,8 @@ pub mod ports;
 
 pub mod cores;
 
+mod write_cache;
+
 mod shards;
 
 pub mod server;

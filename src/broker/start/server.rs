@@ -23,6 +23,7 @@ use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::shards::{Shards, Starting};
+use crate::broker::start::write_cache::{self, WriteThrough};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::{Closed, Opened};
 use crate::broker::state::progress::Progress;
@@ -35,6 +36,7 @@ use crate::ring::probe::probe;
 use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{EngineKind, Watchdog, now};
+use crate::units::ByteCount;
 
 /// While a start is waited for: how often it may be given up, and how often it says where it is.
 const ASK_EVERY: Duration = Duration::from_millis(20);
@@ -262,18 +264,20 @@ impl Server {
         }
         let acceptor = Acceptor::start(sockets, dispatcher, limits).map_err(StartError::Accept)?;
         let starting = Starting { chosen, arrivals, faults: options.faults };
-        let mut lines = Vec::new();
+        let (mut lines, mut unwritten_max) = (Vec::new(), ByteCount(0));
         let shards = Shards::start(&shared, starting, || {
             let journals = replay(&directory)?;
             let startup_state = StartupState::of(&directory, &journals)?;
             shared.startup_state.get_or_init(|| startup_state);
-            lines.push(durability_line(&shared, &journals));
+            let cached = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
+            lines.push(durability_line(&shared, &journals, cached.as_ref().err()));
+            unwritten_max = cached.unwrap_or_default();
             Ok(journals.files)
         })?;
         shared.listeners.limits.release();
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let commands = shards.mailboxes.clone();
-        let background_tasks = threads::start(&shared, commands);
+        let background_tasks = threads::start(&shared, commands, unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
         Ok(Server {
             shared,
@@ -383,7 +387,11 @@ pub(super) fn choose(choice: EngineChoice) -> Result<Chosen, StartError> {
     }
 }
 
-fn durability_line(shared: &Shared, journals: &Journals) -> String {
+fn durability_line(
+    shared: &Shared,
+    journals: &Journals,
+    fallback: Option<&WriteThrough>,
+) -> String {
     /// tmpfs and ramfs.
     const IN_MEMORY: [Option<u32>; 2] = [Some(0x0102_1994), Some(0x8584_58f6)];
     let promise = match shared.config.durability() {
@@ -394,8 +402,11 @@ fn durability_line(shared: &Shared, journals: &Journals) -> String {
         Durability::PageCache => "in the page cache; a power cut can lose the newest",
     };
     // A missing journal costs speed, and its reason may be a full disk.
-    let how =
-        if journals.files.is_empty() { format!("; {}", journals.line) } else { String::new() };
+    let how = match fallback {
+        None => String::new(),
+        Some(WriteThrough::NoJournal) => format!("; {}", journals.line),
+        Some(why) => format!("; no direct writes: {why}"),
+    };
     format!("durability: acknowledged records are {promise}{how}")
 }
 

@@ -14,6 +14,7 @@ use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::start::cores::{self, Claim};
 use crate::broker::start::server::{Chosen, StartError};
+use crate::broker::start::write_cache;
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
@@ -216,6 +217,7 @@ fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) ->
             ..RingOptions::default()
         },
         cleaner: config.cleaner.share(shared.shards),
+        write_behind: write_cache::of_shard(config, shared.shards),
         faults,
         ..EngineOptions::new(shared.directory.clone(), chosen.kind)
     }

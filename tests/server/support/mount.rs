@@ -2,13 +2,16 @@
 //! gone with the process that holds it. Needs root, and says so.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::fs::{FallocateFlags, fallocate};
+
 use super::process::{SharedDirectory, directory};
 
-/// A tmpfs of limited size on a directory.
+/// A file system of limited size on a directory.
 pub struct Mount {
     holder: Child,
     at: SharedDirectory,
@@ -17,13 +20,32 @@ pub struct Mount {
 impl Mount {
     /// Mounts a tmpfs with these options (`size=16m`, `ro`).
     pub fn tmpfs(options: &str) -> Mount {
-        let at = directory();
-        let script = format!(
-            "mount -t tmpfs -o {options} uringlog-test '{}' && echo mounted && read -r _",
-            at.path().display()
-        );
+        Mount::by(&format!("mount -t tmpfs -o {options} uringlog-test \"$0\""))
+    }
+
+    /// An ext4 with a journal, of so many MiB.
+    pub fn ext4(mib: u32) -> Mount {
+        Mount::image(mib, "mkfs.ext4 -qF -b 4096 -m 0", "defaults")
+    }
+
+    /// An XFS on sectors of 4 KiB; it needs 300 MiB at least.
+    pub fn xfs(mib: u32) -> Mount {
+        Mount::image(mib, "mkfs.xfs -qf -s size=4096", "defaults")
+    }
+
+    /// A file system in a file, which the mount hides. Its loop device goes with the mount.
+    pub fn image(mib: u32, make: &str, options: &str) -> Mount {
+        let image = "\"$0/image\"";
+        let made = format!("truncate -s {mib}M {image} && {make} {image} >&2");
+        Mount::by(&format!("{made} && mount -o loop,{options} {image} \"$0\""))
+    }
+
+    /// Runs a shell command that mounts something on the directory `$0`.
+    fn by(command: &str) -> Mount {
+        let (at, script) = (directory(), format!("{command} && echo mounted && read -r _"));
         let mut holder = Command::new("unshare")
             .args(["--mount", "sh", "-c", &script])
+            .arg(at.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -35,7 +57,7 @@ impl Mount {
             let mut why = String::new();
             let from = holder.stderr.take().expect("it is piped").read_to_string(&mut why);
             from.expect("it ended");
-            panic!("this test needs root and the right to mount a tmpfs: {why}");
+            panic!("this test needs root and the right to mount: {why}");
         }
         Mount { holder, at }
     }
@@ -50,6 +72,17 @@ impl Mount {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         let inside = self.at.path().strip_prefix("/").expect("it is absolute");
         root.join(inside).join(name)
+    }
+
+    /// Makes a file that takes every free block.
+    pub fn fill(&self, name: &str) {
+        let file = File::create(self.outside(name)).expect("there is room for its name");
+        let mut length = 0;
+        for bytes in [16 << 20, 1 << 20, 64 << 10, 4096] {
+            while fallocate(&file, FallocateFlags::empty(), length, bytes).is_ok() {
+                length += bytes;
+            }
+        }
     }
 
     /// What to run a program by so that it sees the file system.

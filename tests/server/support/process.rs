@@ -285,6 +285,11 @@ impl Broker {
         self.launch.clone()
     }
 
+    /// Waits until the segment files have everything that was acknowledged.
+    pub fn await_written(&self) {
+        super::wait::until("all is written", || self.gauge("unwritten_bytes") == 0);
+    }
+
     /// Sends it a signal, unless it has ended.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_alive() {

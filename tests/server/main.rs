@@ -36,6 +36,7 @@ mod producer_ids;
 mod proofs;
 mod quotas;
 mod readers;
+mod released;
 mod repairs;
 mod requests;
 mod restarts;

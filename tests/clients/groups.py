@@ -429,22 +429,13 @@ class Checks:
         report.equal(
             "java: committed", self.ends(group, topic), [count // PARTITIONS] * PARTITIONS
         )
-        reader = [
-            "console-consumer",
-            "--topic",
-            "__consumer_offsets",
-            "--from-beginning",
-            "--timeout-ms",
-            # It runs while a cold JVM logs in three times.
-            "15000" if locked.is_on() else "5000",
-            "--formatter",
-        ]
         package = "org.apache.kafka.tools.consumer."
-        _, out, err = self.tools.run(*reader, package + "OffsetsMessageFormatter")
+        _, out, err = self.tools.format("__consumer_offsets", package + "OffsetsMessageFormatter")
         # Records have no line of their own.
         rows = out.count(f'"group":"{group}"')
         report.check("java: formatter of offsets", rows >= PARTITIONS, out[-500:] + err[-500:])
-        _, out, err = self.tools.run(*reader, package + "GroupMetadataMessageFormatter")
+        formatter = package + "GroupMetadataMessageFormatter"
+        _, out, err = self.tools.format("__consumer_offsets", formatter)
         rows = out.count(f'"group":"{group}"')
         report.check("java: formatter of groups", rows >= 1, out[-500:] + err[-500:])
         report.step("java")

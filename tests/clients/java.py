@@ -41,6 +41,16 @@ class Tools:
         )
         return answer.returncode, answer.stdout.decode(), answer.stderr.decode()
 
+    def format(self, topic, formatter):
+        """Reads a whole topic. The tool ends after a pause, and on a busy machine its own start
+        can be that long."""
+        reader = ["console-consumer", "--topic", topic, "--from-beginning"]
+        for pause_ms in ("5000", "40000"):
+            status, out, err = self.run(*reader, "--formatter", formatter, "--timeout-ms", pause_ms)
+            if out:
+                break
+        return status, out, err
+
     def must(self, tool, *arguments, stdin=b""):
         status, out, err = self.run(tool, *arguments, stdin=stdin)
         if status:

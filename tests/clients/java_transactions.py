@@ -142,11 +142,7 @@ def values_in(text):
 
 
 def check_formatter(report, tools):
-    status, out, err = tools.run(
-        "console-consumer",
-        *("--topic", "__transaction_state", "--from-beginning", "--timeout-ms", "10000"),
-        *("--formatter", FORMATTER),
-    )
+    status, out, err = tools.format("__transaction_state", FORMATTER)
     records = list(values_in(out))
     report.check("Kafka's formatter reads __transaction_state", records, (status, out[-500:], err))
     versions = {(it["key"]["type"], it["value"]["version"]) for it in records if it["value"]}

@@ -8,7 +8,9 @@ a topic (consume, transform, produce, send offsets) while the server is killed a
 every record once, in the order of its partition.
 """
 
+import queue
 import random
+import threading
 import time
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Producer, TopicPartition
@@ -25,6 +27,7 @@ PER_TRANSACTION = 400
 TIMEOUT_MS = 3000
 ABORT_S = 40
 COPY_S = 600
+STUCK_S = 15
 # What a client hears of whose place has been taken: librdkafka's own code, and Kafka's.
 FENCED = (-144, 47, 90)
 
@@ -229,6 +232,22 @@ def ends_fenced(dead, topic):
     return False
 
 
+def send_offsets(sender, offsets, member):
+    """Raises queue.Empty if the call is stuck. After a kill librdkafka may wait for minutes before
+    it sends the request, whatever the timeout says, so the call gets a thread that can be left."""
+    outcome = queue.SimpleQueue()
+
+    def call():
+        try:
+            outcome.put(patiently(lambda: sender.send_offsets_to_transaction(offsets, member, 60)))
+        except KafkaException as error:
+            outcome.put(error)
+
+    threading.Thread(target=call, daemon=True).start()
+    if (error := outcome.get(timeout=STUCK_S)) is not None:
+        raise error
+
+
 class Copier:
     """One consume-transform-produce loop."""
 
@@ -252,12 +271,7 @@ class Copier:
             }
         )
         self.consumer.subscribe([source])
-        self.producer = self.new_producer()
-
-    def new_producer(self):
-        # After a kill, librdkafka's send_offsets_to_transaction may wait without a limit until some
-        # connection changes its state. Closing idle connections ends that wait.
-        return producer(self.bootstrap, self.name, **{"connections.max.idle.ms": 10_000})
+        self.producer = producer(bootstrap, self.name)
 
     def step(self, abort):
         messages = [it for it in self.consumer.consume(PER_TRANSACTION, 0.5) if not it.error()]
@@ -266,11 +280,11 @@ class Copier:
         try:
             self.transaction(messages, abort)
             self.transactions += 1
-        except KafkaException as error:
-            if error.args[0].txn_requires_abort():
+        except (KafkaException, queue.Empty) as error:
+            if isinstance(error, KafkaException) and error.args[0].txn_requires_abort():
                 patiently(lambda: self.producer.abort_transaction(60))
             else:
-                self.producer = self.new_producer()
+                self.producer = producer(self.bootstrap, self.name)
                 self.renewed += 1
             self.rewind()
             self.aborted += 1
@@ -289,7 +303,7 @@ class Copier:
         positions = {it.partition(): it.offset() + 1 for it in messages}
         offsets = [TopicPartition(self.source, part, at) for part, at in positions.items()]
         member = self.consumer.consumer_group_metadata()
-        patiently(lambda: self.producer.send_offsets_to_transaction(offsets, member, 60))
+        send_offsets(self.producer, offsets, member)
         if abort:
             patiently(lambda: self.producer.abort_transaction(60))
             self.aborted += 1

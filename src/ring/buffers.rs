@@ -12,7 +12,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 
 use io_uring::IoUring;
 use rustc_hash::FxHashMap;
@@ -48,7 +48,6 @@ pub(crate) struct Buffers {
     /// A mapping was refused, and none has been released since: asking again would fail again.
     is_full: bool,
     has_table: bool,
-    has_reported: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +100,7 @@ impl Buffers {
             false => Err(table_full()),
         };
         if let Err(why) = result {
-            return self.report(bytes, &why);
+            return report(bytes, &why);
         }
         self.registered.push(Registered {
             identity: buffer.identity(),
@@ -122,7 +121,7 @@ impl Buffers {
                 && let Err(why) = self.register_mapping(ring, part.mapping())
             {
                 self.is_full = true;
-                self.report(part.mapping().length(), &why);
+                report(part.mapping().length(), &why);
             }
         }
     }
@@ -172,16 +171,22 @@ impl Buffers {
         // for memory that outlives the ring because a fixed read would write to it; none is made.
         unsafe { ring.submitter().register_buffers_update(u32::from(number), &[vector], None) }
     }
+}
 
-    fn report(&mut self, bytes: usize, why: &io::Error) {
-        if !std::mem::replace(&mut self.has_reported, true) {
-            tracing::info!(
-                "a write buffer of {bytes} bytes can't be registered with io_uring ({why}); it is \
-                 pinned for each write instead, which costs some CPU. A higher memlock limit \
-                 (`ulimit -l`) helps when memory is what was refused"
-            );
+/// Says it once for all rings. It is a warning if the limit is too low for any mapping.
+fn report(bytes: usize, why: &io::Error) {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| {
+        let message = format!(
+            "a write buffer of {bytes} bytes can't be registered with io_uring ({why}); it is \
+             pinned for each write instead, which costs some CPU. A higher memlock limit \
+             (`ulimit -l`) helps when memory is what was refused"
+        );
+        match PINNED_BYTES.load(Ordering::Relaxed) {
+            0 => tracing::warn!("{message}"),
+            _ => tracing::info!("{message}"),
         }
-    }
+    });
 }
 
 impl Charge {

@@ -10,10 +10,11 @@ use kafka_protocol::messages::{FetchRequest, ProduceRequest};
 use uringlog::format::journal_count::KAFKA_GUARD_NAME;
 use uringlog::units::u64_of;
 
+use crate::places::public_binary;
 use crate::support::batch::{consume, large, of, records};
 use crate::support::client::{FETCH, PRODUCE, encode, fetch_request, produce_request};
 use crate::support::mount::Mount;
-use crate::support::process::{Broker, Launch};
+use crate::support::process::{Broker, Launch, directory};
 use crate::support::{ENGINES, wait};
 
 const FIRST_LOG: &str = "data/topic-0/00000000000000000000.log";
@@ -302,6 +303,19 @@ fn a_full_disk_after_the_acknowledgement_loses_nothing() {
         assert!(broker.stop().0.status.success(), "{engine} {ending}");
         check(&launch.start());
     }
+}
+
+#[test]
+fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
+    let (mount, bin) = (Mount::ext4(200), directory());
+    let launch = launch("uring", &mount).binary(public_binary(&bin));
+    // The kernel counts locked memory by user.
+    let launch = launch.wrapped(["prlimit", "--memlock=1500000", "setpriv", "--reuid=54340"]);
+    std::os::unix::fs::chown(mount.outside(""), Some(54_340), None).expect("root may");
+    let broker = started(&launch, 1);
+    let bytes = pipeline(&broker, 1, 500_000, 8);
+    assert!(bytes * 9 / 10 <= broker.count("direct_bytes"));
+    assert_eq!(broker.stop().0.output.matches("ulimit -l").count(), 1);
 }
 
 #[test]

@@ -84,7 +84,7 @@ pub fn by_each(
     }
     if !is_library || through != "library" {
         recorder.vary("through", "wire");
-        let server = Server::start(context, "server", &[])?;
+        let server = Server::start_writing_through(context, "server", &[])?;
         server::block_on(work(&Reach::Wire(&server), recorder))?;
         server.stop()?;
     }

@@ -63,6 +63,21 @@ impl Server {
         Server::start_on(context, (name, ANY_PORT), settings)
     }
 
+    /// The same for an experiment that reads the files right after an acknowledgement. Like Kafka
+    /// and the library, uringlog then writes each batch to its segment first.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn start_writing_through(
+        context: &Context,
+        name: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<Server, Failure> {
+        let is_ours = context.engine() != Some(EngineName::Kafka);
+        let own = is_ours.then_some(("uringlog.write.cache.bytes.max", "0"));
+        Server::start(context, name, &[settings, own.as_slice()].concat())
+    }
+
     /// The same with uringlog on this address; Kafka keeps the port that its folder has.
     ///
     /// # Errors

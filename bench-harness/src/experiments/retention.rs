@@ -258,7 +258,7 @@ fn by_wire(
         ("log.retention.check.interval.ms", check.as_str()),
         ("log.initial.task.delay.ms", check.as_str()),
     ];
-    let server = Server::start(context, "server", &settings)?;
+    let server = Server::start_writing_through(context, "server", &settings)?;
     let (by_time, by_size, of_document) = server::block_on(async {
         let stages = async |from: usize, to: usize| {
             let mut seen = Vec::new();

@@ -171,7 +171,7 @@ fn through_the_wire(
     programmes: &[Programme],
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let server = Server::start(context, "server", &[])?;
+    let server = Server::start_writing_through(context, "server", &[])?;
     server::block_on(async {
         for (number, programme) in programmes.iter().enumerate() {
             let topic = format!("{TOPIC}-{number}");

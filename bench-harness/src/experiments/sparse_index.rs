@@ -229,7 +229,7 @@ fn through_the_wire(
     programme: &Programme,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let server = Server::start(context, "server", &[])?;
+    let server = Server::start_writing_through(context, "server", &[])?;
     server::block_on(async {
         let sink = Sink::wire(&server, (TOPIC, 1), &programme.settings()).await?;
         let settings = [("segment.bytes", times::segment_bytes(context))];

@@ -250,7 +250,7 @@ pub fn start(
     let own = [("journal.enable", journal), ("journal.bytes", JOURNAL_BYTES)];
     let own = own.into_iter().filter(|_| is_ours);
     let settings: Vec<(&str, &str)> = settings.iter().copied().chain(own).collect();
-    Server::start(context, folder, &settings)
+    Server::start_writing_through(context, folder, &settings)
 }
 
 /// A segment's `.log`.

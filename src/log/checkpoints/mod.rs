@@ -181,9 +181,9 @@ impl PartitionLog {
         let RecoveryCheckpoint { segment, next, .. } = noted.point;
         // The sync writes what is only cached.
         let is_cached = self.cache.written.next < next && next <= self.cursors.log_end;
-        if !self.is_written(noted)
-            && !(is_cached && self.sealing.is_empty() && !self.active.are_entries_due())
-        {
+        let is_left_to_sync =
+            is_cached && self.sealing.is_empty() && !self.active.are_entries_due();
+        if !self.is_written(noted) && !is_left_to_sync {
             return CheckpointProgress::Writing;
         }
         if self.on_file_end() < next {

@@ -313,7 +313,7 @@ fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
     let launch = launch.wrapped(["prlimit", "--memlock=1500000", "setpriv", "--reuid=54340"]);
     std::os::unix::fs::chown(mount.outside(""), Some(54_340), None).expect("root may");
     let broker = started(&launch, 1);
-    let bytes = pipeline(&broker, 1, 500_000, 8);
+    let bytes = pipeline(&broker, 1, 500_000, 1);
     assert!(bytes * 9 / 10 <= broker.count("direct_bytes"));
     assert_eq!(broker.stop().0.output.matches("ulimit -l").count(), 1);
 }

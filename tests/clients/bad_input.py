@@ -96,7 +96,7 @@ def many_groups(steps):
     """10,000 groups with a member each, and 10,000 of the consumer protocol."""
     names = [steps.group(f"many{number}") for number in range(GROUPS)]
     own = {name: steps.to(name) for name in names}
-    joined = {name: raw.join(own[name], name, session=300_000) for name in names}
+    joined = {name: raw.join(own[name], name, session=1_800_000) for name in names}
     steps.note("joins", codes([it.error for it in joined.values()]))
     synced = [
         raw.sync(own[name], name, it, [(it.member, b"given")]) for name, it in joined.items()

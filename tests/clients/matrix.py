@@ -51,10 +51,13 @@ CLIENTS = {
 }
 # These start their servers themselves.
 OWN_SERVER = ("takeover", "doors")
-# Ten thousand groups, each of which would wait for more members; transactions of the dead.
+# Ten thousand groups, each of which would wait for more members, and none of which may expire while
+# the others join; transactions of the dead.
 SETTINGS = {
     "bad-input": [
         "group.initial.rebalance.delay.ms=0",
+        "group.consumer.session.timeout.ms=1800000",
+        "group.consumer.max.session.timeout.ms=1800000",
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
     ]
 }

@@ -183,6 +183,15 @@ impl fmt::Debug for ChunkSlice {
     }
 }
 
+/// Returns the heap's free pages to the kernel. glibc keeps those that lie below a live allocation.
+pub fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it takes the allocator's locks, and touches no memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -206,7 +206,13 @@ impl Core {
 
     /// Starts every housekeeping plan that is due.
     fn start_due_housekeeping(&self, now: Timestamp) {
+        let has_cache = || self.logs.borrow().cache_stats().is_some_and(|it| 0 < it.bytes.0);
+        let had_cache = has_cache();
         self.in_turn(|logs| logs.tick(now, nonce()));
+        if had_cache && !has_cache() {
+            // The shard has been idle for seconds, so the memory of its requests can go too.
+            crate::disk::mmap::trim_heap();
+        }
         self.storage.borrow_mut().unregister_dropped();
         // Slices of cleaning queue up: appends wait for one of them at most.
         for cell in self.cells().iter().filter(|cell| cell.log().is_cleaning()) {

@@ -5,7 +5,8 @@
 //! not moved survives or not, by the seed:
 //!
 //! - Unsynced writes of a file: all lost, all kept, or a mix that tears at sectors of 512 bytes,
-//!   in which later writes may survive earlier ones and the length may survive the data (zeros).
+//!   in which later sectors may survive earlier ones and the length may survive the data (zeros).
+//!   The kernel writes whole sectors, so each is as it was at some moment.
 //! - Unsynced names: each operation survives or not. A rename is one operation, also between
 //!   directories: never half of it.
 //!
@@ -433,13 +434,11 @@ impl SimFile {
 
     /// Makes an arbitrary part of the unsynced changes durable and forgets about the rest.
     fn lose_unsynced(&mut self, random: &mut Random) {
-        let fate = random.below(3);
-        for change in std::mem::take(&mut self.unsynced) {
-            match fate {
-                0 => {}
-                1 => change.apply(&mut self.durable),
-                _ => change.apply_torn(&mut self.durable, random),
-            }
+        let changes = std::mem::take(&mut self.unsynced);
+        match random.below(3) {
+            0 => {}
+            1 => changes.iter().for_each(|change| change.apply(&mut self.durable)),
+            _ => apply_torn(&changes, &mut self.durable, random),
         }
     }
 }
@@ -464,30 +463,49 @@ impl Change {
             Change::Resize { length } => sparse.resize(*length),
         }
     }
+}
 
-    fn apply_torn(&self, sparse: &mut Sparse, random: &mut Random) {
-        let Change::Write { at, bytes } = self else {
-            if random.one_in(2) {
-                self.apply(sparse);
+/// Applies the changes sector by sector, each or not.
+fn apply_torn(changes: &[Change], sparse: &mut Sparse, random: &mut Random) {
+    // What a sector has in the cache alone. It arrives with the next write of that sector.
+    let mut cached: BTreeMap<u64, Vec<(u64, &[u8])>> = BTreeMap::new();
+    for change in changes {
+        match change {
+            Change::Resize { length } => {
+                for (at, bytes) in cached.values_mut().flatten() {
+                    *bytes = &bytes[..bytes.len().min(usize_of(length.saturating_sub(*at)))];
+                }
+                if random.one_in(2) {
+                    change.apply(sparse);
+                }
             }
-            return;
-        };
-        // The length may get through though the data doesn't.
-        let end = at + u64_of(bytes.len());
-        if random.one_in(4) && sparse.length() < end {
-            sparse.resize(end);
-        }
-        let mut from = 0;
-        while from < bytes.len() {
-            let position = at + u64_of(from);
-            let sector_left = SECTOR_BYTES - usize_of(position % u64_of(SECTOR_BYTES));
-            let count = sector_left.min(bytes.len() - from);
-            if random.one_in(2) {
-                sparse.write(position, &bytes[from..from + count]);
+            Change::Write { at, bytes } => {
+                // The length may get through though the data doesn't.
+                let end = at + u64_of(bytes.len());
+                if random.one_in(4) && sparse.length() < end {
+                    sparse.resize(end);
+                }
+                for piece @ (at, _) in by_sector(*at, bytes) {
+                    let pieces = cached.entry(at / u64_of(SECTOR_BYTES)).or_default();
+                    pieces.push(piece);
+                    if random.one_in(2) {
+                        let left = pieces.drain(..).filter(|(_, bytes)| !bytes.is_empty());
+                        left.for_each(|(at, bytes)| sparse.write(at, bytes));
+                    }
+                }
             }
-            from += count;
         }
     }
+}
+
+/// A write, split at the boundaries of sectors.
+fn by_sector(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    std::iter::from_fn(move || {
+        let room = SECTOR_BYTES - usize_of(at % u64_of(SECTOR_BYTES));
+        let (from, (piece, rest)) = (at, bytes.split_at(room.min(bytes.len())));
+        (at, bytes) = (at + u64_of(piece.len()), rest);
+        (!piece.is_empty()).then_some((from, piece))
+    })
 }
 
 fn set(names: &mut BTreeMap<String, Node>, name: &str, node: Option<Node>) {

@@ -524,6 +524,20 @@ mod tests {
     }
 
     #[test]
+    fn a_write_takes_the_earlier_writes_of_its_sector_along() {
+        let outcome = |seed| {
+            let mut disk = disk(seed);
+            let made = Step::Create { file: FILE, place: place("f") };
+            let steps = vec![made, sync_names(), write(0, vec![1; 100]), write(100, vec![2; 100])];
+            assert_eq!(disk.run(plan(1, steps)).result, Ok(()));
+            let tree = disk.crash().tree(Path::new("/data")).expect("the root");
+            [0, 100].map(|at| tree[Path::new("f")].get(at).copied().unwrap_or(0))
+        };
+        let outcomes: std::collections::BTreeSet<[u8; 2]> = (0..256).map(outcome).collect();
+        assert_eq!(outcomes, [[0, 0], [1, 0], [1, 2]].into());
+    }
+
+    #[test]
     fn after_a_failed_sync_no_later_one_helps() {
         let lost = (0..64).filter(|seed| {
             let mut disk = disk(*seed);

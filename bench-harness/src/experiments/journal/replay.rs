@@ -29,8 +29,6 @@ use crate::failure::{Doing, Failure};
 use crate::machine::{self, Machine};
 use crate::measure::usize_of;
 
-/// A full default journal is to be replayed within this.
-const GOAL: Duration = Duration::from_secs(1);
 const FILES_MAX: usize = 8192;
 
 /// What to measure.
@@ -211,11 +209,8 @@ impl Row {
             present += journal.present.0;
             records += journal.records;
         }
-        let slowest = self.seconds.iter().copied().fold(0.0, f64::max);
-        let verdict = if slowest < GOAL.as_secs_f64() { "PASS" } else { "FAIL" };
         format!(
-            "| {label} | {cell} | {} | {pages} | {records} | {written} | {present} \
-             | {} | {verdict} |",
+            "| {label} | {cell} | {} | {pages} | {records} | {written} | {present} | {} |",
             crash.name(),
             spread(&self.seconds),
         )
@@ -230,12 +225,12 @@ fn markdown(machines: &[Machine], rows: &[Row], bytes: u64) -> String {
         text.push_str(&machine.line());
         text.push('\n');
     }
-    let journal = format!("- journal of {bytes} bytes, filled; goal: below {GOAL:?}, each time\n");
+    let journal = format!("- journal of {bytes} bytes, filled\n");
     text.push_str(&journal);
     text.push_str(&format!("- `{}`\n\n", machine::command()));
     text.push_str(
         "| file system | filled with | crash of | pages | records | bytes written | \
-         bytes in place | seconds | |\n|---|---|---|---|---|---|---|---|---|\n",
+         bytes in place | seconds |\n|---|---|---|---|---|---|---|---|\n",
     );
     for row in rows {
         text.push_str(&row.line());

@@ -1,4 +1,4 @@
-//! What came of it: tables of medians with their range, ratios round by round, and the goals.
+//! The report: tables of medians with their range, and ratios round by round.
 
 use std::fmt::Write;
 
@@ -13,18 +13,6 @@ use crate::measure::f64_of;
 /// One partition, single small batches.
 pub const SINGLE_CELLS: [Cell; 2] =
     [Cell { partitions: 1, batch_bytes: 1 << 10 }, Cell { partitions: 1, batch_bytes: 16 << 10 }];
-const MIDDLE: Cell = Cell { partitions: 16, batch_bytes: 16 << 10 };
-const MANY: Cell = Cell { partitions: 1000, batch_bytes: 1 << 10 };
-
-/// Goals of the journal, as ratios to the linked chains.
-const MIDDLE_THROUGHPUT_MIN: f64 = 1.8;
-const MIDDLE_P50_MAX: f64 = 0.5;
-const MANY_THROUGHPUT_MIN: f64 = 4.0;
-const SINGLE_P50_MAX: f64 = 0.6;
-const CPU_MAX: f64 = 0.3;
-const THROUGHPUT_MIN: f64 = 0.97;
-/// p99.9 of turns with files being synced to that of the others.
-const SETTLING_P999_MAX: f64 = 2.0;
 /// Fewer turns say nothing about one in a thousand.
 const P999_TURNS_MIN: u64 = 1000;
 
@@ -129,12 +117,6 @@ impl Run {
     }
 }
 
-/// Which way a goal goes.
-enum Goal {
-    AtLeast(f64),
-    AtMost(f64),
-}
-
 impl Results {
     pub fn new(journal: JournalOptions, limits: Limits) -> Results {
         Results {
@@ -158,7 +140,6 @@ impl Results {
             let _ = write!(text, "\n## {}\n", machine.label);
             text.push_str(&self.figures_table(&machine.label, &cells));
             text.push_str(&self.ratio_table(&machine.label, &cells));
-            text.push_str(&self.goals_table(&machine.label, &cells));
         }
         text
     }
@@ -301,44 +282,6 @@ impl Results {
         let enough = P999_TURNS_MIN <= settling.len() && P999_TURNS_MIN <= quiet.len();
         enough.then(|| (ms(&settling, 0.999), ms(&quiet, 0.999)))
     }
-
-    fn goals_table(&self, label: &str, cells: &[Cell]) -> String {
-        let mut text = String::from("\n| goal | wanted | median | |\n|---|---|---|---|\n");
-        let mut line = |name: &str, goal: &Goal, values: &[f64]| {
-            if values.is_empty() {
-                return;
-            }
-            let reached = median(values);
-            let (wanted, is_met) = match goal {
-                Goal::AtLeast(least) => (format!(">= {least}"), *least <= reached),
-                Goal::AtMost(most) => (format!("<= {most}"), reached <= *most),
-            };
-            let verdict = if is_met { "PASS" } else { "FAIL" };
-            let _ = writeln!(text, "| {name} | {wanted} | {} | {verdict} |", short(reached));
-        };
-        let linked = (Variant::Journal, Variant::Linked);
-        let throughput = |cell| self.ratios(label, cell, linked, Run::throughput);
-        let p50 = |cell| self.ratios(label, cell, linked, |run| ms(&run.measured.turn, 0.5));
-        let cpu = |cell| self.ratios(label, cell, linked, Run::cpu_us);
-        line("16 x 16 KB: batches/s", &Goal::AtLeast(MIDDLE_THROUGHPUT_MIN), &throughput(MIDDLE));
-        line("16 x 16 KB: p50", &Goal::AtMost(MIDDLE_P50_MAX), &p50(MIDDLE));
-        line("16 x 16 KB: CPU per batch", &Goal::AtMost(CPU_MAX), &cpu(MIDDLE));
-        line("1000 x 1 KB: batches/s", &Goal::AtLeast(MANY_THROUGHPUT_MIN), &throughput(MANY));
-        line("1000 x 1 KB: CPU per batch", &Goal::AtMost(CPU_MAX), &cpu(MANY));
-        for cell in SINGLE_CELLS {
-            line(&format!("{cell}: p50"), &Goal::AtMost(SINGLE_P50_MAX), &p50(cell));
-        }
-        for cell in cells {
-            let name = format!("{cell}: batches/s");
-            line(&name, &Goal::AtLeast(THROUGHPUT_MIN), &throughput(*cell));
-        }
-        for cell in cells {
-            let name = format!("{cell}: p99.9 with syncs for space / without");
-            let ratio = self.settling(label, *cell).map(|(settling, quiet)| settling / quiet);
-            line(&name, &Goal::AtMost(SETTLING_P999_MAX), ratio.as_slice());
-        }
-        text
-    }
 }
 
 const EXPLANATION: &str = "\
@@ -398,6 +341,8 @@ mod tests {
     use crate::measure::Traced;
     use crate::record::Latency;
 
+    const MIDDLE: Cell = Cell { partitions: 16, batch_bytes: 16 << 10 };
+
     fn run(variant: Variant, round: usize, turn_us: u64, cpu: Duration) -> Run {
         let mut turn = empty();
         let turns = 2 * P999_TURNS_MIN;
@@ -438,20 +383,10 @@ mod tests {
     }
 
     #[test]
-    fn goals_are_judged_by_the_median_of_the_rounds() {
-        let goals = results([1000, 100_000, 1500]).goals_table("here", &[MIDDLE]);
-        let line = |name: &str| {
-            let found = goals.lines().find(|line| line.contains(name));
-            found.expect("the goal has a line").to_owned()
-        };
-        assert!(line("16 x 16 KB: batches/s | >= 1.8").ends_with("2.00 | PASS |"), "{goals}");
-        assert!(line("16 x 16 KB: p50").ends_with("0.50 | PASS |"), "{goals}");
-        assert!(line("CPU per batch").ends_with("0.20 | PASS |"), "{goals}");
-        assert!(line("with syncs for space").ends_with("1.00 | PASS |"), "{goals}");
-        let goals = results([3000, 3100, 100]).goals_table("here", &[MIDDLE]);
-        assert!(goals.contains(">= 1.8 | 1.00 | FAIL |"), "{goals}");
-        assert!(goals.contains("<= 0.5 | 1.00 | FAIL |"), "{goals}");
-        assert!(goals.contains(">= 0.97 | 1.00 | PASS |"), "{goals}");
+    fn ratios_are_made_round_by_round() {
+        let table = results([1000, 100_000, 1500]).ratio_table("here", &[MIDDLE]);
+        assert!(table.contains("| 16 x 16 KB | 2.00 (0.030..3.00) | 0.50 ("), "{table}");
+        assert!(table.contains(" | 0.20 | - | "), "{table}");
     }
 
     #[test]

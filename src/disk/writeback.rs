@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Result;
 
-/// Beside slow appends, larger pieces give the producers the p99 of whole syncs.
+/// At low append rates, larger pieces hurt produce p99 as much as one `fdatasync` of the file.
 const SMALL_BYTES: u64 = 256 << 10;
-/// Beside fast ones, the wake-ups of small pieces cost throughput.
+/// At high append rates, the wake-ups of small pieces cost throughput.
 const MEDIUM_BYTES: u64 = 1 << 20;
 /// Two of these keep a device busy.
 const LARGE_BYTES: u64 = 2 << 20;
@@ -36,7 +36,7 @@ pub enum WritebackPriority {
     None,
     /// Producers are about to be slowed: two large pieces of one file at a time.
     Behind,
-    /// An acknowledgement may come to wait for one: pieces only briefly, and beside slow appends.
+    /// An acknowledgement may come to wait for one: pieces only briefly, at low append rates.
     #[default]
     Awaited,
     /// No pieces.

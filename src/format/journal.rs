@@ -22,7 +22,7 @@
 //!
 //! All numbers are big-endian, as in Kafka's own files. An entry of kind 1 (data) carries batches
 //! as they stand in `.log`: of which segment (base offset), from which position on. One of kind 2
-//! (void) takes back what earlier records have of its partition at its first offset and beyond;
+//! (abort) cancels what earlier records have of its partition at its first offset and beyond;
 //! the rest of it is zero.
 //!
 //! A record counts when magic, generation, nonce and checksum are right. The generation grows with
@@ -306,7 +306,7 @@ impl RecordBuilder {
         self.entries += 1;
     }
 
-    /// Adds a void.
+    /// Adds an abort entry.
     ///
     /// # Panics
     /// When the memory is too short.

@@ -50,7 +50,7 @@ impl PartitionLog {
     fn complete_append(&mut self, finished: Finished) -> Completed {
         let Finished { mut plan, result } = finished;
         let Err(failure) = result else { return self.append_done(plan) };
-        let in_flight = self.in_flight.as_mut().expect("one append plan is under way");
+        let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
         let is_untouched = failure.step == 0 && !failure.partial;
         let is_transient = matches!(failure.error, DiskError::Transient(_));
         if is_untouched && is_transient && in_flight.tries < TRIES_MAX {
@@ -77,7 +77,7 @@ impl PartitionLog {
 
     fn append_done(&mut self, plan: Plan) -> Completed {
         self.recycle(plan);
-        let in_flight = self.in_flight.as_mut().expect("one append plan is under way");
+        let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
         match &mut in_flight.record {
             Some(record @ InRecord::InFlight) => {
                 *record = InRecord::Awaited;
@@ -90,7 +90,7 @@ impl PartitionLog {
 
     /// Runs when the append plan and its journal record, if it has one, have both completed.
     pub(super) fn in_flight_done(&mut self) {
-        let in_flight = self.in_flight.take().expect("one append plan is under way");
+        let in_flight = self.in_flight.take().expect("one append plan is in flight");
         if in_flight.is_given_up {
             return;
         }

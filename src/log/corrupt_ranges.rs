@@ -11,7 +11,7 @@ use crate::units::{Offset, Position};
 pub struct Boundary {
     /// Where in the `.log`.
     pub at: Position,
-    /// Batches before it have lower offsets, those behind it none.
+    /// Batches before it have lower offsets, those after it none.
     pub offset: Offset,
 }
 
@@ -51,7 +51,7 @@ impl PartitionLog {
             .is_some_and(|(it, first)| first.base <= it.segment)
     }
 
-    /// The first offset from this one on that is in no flaw.
+    /// The first offset from this one on that is in no corrupt range.
     pub fn offset_past_corruption(&self, offset: Offset) -> Offset {
         let pass =
             |at, it: &CorruptRange| if it.from.offset <= at { it.to.offset.max(at) } else { at };
@@ -64,7 +64,7 @@ impl PartitionLog {
         self.corrupt_ranges.iter().filter(|it| it.segment == segment).fold(at, pass)
     }
 
-    /// The part of a slice between the flaws before and behind an offset.
+    /// The part of a slice between the corrupt ranges before and after an offset.
     pub(super) fn between_corrupt_ranges(&self, mut slice: Slice, offset: Offset) -> Slice {
         for corrupt_range in self.corrupt_ranges.iter().filter(|it| it.segment == slice.segment) {
             if offset < corrupt_range.to.offset {
@@ -82,7 +82,7 @@ impl PartitionLog {
         slice
     }
 
-    /// After a resume: the flaws of the segments that recovery has left as they were.
+    /// After a resume: the corrupt ranges of the segments that recovery has left unchanged.
     pub(super) fn inherit_corrupt_ranges(&mut self, before: &PartitionLog) {
         let size = |log: &PartitionLog, base| Some(log.segments().find(|it| it.base == base)?.size);
         let is_left = |it: &&CorruptRange| size(self, it.segment) == size(before, it.segment);

@@ -537,8 +537,8 @@ impl PartitionLog {
     }
 
     fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
-        // A plan that syncs by itself settles more, and of two syncs of one file only one hears of
-        // an error.
+        // A plan that syncs by itself makes more durable, and the kernel reports an error to only
+        // one of two concurrent syncs of a file.
         let is_syncing = self.in_flight.is_some_and(|it| it.is_synced);
         if !self.housekeeping.wants_segment_sync || is_syncing {
             return None;

@@ -115,7 +115,7 @@ impl Reply {
         match self.unblocked().await {
             Reply::Ready(answer) => answer,
             Reply::Later(answer) => answer.await,
-            Reply::Blocking(_) => unreachable!("it was settled"),
+            Reply::Blocking(_) => unreachable!("a blocking reply has become another one by now"),
         }
     }
 }

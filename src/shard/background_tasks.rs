@@ -390,7 +390,7 @@ mod tests {
                 yield_briefly().await;
             }
             engine.core.start_due_housekeeping(now());
-            // A flush, a rename and an unlink each; the looks of the chores are far fewer.
+            // A flush, a rename and an unlink each; the periodic checks are far fewer.
             for _ in 0..50 * SEGMENTS {
                 yield_briefly().await;
                 // Syncs and unlinks run on other threads, for any number of turns.

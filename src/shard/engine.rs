@@ -463,7 +463,7 @@ impl Core {
         }
     }
 
-    /// The partitions, for the chores.
+    /// The partitions, for the background tasks.
     pub fn cells(&self) -> Vec<Rc<PartitionCell>> {
         self.partitions.borrow().values().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Opening and making partitions beside the shard. Recovery reads before it decides and so blocks:
+//! Opening and making partitions on other threads. Recovery reads before it decides and so blocks:
 //! it runs on another thread, on any core, and the finished log moves in.
 
 use std::path::Path;

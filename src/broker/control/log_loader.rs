@@ -1,4 +1,4 @@
-//! Opening or making one partition, on a thread beside its shard.
+//! Opening or making one partition, on another thread than its shard's.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

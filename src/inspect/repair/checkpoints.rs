@@ -116,7 +116,7 @@ mod tests {
         write(NAMES[2], "0\n1\nt 0 50\n").expect("written");
         write(NAMES[3], "nonsense").expect("written");
         let said = clamp_all(root.path(), &[repaired("t-0", 10, 50)], Some(backup.path()));
-        let said = said.expect("settled");
+        let said = said.expect("clamped");
         assert_eq!(said.len(), 3, "{said:?}");
         let read = |name: &str| fs::read_to_string(root.path().join(name)).unwrap_or_default();
         assert_eq!(read(NAMES[0]), "0\n2\nt 0 50\nelsewhere 3 500\n");

@@ -56,7 +56,7 @@ struct Checked<T> {
 }
 
 impl<T: Copy> Checked<T> {
-    /// The next entry if it is one that a batch passing now settles.
+    /// The next entry if it is one that the current batch confirms or refutes.
     fn take(&mut self, is_decided: impl Fn(T) -> bool) -> Option<T> {
         let entry = self.entries.get(self.next).copied().filter(|it| is_decided(*it))?;
         self.next += 1;
@@ -100,7 +100,7 @@ impl Indexes {
         Indexes { base, offsets, times, newest: -1 }
     }
 
-    /// Settles the entries that this batch decides.
+    /// Checks the entries that this batch decides.
     pub fn pass(&mut self, batch: Passing) {
         let base = self.base;
         if let Some(offsets) = &mut self.offsets {

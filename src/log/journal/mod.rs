@@ -17,8 +17,8 @@
 //!   durable. So the records from the newest one's `tail` up to it are all there.
 //! - `tail` passes a record only when every file that it has data of was synced since. A place in
 //!   the file is overwritten only when a durable record says so in its `tail`.
-//! - The data of a plan that failed is taken back by a void that is durable before its offsets
-//!   are given again.
+//! - The data of a plan that failed is cancelled by an abort entry that is durable before its
+//!   offsets are assigned again.
 //!
 //! A record that can't be written freezes the journal: its plans sync their own files instead, and
 //! so do all others, until every file that it covers is synced and it could be started anew.

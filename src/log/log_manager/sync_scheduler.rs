@@ -4,7 +4,7 @@
 //! trip to the device for next to nothing, so those are rationed, the longest waiting first.
 //!
 //! A busy log of the device tier is synced anyway, by its plans or to free the journal's space.
-//! Its point *rides* on that: it is noted, and asks for no sync until the interval is over.
+//! Its point waits for that sync: it is noted, and asks for no sync until the interval is over.
 //!
 //! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
 //! be index entries. There they wait for the log's next point, and the index files may stay closed.
@@ -225,7 +225,7 @@ impl Logs {
             entry.log.note_checkpoint(wants_indexes);
             let indexes = entry.since.indexes.filter(|_| !wants_indexes);
             let Since { unsynced, noted, is_riding, .. } = entry.since;
-            // What came during a ride has been waiting since.
+            // What came during that wait has been waiting since.
             let point = is_riding.then_some(noted);
             let noted = point.unwrap_or(self.scheduler.looked_ms);
             entry.since = Since { point, indexes, unsynced, noted, is_riding: false };
@@ -270,8 +270,8 @@ impl Logs {
 }
 
 impl Entry {
-    /// A riding point is pursued once its records are synced, if they came by `old_ms`, or if the
-    /// log has left the device tier.
+    /// A point that waits for another sync is due once its records are synced, if they came by
+    /// `old_ms`, or if the log has left the device tier.
     fn ride_over(&self, number: u32, old_ms: Option<u64>) -> Option<Due> {
         let since_ms = self.since.point.expect("it was due");
         let needs_sync = self.log.has_unsynced_checkpoint();

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn records_count_in_order_and_voids_take_back_what_is_older() {
+    fn records_count_in_order_and_aborts_cancel_what_is_older() {
         let records: &[&[_]] =
             &[&[data(1, 5), data(2, 5)], &[data(1, 6)], &[abort(1, 6)], &[data(1, 6), data(1, 7)]];
         assert_eq!(check(records, &[]), (vec![(1, 5), (1, 6), (1, 7), (2, 5)], 1, None));
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(check(records, &[1]), (vec![(1, 5), (2, 5)], 0, Some(1)));
         let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[data(3, 1)], &[abort(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
-        // The void itself is damaged: what has its offset now tells.
+        // The abort entry itself is damaged: what has its offset now tells.
         let records: &[&[_]] = &[&[data(1, 5), data(1, 6)], &[abort(1, 6)], &[data(1, 6)]];
         assert_eq!(check(records, &[1]), (vec![(1, 5)], 1, Some(1)));
         assert_eq!(check(records, &[0]), (vec![], 0, Some(0)));

@@ -7,12 +7,13 @@
 //!   submits the sync only then, as a chain of its own; the plain-file disk parks the plan and goes
 //!   on with others. Nothing of the sync happens before.
 //! - *delay*: the same, released by time. The plain-file disk sleeps, as a slow device would make
-//!   it; the simulated one, which has no clock, ignores it.
+//!   it, but no longer than until [`FaultHook::end_delays`]; the simulated one, which has no clock,
+//!   ignores it.
 //! - *fail*: the step isn't carried out and fails with the errno given.
 //! - *short*: only the first bytes are written, then the step fails with the errno given.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 /// Faults that are set to happen; clones share them.
@@ -33,6 +34,11 @@ struct State {
     delay_every: AtomicU64,
     delay_micros: AtomicU64,
     syncs_seen: AtomicU64,
+    /// Whether the delays that were set last are over, however long they were to be.
+    delays_ended: Mutex<bool>,
+    wakes_delayed: Condvar,
+    /// Counts the logs that are opened or made, until syncs are held.
+    opening: Countdown,
 }
 
 /// Fires once, when it has been asked as often as set.
@@ -95,6 +101,11 @@ impl FaultHook {
         self.state.syncs_held.store(true, Ordering::SeqCst);
     }
 
+    /// Syncs are held as soon as the `nth` log from now (1 is the next) is opened or made.
+    pub fn hold_syncs_from_opening(&self, nth: u64) {
+        self.state.opening.set(nth, 0);
+    }
+
     /// Lets all held syncs go.
     pub fn release_syncs(&self) {
         self.state.syncs_held.store(false, Ordering::SeqCst);
@@ -130,12 +141,29 @@ impl FaultHook {
     pub fn delay_syncs(&self, every: u64, by: Duration) {
         let micros = u64::try_from(by.as_micros()).expect("a delay of less than 500,000 years");
         self.state.delay_micros.store(micros, Ordering::SeqCst);
+        if every != 0 {
+            *self.state.delays_ended.lock().expect("nobody panics with it") = false;
+        }
         self.state.delay_every.store(every, Ordering::SeqCst);
+    }
+
+    /// No further sync is delayed, and those that a plain-file disk delays now go on at once.
+    pub fn end_delays(&self) {
+        self.state.delay_every.store(0, Ordering::SeqCst);
+        *self.state.delays_ended.lock().expect("nobody panics with it") = true;
+        self.state.wakes_delayed.notify_all();
     }
 
     /// How many syncs have begun, delayed or not.
     pub fn syncs(&self) -> u64 {
         self.state.syncs_seen.load(Ordering::SeqCst)
+    }
+
+    /// Called by a shard before it opens or makes a log.
+    pub fn before_opening(&self) {
+        if self.state.opening.fires().is_some() {
+            self.hold_syncs();
+        }
     }
 
     /// Asked by a disk before each write step.
@@ -163,6 +191,14 @@ impl FaultHook {
             return SyncFault::Delay(Duration::from_micros(micros));
         }
         SyncFault::None
+    }
+
+    /// Blocks the thread for a [`SyncFault::Delay`], or until [`FaultHook::end_delays`].
+    pub fn sleep(&self, delay: Duration) {
+        self.sync_waits();
+        let ended = self.state.delays_ended.lock().expect("nobody panics with it");
+        drop(self.state.wakes_delayed.wait_timeout_while(ended, delay, |ended| !*ended));
+        self.sync_goes_on();
     }
 
     /// A disk says that a sync has begun to stand still.

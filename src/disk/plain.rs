@@ -166,7 +166,7 @@ impl PlainDisk {
                 SyncFault::Delay(by) if is_handed_off => {
                     return After::HandOff(by);
                 }
-                SyncFault::Delay(by) => std::thread::sleep(by),
+                SyncFault::Delay(by) => faults.sleep(by),
             }
         }
         let writes = matches!(

@@ -39,6 +39,9 @@ impl Engine {
     ) -> Result<(Partition, T), E> {
         let (number, spec, directory) = self.core.name(spec);
         let faults = self.core.options.faults.clone();
+        if let Some(faults) = &faults {
+            faults.before_opening();
+        }
         let (log, outcome) =
             on(workers, move || work(&mut PlainDisk::new(usize::MAX, faults), spec)).await?;
         let Finished { plan, result } = self.core.run(log.move_in()).await;

@@ -72,6 +72,7 @@ impl PlainDisk {
             | Step::WriteDurable { file, .. } => self.files.get(file).cloned(),
             _ => None,
         };
+        let faults = self.faults.clone().filter(|_| !delay.is_zero());
         let pool = &mut self.background.as_mut().expect("it was asked before").pool;
         let queue = match plan.tag.lane {
             _ if is_parking(&plan) => Queue::Awaited,
@@ -87,7 +88,9 @@ impl PlainDisk {
         let tail = if queue == Queue::Housekeeping { tail } else { 0..0 };
         let (writeback, direct_bytes) = (pool.writeback().clone(), self.direct_bytes.clone());
         pool.spawn(queue, move || {
-            std::thread::sleep(delay);
+            if let Some(faults) = &faults {
+                faults.sleep(delay);
+            }
             let result =
                 carry_out(&plan.steps[index], file, (&writeback, tail), direct_bytes.as_deref());
             (plan, index, result)

@@ -266,6 +266,10 @@ class Checks:
         topic, group = self.topic("static"), lib.topic_name("static", way)
         produce(self.bootstrap, topic, 600)
 
+        if settings["group.protocol"] == "classic":
+            # The restart has to fit into the session, and nobody waits for that to end.
+            settings = {**settings, "session.timeout.ms": 240_000}
+
         def member(name):
             return Member(
                 self.bootstrap, group, [topic], {**settings, "group.instance.id": name}

@@ -233,7 +233,9 @@ def check_unknown_topic(kcat, report, auto_create):
         auto_create = {"true": "on", "false": "off"}[
             asked.broker_config(min(asked.brokers()))["auto.create.topics.enable"]
         ]
-    answer = kcat.run("-P", "-t", topic, "-X", "message.timeout.ms=10000", stdin=b"value\n")
+    # Only a record that nobody takes waits the timeout out.
+    timeout_ms = 1000 * lib.DEADLINE_S if auto_create == "on" else 10_000
+    answer = kcat.run("-P", "-t", topic, "-X", f"message.timeout.ms={timeout_ms}", stdin=b"value\n")
     if auto_create == "on":
         report.check("an unknown topic is created", answer.returncode == 0, answer.stderr)
         report.equal(

@@ -200,19 +200,30 @@ def check_zombie(report, client, bootstrap):
     report.equal("nothing of it counts", found, [b"of its successor"])
 
 
-def check_dead_client(report, client, bootstrap):
+def left_open(client, bootstrap):
+    """A new topic, the producer that has left a transaction open in it, and the last stable offset.
+    None if a busy machine took so long that the transaction may have timed out meanwhile."""
     topic = lib.topic_name("transactions", "dead")
     suite.ready_topic(client, topic, PARTITIONS)
     options = {"transaction.timeout.ms": TIMEOUT_MS, "message.timeout.ms": TIMEOUT_MS}
     dead = producer(bootstrap, lib.topic_name("dead"), **options)
+    began = time.monotonic()
     dead.begin_transaction()
     dead.produce(topic, b"of the dead", partition=2)
     dead.flush(60)
+    is_sent_in_time = time.monotonic() - began < TIMEOUT_MS / 1000
     outside = Producer({"bootstrap.servers": bootstrap, **locked.rdkafka(), "log_level": 0})
     outside.produce(topic, b"of the living", partition=2)
     outside.flush(60)
+    stable = stable_ends(bootstrap, topic)[2]
+    is_seen_in_time = stable == 0 or time.monotonic() - began < TIMEOUT_MS / 1000
+    return (topic, dead, stable) if is_sent_in_time and is_seen_in_time else None
+
+
+def check_dead_client(report, client, bootstrap):
+    topic, dead, stable = lib.wait_until(lambda: left_open(client, bootstrap), "an attempt in time")
     started = time.monotonic()
-    report.equal("its transaction is open", stable_ends(bootstrap, topic)[2], 0)
+    report.equal("its transaction is open", stable, 0)
     lib.wait_until(
         lambda: stable_ends(bootstrap, topic)[2] == 3, "the server to abort it", ABORT_S
     )

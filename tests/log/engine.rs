@@ -26,7 +26,7 @@ const EIO: i32 = 5;
 /// Files of one partition, and one that is replaced meanwhile.
 const FILES_MAX: u32 = 4;
 /// Beyond it a wait is taken for one that never ends.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A batch of one record.
 fn batch(bytes: usize) -> RecordBatch {

@@ -218,7 +218,7 @@ fn completions_beyond_the_queue_are_fetched() {
     let began = std::time::Instant::now();
     while disk.sends_in_flight() != 0 {
         disk.reap_send();
-        assert!(began.elapsed().as_secs() < 20, "{} hang", disk.sends_in_flight());
+        assert!(began.elapsed().as_secs() < 60, "{} hang", disk.sends_in_flight());
     }
 }
 

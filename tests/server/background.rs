@@ -1,7 +1,5 @@
 //! Who waits for a slow device, and who does not.
 
-use std::time::Duration;
-
 use kafka_protocol::messages::ProduceRequest;
 use uringlog::broker::config::{ServerConfig, Sources};
 use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
@@ -55,13 +53,12 @@ fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
         client.create("topic", 1, &[]);
         client.accepted("topic", 0, batch::of(&["first"]));
 
-        let syncs = faults.syncs();
-        faults.delay_syncs(1, Duration::from_secs(5));
+        faults.delay_syncs(1, wait::ENDLESS);
         let request = produce_request("topic", 0, batch::of(&["second"]).into(), -1);
         client.post(&request, PRODUCE).expect("it is sent");
-        wait::until("the sync has begun", || syncs < faults.syncs());
+        wait::until("the sync has begun", || 0 < faults.syncs_waiting());
         assert_eq!(Client::open(port).list_offset("topic", 0, -1).1, 1, "it is not durable yet");
-        faults.delay_syncs(0, Duration::ZERO);
+        faults.end_delays();
         let answer = only(client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
         assert_eq!((answer.error_code, answer.base_offset), (0, 1));
         server.stop().expect("a clean stop");

@@ -18,6 +18,8 @@ use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::units::{Timestamp, usize_of};
 use uringlog::wire::error::ErrorCode;
 
+use crate::support::wait::PATIENCE;
+
 const ENGINES: [EngineChoice; 2] = [EngineChoice::Uring, EngineChoice::PlainFile];
 
 /// What a test starts a broker with.
@@ -66,7 +68,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
 
 async fn client(server: &Server) -> Client {
     let address = server.addresses().next().expect("there is a shard").to_string();
-    let options = ClientOptions { timeout: Duration::from_secs(10), ..ClientOptions::default() };
+    let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
     Client::connect(&address, options).await.expect("the broker answers")
 }
 
@@ -319,7 +321,7 @@ fn a_long_poll_ends_with_the_record_and_not_before() {
             let nothing = reader.fetch(&place, limits).await.expect("an empty answer");
             assert!(nothing.records.is_empty());
             assert!(start.elapsed() >= Duration::from_millis(300));
-            let limits = FetchLimits { wait_max_ms: 60_000, ..FetchLimits::default() };
+            let limits = FetchLimits { wait_max_ms: 600_000, ..FetchLimits::default() };
             let (fetched, produced) = tokio::join!(
                 reader.fetch(&place, limits),
                 writer.produce(to("slow", 0), batch(&["there"]))
@@ -465,7 +467,7 @@ fn a_fetch_from_an_older_segment_waits_for_nothing() {
             }
             // Longer than the client has patience.
             let limits =
-                FetchLimits { wait_max_ms: 60_000, bytes_min: 1 << 20, ..FetchLimits::default() };
+                FetchLimits { wait_max_ms: 600_000, bytes_min: 1 << 20, ..FetchLimits::default() };
             let fetched = client.fetch(&from("rolled", 0, 0), limits).await.expect("at once");
             assert_eq!(values(fetched.records), [large]);
         });

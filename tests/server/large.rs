@@ -131,7 +131,7 @@ fn join(member: &str, bytes: usize) -> JoinGroupRequest {
 #[test]
 fn a_leader_assigns_a_thousand_members_in_more_than_1_mib() {
     const MEMBERS: usize = 1_000;
-    let launch = Launch::new("uring").set(WIDE).set("group.initial.rebalance.delay.ms=3000");
+    let launch = Launch::new("uring").set(WIDE).set("group.initial.rebalance.delay.ms=0");
     let (broker, mut client) = started(&launch);
     let mut members = Vec::with_capacity(MEMBERS);
     for _ in 0..MEMBERS {
@@ -139,6 +139,9 @@ fn a_leader_assigns_a_thousand_members_in_more_than_1_mib() {
         assert_eq!(refused.error_code, MEMBER_ID_REQUIRED);
         members.push((broker.connect(), refused.member_id));
     }
+    // A group's first rebalance ends by the clock; later ones wait for all who were given an id.
+    // This member asks for the second one below, by other metadata.
+    assert_eq!(client.call(&join(&members[0].1, 9), 5).error_code, 0);
     for (connection, member) in &mut members {
         connection.post(&join(member, 10), 5).expect("it fits the socket's buffer");
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -183,7 +182,8 @@ fn a_full_disk_shows_as_free_space_and_a_read_only_partition() {
 #[test]
 fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
     let (directory, faults) = (directory(), FaultHook::new());
-    let set = vec!["journal.enable=false".to_owned()];
+    // A background sync would take the fault that is meant for an append.
+    let set = vec!["journal.enable=false".to_owned(), "uringlog.sync.interval.ms=0".to_owned()];
     let listen = || Listen::resolve("127.0.0.1", 0).expect("an address");
     let server = Server::start(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
@@ -207,22 +207,29 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
     let mut client = connect();
     client.create("t", 2, &[]);
     client.accepted("t", 0, batch::of(&["a"]));
-    let up = format!("shard_up{{shard='{}'}}", client.shards("t", 2)[0]);
+    let shards = client.shards("t", 2);
+    let [up, other_up] = [0, 1].map(|at: usize| format!("shard_up{{shard='{}'}}", shards[at]));
     wait::until("it is up", || scrape().get(&up) == Some(1));
 
-    faults.delay_syncs(1, Duration::from_secs(9));
+    faults.delay_syncs(1, wait::ENDLESS);
     client.post(&produce_request("t", 0, batch::of(&["b"]).into(), 0), PRODUCE).expect("sent");
-    let hung = wait::for_some("it hangs", || Some(scrape()).filter(|it| it.get(&up) == Some(0)));
-    faults.delay_syncs(0, Duration::ZERO);
+    wait::until("the sync has begun", || 0 < faults.syncs_waiting());
+    // On a busy machine the other shard may be late for a scrape, too.
+    let hung = wait::for_some("it alone hangs", || {
+        Some(scrape()).filter(|it| (it.get(&up), it.get(&other_up)) == (Some(0), Some(1)))
+    });
     hung.check(&[("partitions{state='unknown'}", 1), ("partitions{state='serving'}", 1)]);
     assert!(Some(1) <= hung.get("topic_received_records_total{topic='t'}"), "no reset");
     wait::until("it is not alive", || http_get(port, "/livez", "").contains(" 503 "));
+    faults.end_delays();
     wait::until("it is back", || scrape().get(&up) == Some(1));
     wait::until("it is alive", || http_get(port, "/livez", "").contains(" 200 "));
 
     faults.fail_sync(1, libc::EIO);
     assert_ne!(connect().produce("t", 1, batch::of(&["c"])).error_code, 0);
-    scrape().check(&[("partition_failed{topic='t',partition='1',state='offline'}", 1)]);
+    let both_up = |it: &Scrape| (it.get(&up), it.get(&other_up)) == (Some(1), Some(1));
+    let failed = wait::for_some("both answer", || Some(scrape()).filter(both_up));
+    failed.check(&[("partition_failed{topic='t',partition='1',state='offline'}", 1)]);
     assert!(http_get(port, "/status", "").contains("Offline: t-1 (syncing"));
     let address = server.addresses().next().expect("a port").to_string();
     let top = launch().command(&["top", "-b", &address]).output().expect("it starts");

@@ -287,7 +287,9 @@ fn an_idempotent_producer_keeps_its_order_on_all_shards_through_kills() {
 #[test]
 fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
     let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
-    let set = vec![STAYS.to_owned(), "journal.enable=false".to_owned()];
+    // A background sync would take the delay that is meant for an append.
+    let set = [STAYS, "journal.enable=false", "uringlog.sync.interval.ms=0"];
+    let set = Vec::from(set.map(str::to_owned));
     let listen = Listen::resolve("127.0.0.1", 0).expect("an address");
     let server = Server::start(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
@@ -307,9 +309,10 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
     // The first connection is the first shard's.
     let (own, other) = if client.shards(TOPIC, 2)[0] == 0 { (0, 1) } else { (1, 0) };
 
-    faults.delay_syncs(1, Duration::from_secs(12));
+    faults.delay_syncs(1, wait::ENDLESS);
     let hangs = produce_request(TOPIC, other, batch::of(&["hangs"]).into(), -1);
     assert_eq!(only(client.call(&hangs.with_timeout_ms(2000), PRODUCE)).error_code, TIMED_OUT);
+    wait::until("the sync has begun", || 0 < faults.syncs_waiting());
     faults.delay_syncs(0, Duration::ZERO);
     // It is not yet known to be away, so the controller gets stuck on it.
     let mut admin = connect();
@@ -326,6 +329,7 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
     let [first, second] = [0, 1].map(|at| batch::sequenced((0, 0), at, &[at.to_string()]));
     assert_eq!(client.produce(TOPIC, other, first.clone()).error_code, TIMED_OUT);
     client.accepted(TOPIC, own, batch::of(&["goes on"]));
+    faults.end_delays();
     wait::until("it is back", || client.list_offset(TOPIC, other, -1) == (0, 1));
     assert_eq!(client.accepted(TOPIC, other, batch::of(&["again"])), 1);
     // The second was on its way when the first was refused. Other producers may begin anywhere.

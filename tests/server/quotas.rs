@@ -49,6 +49,15 @@ fn assert_is_not_read(client: &mut Client, sent: Instant, throttle_time_ms: i32)
     assert!(wait * 8 / 10 < sent.elapsed(), "{:?} of {wait:?}", sent.elapsed());
 }
 
+/// A rate forgets requests after ten seconds, so an attempt that took as long says nothing and is
+/// made again. An attempt returns when its first request was sent, and its outcome.
+fn in_one_window<T>(mut attempt: impl FnMut() -> (Instant, T)) -> T {
+    wait::for_some("the requests fall into one window", || {
+        let (began, outcome) = attempt();
+        (began.elapsed() < Duration::from_secs(9)).then_some(outcome)
+    })
+}
+
 #[test]
 fn quotas_are_kept_changed_and_removed() {
     let broker = Launch::new("uring").start();
@@ -95,22 +104,25 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
 
 #[test]
 fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
-    let broker = Launch::new("uring").start();
-    let mut client = broker.connect();
-    client.create("topic", 1, &[]);
-    // Two of them exceed the rate at any moment of its window, which is 10 to 11 seconds long.
-    for seed in 0..3 {
-        client.accepted("topic", 0, batch::large(seed, 11_500));
-    }
-    assert_eq!(alter(&mut client, None, ("consumer_byte_rate", Some(2_000.0))), 0);
-    // What the rate can give at once bounds an answer: one batch of the three, and then the next.
-    let request = fetch_request("topic", 0, 0, 1 << 20);
-    let first = client.call(&request, FETCH);
-    assert_eq!(first.throttle_time_ms, 0);
-    let records = first.responses[0].partitions[0].records.clone().expect("records");
-    assert_eq!(batch::records(&records).len(), 1);
-    let sent = Instant::now();
-    let second = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
+    let (_broker, mut client, sent, second) = in_one_window(|| {
+        let broker = Launch::new("uring").start();
+        let mut client = broker.connect();
+        client.create("topic", 1, &[]);
+        // Two of them exceed the rate at any moment of its window, which is 10 to 11 seconds long.
+        for seed in 0..3 {
+            client.accepted("topic", 0, batch::large(seed, 11_500));
+        }
+        assert_eq!(alter(&mut client, None, ("consumer_byte_rate", Some(2_000.0))), 0);
+        let began = Instant::now();
+        // What the rate can give at once bounds an answer: one batch of the three, then the next.
+        let first = client.call(&fetch_request("topic", 0, 0, 1 << 20), FETCH);
+        assert_eq!(first.throttle_time_ms, 0);
+        let records = first.responses[0].partitions[0].records.clone().expect("records");
+        assert_eq!(batch::records(&records).len(), 1);
+        let sent = Instant::now();
+        let second = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
+        (began, (broker, client, sent, second))
+    });
     assert!(0 < second.throttle_time_ms, "{second:?}");
     assert_eq!(second.responses.len(), 0, "nothing is read for it");
     assert_is_not_read(&mut client, sent, second.throttle_time_ms);
@@ -123,11 +135,15 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
 
 #[test]
 fn connections_on_different_shards_share_their_clients_rate() {
-    let broker = Launch::new("uring").shards(3).start();
-    let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
-    one.create("topic", 1, &[]);
-    assert_eq!(alter(&mut one, Some("tests"), ("producer_byte_rate", Some(2_000.0))), 0);
-    let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
-    assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);
-    assert!(0 < other.call(&request, PRODUCE).throttle_time_ms, "20,000 bytes are free");
+    let throttle_time_ms = in_one_window(|| {
+        let broker = Launch::new("uring").shards(3).start();
+        let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
+        one.create("topic", 1, &[]);
+        assert_eq!(alter(&mut one, Some("tests"), ("producer_byte_rate", Some(2_000.0))), 0);
+        let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
+        let began = Instant::now();
+        assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);
+        (began, other.call(&request, PRODUCE).throttle_time_ms)
+    });
+    assert!(0 < throttle_time_ms, "20,000 bytes are free");
 }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -287,8 +286,8 @@ fn recovering() -> (Server, FaultHook, Launch) {
     broker.connect().create("many", PARTITIONS, &[]);
     broker.connect().accepted("many", PARTITIONS - 1, batch::of(&["before"]));
     let (launch, faults) = (broker.kill(), FaultHook::new());
-    // The metadata log has to get through.
-    faults.delay_syncs(1, Duration::from_millis(500));
+    // The metadata log is opened first, and has to get through.
+    faults.hold_syncs_from_opening(2);
     let set = vec!["journal.enable=false".to_owned(), "uringlog.sync.interval.ms=0".to_owned()];
     let server = Server::begin(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
@@ -300,8 +299,6 @@ fn recovering() -> (Server, FaultHook, Launch) {
         log_levels: None,
         faults: Some(faults.clone()),
     });
-    faults.hold_syncs();
-    faults.delay_syncs(0, Duration::ZERO);
     // The housekeeping of logs that are open already may wait, too.
     wait::until("it stands still", || AT_A_TIME <= faults.syncs_waiting());
     (server.expect("it starts"), faults, launch)

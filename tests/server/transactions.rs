@@ -173,13 +173,18 @@ fn a_newer_producer_shuts_the_older_one_out_and_aborts_what_it_left_open() {
 
 #[test]
 fn transactions_of_dead_clients_are_aborted_after_their_timeout() {
-    let often = "transaction.abort.timed.out.transaction.cleanup.interval.ms=50";
-    let cluster = Cluster::new(launch("uring").set(often).start());
+    let every =
+        |ms: u32| format!("transaction.abort.timed.out.transaction.cleanup.interval.ms={ms}");
+    // The first server never looks at timeouts, so the transaction is open however slow we are.
+    let launch = launch("uring");
+    let cluster = Cluster::new(launch.clone().set(&every(3_600_000)).start());
     cluster.broker.connect().create("topic", 1, &[]);
     let dead = cluster.init("dead", 300);
     let batch = transactional(dead, 0, &["of the dead"]);
     assert_eq!(cluster.produce(("dead", PRODUCE_2), ("topic", 0), batch), 0);
     assert_eq!(cluster.stable("topic", 0), 0);
+    cluster.broker.kill();
+    let cluster = Cluster::new(launch.set(&every(50)).start());
     wait::until("the server aborts it", || cluster.stable("topic", 0) == 2);
     wait::until("it is over", || {
         cluster.describe("dead").transaction_state.as_str() == "CompleteAbort"
@@ -215,14 +220,15 @@ fn batches_that_follow_one_another_wait_for_the_first_ones_word() {
 
 #[test]
 fn ids_that_nobody_uses_are_forgotten_and_stay_so() {
-    let launch = launch("uring")
-        .set("transactional.id.expiration.ms=300")
-        .set("transaction.remove.expired.transaction.cleanup.interval.ms=50");
-    let cluster = Cluster::new(launch.start());
+    let cluster = Cluster::new(launch("uring").start());
     cluster.broker.connect().create("topic", 1, &[]);
-    let (unused, used) = (cluster.init("unused", 60_000), cluster.init("used", 60_000));
+    let (unused, used) = (cluster.init("unused", 60_000), cluster.init("used", 600_000));
     let batch = transactional(used, 0, &["x"]);
     assert_eq!(cluster.produce(("used", PRODUCE_2), ("topic", 0), batch), 0);
+    // Ids expire only from here on, or the used one could go before its first batch.
+    let launch = cluster.broker.kill().set("transactional.id.expiration.ms=300");
+    let launch = launch.set("transaction.remove.expired.transaction.cleanup.interval.ms=50");
+    let cluster = Cluster::new(launch.start());
     wait::until("the unused id is forgotten", || {
         cluster.describe("unused").error_code == TRANSACTIONAL_ID_NOT_FOUND
     });

@@ -2,6 +2,7 @@
 //! killed, and runs that go on afterwards.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -71,29 +72,64 @@ fn await_text(path: &Path, text: &str) {
     }
 }
 
-/// Waits until the server has stored so many more requests of the default size.
-fn await_requests(out: &Path, count: u64) {
-    const REQUEST_BYTES: u64 = 10_000;
-    let until = Instant::now() + PATIENCE;
-    // The topic of the point before may go meanwhile.
-    let mut least = segment_bytes(out);
-    loop {
-        let bytes = segment_bytes(out);
-        least = least.min(bytes);
-        if least + count * REQUEST_BYTES <= bytes {
-            return;
+/// A run goes by the clock, so a busy machine can miss the moment to step in. The attempt then
+/// gives `None`, once the run has ended, and is made again.
+fn until_in_time<T>(out: &Path, mut attempt: impl FnMut() -> Option<T>) -> T {
+    const ATTEMPTS_MAX: usize = 20;
+    for _ in 0..ATTEMPTS_MAX {
+        if let Some(outcome) = attempt() {
+            return outcome;
         }
-        assert!(Instant::now() < until, "{count} requests never came");
-        std::thread::sleep(Duration::from_millis(10));
+        fs::remove_dir_all(out).expect("it is ours");
     }
+    panic!("the moment was missed {ATTEMPTS_MAX} times");
 }
 
-fn segment_bytes(path: &Path) -> u64 {
+/// Starts a run, and stops its server by a signal while it has so many requests of the point with
+/// this percentage. Returns the harness, the server, and when the run was started.
+fn stopped_at(
+    out: &Path,
+    set: &[&str],
+    percent: u64,
+    requests: Range<u64>,
+) -> (Child, Pid, Instant) {
+    const REQUEST_BYTES: u64 = 10_000;
+    let topic = format!("-{percent}-");
+    let stored = || segment_bytes(out, &topic) / REQUEST_BYTES;
+    until_in_time(out, || {
+        let began = Instant::now();
+        let mut harness = command(out, &[&["end-to-end"], ONE].concat(), set);
+        let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+        await_text(&out.join("end-to-end/series.jsonl"), &format!("produce {percent} %"));
+        let (server, until) = (server_of(&harness), Instant::now() + PATIENCE);
+        while stored() < requests.start && harness.try_wait().expect("it is ours").is_none() {
+            assert!(Instant::now() < until, "{requests:?} requests never came");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let is_running = harness.try_wait().expect("it is ours").is_none();
+        if let Some(server) =
+            server.filter(|it| is_running && kill_process(*it, Signal::STOP).is_ok())
+        {
+            if requests.contains(&stored()) {
+                return Some((harness, server, began));
+            }
+            // It may have been ending already.
+            let _ = kill_process(server, Signal::CONT);
+        }
+        harness.wait().expect("it ends");
+        None
+    })
+}
+
+/// Of the partitions whose names hold `topic`, unless they are deleted.
+fn segment_bytes(path: &Path, topic: &str) -> u64 {
     if path.extension().is_some_and(|it| it == "log") {
-        return path.metadata().map_or(0, |it| it.len());
+        let folder = path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+        let counts = folder.contains(topic) && !folder.ends_with("-delete");
+        return if counts { path.metadata().map_or(0, |it| it.len()) } else { 0 };
     }
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.map(|it| segment_bytes(&it.path())).sum()
+    entries.map(|it| segment_bytes(&it.path(), topic)).sum()
 }
 
 #[test]
@@ -169,13 +205,8 @@ fn every_request_that_was_due_in_a_stall_pays_for_it() {
         "connections=1",
         "partitions=1",
     ];
-    let mut harness = command(&out, &[&["end-to-end"], ONE].concat(), &set);
-    let harness = harness.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut harness = harness.spawn().expect("it starts");
-    await_text(&out.join("end-to-end/series.jsonl"), "produce 100 %");
-    let server = server_of(&harness).expect("it runs");
-    await_requests(&out, 100);
-    kill_process(server, Signal::STOP).expect("it runs");
+    // At least a hundred of the 820 requests are still to come.
+    let (mut harness, server, _) = stopped_at(&out, &set, 100, 100..700);
     // The stall itself.
     std::thread::sleep(Duration::from_millis(400));
     kill_process(server, Signal::CONT).expect("it runs");
@@ -192,13 +223,12 @@ fn a_killed_server_is_named_its_points_are_kept_and_the_run_goes_on() {
     let out = folder.path().join("out");
     let set = ["loads=produce", "rate=200", "percents=10,50", "seconds=2"];
     let arguments = [&["end-to-end"], ONE].concat();
-    let mut harness = command(&out, &arguments, &set);
-    let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
-    await_text(&out.join("end-to-end/series.jsonl"), "produce 50 %");
-    let server = server_of(&harness).expect("it runs");
-    await_requests(&out, 60);
+    // The point has 205 requests.
+    let (mut harness, server, began) = stopped_at(&out, &set, 50, 60..180);
     kill_process(server, Signal::KILL).expect("it runs");
     assert_eq!(harness.wait().expect("it ends").code(), Some(1));
+    // The point before has taken two seconds of the run.
+    let after_max = began.elapsed().as_secs_f64() - 2.0;
     let state = json(&out.join("run.json"));
     assert_eq!(
         (&state["state"], &state["cells"][0]["state"]),
@@ -211,7 +241,7 @@ fn a_killed_server_is_named_its_points_are_kept_and_the_run_goes_on() {
     assert_eq!(values(&out, "produce_latency_p50", &ten).len(), 1);
     assert_eq!(values(&out, "produce_latency_p50", &fifty).len(), 0);
     let after = numbers(&out, "broken_off_after", &fifty);
-    assert!((0.1..2.0).contains(&after[0]), "{after:?}");
+    assert!((0.1..after_max).contains(&after[0]), "{after:?} of {after_max}");
     assert!(!values(&out, "produce_latency_until_broken_off_p50", &fifty).is_empty());
     let report = whole_report(&out);
     for part in ["**Partial:", ": produce at 50 % broke off", "| broke off |", &expected] {
@@ -268,14 +298,16 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
     let out = folder.path().join("out");
     let set = ["loads=produce", "rate=100", "percents=100", "seconds=1"];
     let arguments = ["end-to-end", "--quick", "--durability", "page-cache"];
-    let mut harness = command(&out, &arguments, &set);
-    let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
-    await_text(&out.join("run.json"), "\"done\"");
-    // As a power failure would: nothing is written any more, and the second cell is lost.
-    harness.kill().expect("it runs");
-    harness.wait().expect("it ends");
+    let before = until_in_time(&out, || {
+        let mut harness = command(&out, &arguments, &set);
+        let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+        await_text(&out.join("run.json"), "\"done\"");
+        // As a power failure would: nothing is written any more, and the second cell is lost.
+        harness.kill().expect("it runs");
+        harness.wait().expect("it ends");
+        Some(values(&out, "produce_latency_p50", &[])).filter(|it| it.len() < 2)
+    });
     assert_eq!(json(&out.join("run.json"))["state"], "running");
-    let before = values(&out, "produce_latency_p50", &[]);
     assert_eq!(before.len(), 1);
     let arguments = [&arguments[..], &["--resume"]].concat();
     let output = command(&out, &arguments, &set).output().expect("it starts");

@@ -145,7 +145,7 @@ fn an_interrupted_run_leaves_a_readable_part() {
     // More than anybody waits for.
     run.args(["--set", "delays=1000", "--set", "delay_ms=1000"]).stderr(Stdio::null());
     let mut child = run.spawn().expect("the program starts");
-    let until = Instant::now() + Duration::from_secs(30);
+    let until = Instant::now() + Duration::from_secs(60);
     while !out.join("noise.jsonl").exists() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
     }

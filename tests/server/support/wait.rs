@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 /// failure.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// A delay that outlasts every test. The test ends it, and nobody waits it out.
+pub const ENDLESS: Duration = Duration::from_secs(3_600);
+
 const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// Asks until `found` gives something.

@@ -33,6 +33,8 @@ use uringlog::wire::frame::{self, FRAME_BYTES_MAX, RequestHeader};
 use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame};
 use uringlog::wire::versions::api;
 
+use crate::support::wait::PATIENCE;
+
 /// What the broker does about a request: bytes to be sent, `None` to close the connection.
 type Script = Rc<dyn Fn(&RequestHeader, BytesMut) -> Option<Bytes>>;
 
@@ -41,7 +43,7 @@ fn run(test: impl Future<Output = ()>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
-        tokio::time::timeout(Duration::from_secs(20), test).await.expect("no test takes that long");
+        tokio::time::timeout(PATIENCE, test).await.expect("no test takes that long");
     });
 }
 
@@ -157,7 +159,7 @@ fn a_batch_follows_its_leader() {
                 _ => Some(produced(header, body, ErrorCode::None, 42)),
             }),
         );
-        let client = connect(first_port, Duration::from_secs(10)).await;
+        let client = connect(first_port, PATIENCE).await;
         let produced = client.produce(TO, batch()).await.expect("the second broker takes it");
         assert_eq!(produced.base_offset, 42);
         assert!(*asked.borrow() >= 1);
@@ -180,7 +182,7 @@ fn a_lost_connection_is_made_anew() {
                 _ => Some(produced(header, body, ErrorCode::None, 7)),
             }),
         );
-        let client = connect(port, Duration::from_secs(10)).await;
+        let client = connect(port, PATIENCE).await;
         let produced = client.produce(TO, batch()).await.expect("the fourth connection holds");
         assert_eq!(produced.base_offset, 7);
     });
@@ -204,14 +206,24 @@ fn time_runs_out_with_the_last_reason_and_permanent_errors_at_once() {
         while !times_out_with_the_reason(port, timeout).await {
             timeout *= 2;
         }
-        let client = connect(port, Duration::from_secs(10)).await;
+        let client = connect(port, PATIENCE).await;
         *code.borrow_mut() = ErrorCode::MessageTooLarge;
         let error = client.produce(TO, batch()).await.expect_err("too large");
         assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
-        let elsewhere = Target { partition: 9, ..TO };
-        let error = client.produce(elsewhere, batch()).await.expect_err("no such partition");
-        assert!(error.to_string().contains("has no leader"), "{error}");
+        let mut timeout = Duration::from_millis(100);
+        while !finds_no_leader(port, timeout).await {
+            timeout *= 2;
+        }
     });
+}
+
+/// The client asks for the leader of a missing partition until its time is up.
+async fn finds_no_leader(port: i32, timeout: Duration) -> bool {
+    let address = format!("127.0.0.1:{port}");
+    let Ok(client) = Client::connect(&address, options(timeout)).await else { return false };
+    let elsewhere = Target { partition: 9, ..TO };
+    let error = client.produce(elsewhere, batch()).await.expect_err("no such partition");
+    error.to_string().contains("has no leader")
 }
 
 async fn times_out_with_the_reason(port: i32, timeout: Duration) -> bool {

@@ -266,6 +266,7 @@ impl PartitionLog {
             cleaning: Cleaning::default(),
             notes: Notes::default(),
             corrupt_ranges: Vec::new(),
+            mismatches: Vec::new(),
             journaled: Journaled::new(end, name),
             checkpoints: CheckpointState::default(),
             cache: LogCache::new(end),

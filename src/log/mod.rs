@@ -46,6 +46,8 @@ pub mod locate;
 
 pub mod corrupt_ranges;
 
+mod mismatches;
+
 pub mod search;
 
 pub mod housekeeping;
@@ -72,6 +74,7 @@ pub use housekeeping::{AdvanceError, Retained};
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, Slice};
 pub use log_manager::{CacheStats, Logs, SyncPolicy};
+pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
 pub use recovery::{OpenError, Opening, RecoveryReport};

@@ -17,6 +17,7 @@ use super::error::AppendError;
 use super::housekeeping::Housekeeping;
 use super::journaled::{InRecord, Journaled};
 use super::locate::Notes;
+use super::mismatches::Mismatch;
 use super::producers::{Ended, Producers};
 use super::retention::SegmentInfo;
 use super::roll;
@@ -182,6 +183,7 @@ pub struct PartitionLog {
     pub(super) notes: Notes,
     /// By segment and position.
     pub(super) corrupt_ranges: Vec<CorruptRange>,
+    pub(super) mismatches: Vec<Mismatch>,
     pub(super) journaled: Journaled,
     pub(super) checkpoints: CheckpointState,
     pub(super) cache: LogCache,

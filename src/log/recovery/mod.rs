@@ -239,6 +239,7 @@ impl PartitionLog {
         self.inherit_record(&before);
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_corrupt_ranges(&before);
+        self.inherit_mismatches(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;
         self.epochs.truncate_from_end(self.cursors.log_end);

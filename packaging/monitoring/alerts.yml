@@ -16,7 +16,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is still recovering or loading groups"
+          summary: "{{ $labels.instance }} is still recovering or loading groups or transactions"
           description: See /readyz and the log. Groups that are not loaded have no lag metrics.
 
       - alert: UringlogShardHangs
@@ -42,6 +42,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found records lost or unreadable {{ $value | humanizeDuration }} ago"
           description: The log names the partition, and its lost.jsonl the offsets. Check the disk.
+
+      - alert: UringlogPartitionsDamaged
+        expr: uringlog_damaged_partitions > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} with damage that is not served: {{ $value }}"
+          description: The status page names them. Stop the broker, and restore the segment or run uringlog repair.
 
       - alert: UringlogPartitionsReadOnly
         # A partition that retries on a full disk is writable for moments.

@@ -40,9 +40,26 @@ impl<'a> Uncached<'a> {
         Ok((Uncached { file, is_direct, buffer: Aligned::new(0), admit, finished: None }, length))
     }
 
+    /// Reads through the page cache after all, for bytes that a consumer is about to get.
+    pub fn use_page_cache(&mut self) {
+        self.is_direct &= fcntl_setfl(&self.file, OFlags::empty()).is_err();
+        let _ = fadvise(&self.file, 0, None, Advice::Normal);
+    }
+
+    /// Drops the file from the page cache, as far as the kernel will.
+    pub fn forget(&self) {
+        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+    }
+
     fn read(&mut self, at: Position, bytes: &mut [u8]) -> Result<(), DiskError> {
         if !(self.admit)(byte_count(bytes.len())) {
             return Err(DiskError::Transient(Errno::CANCELED.raw_os_error()));
+        }
+        if !self.is_direct {
+            return self.file.read_exact_at(bytes, at.0).map_err(|error| match error.kind() {
+                io::ErrorKind::UnexpectedEof => DiskError::UnexpectedEnd,
+                _ => classify(error),
+            });
         }
         let first = whole_blocks(at.0);
         let skipped = usize_of(at.0 - first);

@@ -22,7 +22,7 @@ const VERSION: u64 = 1;
 /// What happened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LossKind {
-    /// Bytes of a sealed segment are no batches. They are still there.
+    /// Bytes of a segment are no batches. They are still there.
     Damaged,
     /// The device fails to read them, for now or for good.
     Unreadable,
@@ -75,6 +75,7 @@ pub struct Loss {
     /// Where the records stood.
     pub extent: Option<Extent>,
     /// Length of the file that still has the extent: one of another length is another file.
+    /// `None` if the segment was active.
     pub segment_bytes: Option<ByteCount>,
     /// The file beside the report that has the bytes now.
     pub kept_in: Option<String>,

@@ -1,10 +1,13 @@
-//! Damage that stays in a sealed segment. Reads go around it, as if its offsets were compacted
-//! away, and the log is not cleaned: a round would copy it or stop at it.
+//! Damage that stays in a segment. Reads go around it, as if its offsets were compacted away,
+//! and the log is not cleaned: a round would copy it or stop at it.
 
-use super::locate::Slice;
+use super::locate::{Notes, Slice};
 use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
 use crate::units::{Offset, Position};
+
+/// The last of so many in a segment covers its rest.
+pub const CORRUPT_RANGES_MAX: usize = 256;
 
 /// A place between two batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +25,7 @@ pub struct CorruptRange {
     pub segment: Offset,
     /// The end of the last good batch.
     pub from: Boundary,
-    /// The start of the next good batch, or the segment's end.
+    /// The start of the next good batch, or where the segment ended when it was found.
     pub to: Boundary,
 }
 
@@ -34,21 +37,35 @@ impl PartitionLog {
         resting.next().filter(|_| !matches!(self.state, LogState::Offline(_))).map(|it| it.info())
     }
 
-    /// No read gets these bytes from now on.
-    pub fn hide(&mut self, corrupt_range: CorruptRange) {
-        if !self.corrupt_ranges.contains(&corrupt_range) {
+    /// No read gets these bytes from now on. Says whether any could before.
+    pub fn hide(&mut self, corrupt_range: CorruptRange) -> bool {
+        let CorruptRange { segment, from, to } = corrupt_range;
+        let is_new = self.position_past_corruption(segment, from.at) < to.at;
+        if is_new {
             self.corrupt_ranges.push(corrupt_range);
             self.corrupt_ranges.sort_by_key(|it| (it.segment, it.from.at));
             self.cleaning.abort();
+            // A walk over the damage may have come to a wrong place.
+            self.notes = Notes::default();
         }
+        is_new
     }
 
     /// Whether a segment that it still has is known to be damaged.
     pub fn has_corrupt_ranges(&self) -> bool {
-        self.corrupt_ranges
-            .last()
-            .zip(self.sealed.front())
-            .is_some_and(|(it, first)| first.base <= it.segment)
+        let first = self.sealed.front().map_or(self.active.base, |it| it.base);
+        self.corrupt_ranges.last().is_some_and(|it| first <= it.segment)
+    }
+
+    /// Those of one segment, in their order.
+    pub fn corrupt_ranges_of(&self, segment: Offset) -> impl Iterator<Item = &CorruptRange> {
+        self.corrupt_ranges.iter().filter(move |it| it.segment == segment)
+    }
+
+    /// The end of the last corrupt range before a position, or the start of the segment.
+    pub fn sound_from(&self, segment: Offset, at: Position) -> Boundary {
+        let ends = self.corrupt_ranges_of(segment).map(|it| it.to).filter(|it| it.at <= at);
+        ends.max_by_key(|it| it.at).unwrap_or(Boundary { at: Position(0), offset: segment })
     }
 
     /// The first offset from this one on that is in no corrupt range.
@@ -61,19 +78,21 @@ impl PartitionLog {
     /// The same for a position in a segment.
     pub fn position_past_corruption(&self, segment: Offset, at: Position) -> Position {
         let pass = |at, it: &CorruptRange| if it.from.at <= at { it.to.at.max(at) } else { at };
-        self.corrupt_ranges.iter().filter(|it| it.segment == segment).fold(at, pass)
+        self.corrupt_ranges_of(segment).fold(at, pass)
     }
 
     /// The part of a slice between the corrupt ranges before and after an offset.
     pub(super) fn between_corrupt_ranges(&self, mut slice: Slice, offset: Offset) -> Slice {
-        for corrupt_range in self.corrupt_ranges.iter().filter(|it| it.segment == slice.segment) {
+        for corrupt_range in self.corrupt_ranges_of(slice.segment) {
             if offset < corrupt_range.to.offset {
                 let (at, exact) = (
                     slice.at.min(corrupt_range.from.at),
                     slice.exact && slice.at < corrupt_range.from.at,
                 );
+                // The high watermark may not have reached it yet.
+                let end = slice.end.min(corrupt_range.from.at);
                 let next_segment = Some(corrupt_range.to.offset);
-                return Slice { at, exact, end: corrupt_range.from.at, next_segment, ..slice };
+                return Slice { at, exact, end, next_segment, ..slice };
             }
             if slice.at < corrupt_range.to.at {
                 (slice.at, slice.exact) = (corrupt_range.to.at, false);
@@ -82,10 +101,10 @@ impl PartitionLog {
         slice
     }
 
-    /// After a resume: the corrupt ranges of the segments that recovery has left unchanged.
+    /// After a resume: the corrupt ranges that recovery has not cut out of their segments.
     pub(super) fn inherit_corrupt_ranges(&mut self, before: &PartitionLog) {
-        let size = |log: &PartitionLog, base| Some(log.segments().find(|it| it.base == base)?.size);
-        let is_left = |it: &&CorruptRange| size(self, it.segment) == size(before, it.segment);
+        let size = |base| Some(self.segments().find(|it| it.base == base)?.size.0);
+        let is_left = |it: &&CorruptRange| Some(it.to.at.0) <= size(it.segment);
         self.corrupt_ranges = before.corrupt_ranges.iter().filter(is_left).copied().collect();
     }
 }

@@ -156,7 +156,8 @@ impl PartitionLog {
         let (segment, file) = (self.active.base, self.active.files.log);
         let (at, exact) = self.start((segment, file), &self.active.index.offsets, offset);
         let end = self.readable_end(segment, Position(self.active.size.0));
-        Slice { segment, file, at, end, exact, next_segment: None }
+        let slice = Slice { segment, file, at, end, exact, next_segment: None };
+        self.between_corrupt_ranges(slice, offset)
     }
 
     fn locate_sealed(&mut self, number: usize, offset: Offset) -> Located {

@@ -46,6 +46,8 @@ pub mod locate;
 
 pub mod corrupt_ranges;
 
+mod stored;
+
 mod mismatches;
 
 pub mod search;

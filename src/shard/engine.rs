@@ -1,7 +1,7 @@
 //! One shard's engine: its partitions and the disk under them. The loop is in [`super::turn`].
 //! Everything here runs on one thread; nothing mutable is held across a wait.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::Future;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -27,10 +27,12 @@ use crate::log::{
 };
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
+use crate::shard::damage::RaiseEpoch;
 use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::reader::{Allowance, CHECKS_MAX};
 use crate::shard::runtime;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
@@ -159,6 +161,11 @@ pub(crate) struct Core {
     pub workers: Workers,
     /// One thread, so that a second try at a loss report comes after the first.
     pub reporter: Workers,
+    /// The threads that check batches for readers.
+    pub(super) checkers: Workers,
+    pub(super) recheck_allowance: RefCell<Allowance>,
+    /// Without it, a loss raises the epoch of the log alone.
+    pub raise_epoch: OnceCell<RaiseEpoch>,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
@@ -206,6 +213,9 @@ impl Engine {
             #[cfg(feature = "server")]
             workers: Workers::new("opening", super::OPENINGS_MAX + 2),
             reporter: Workers::new("losses", 1),
+            checkers: Workers::new("checks", CHECKS_MAX),
+            recheck_allowance: RefCell::default(),
+            raise_epoch: OnceCell::new(),
             lock: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {
@@ -448,8 +458,9 @@ impl Core {
 
     /// The engine has the partition from here on.
     pub fn add(&self, number: u32, log: PartitionLog, directory: Arc<Path>) -> Rc<PartitionCell> {
-        self.in_turn(|logs| logs.insert(log));
         let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
+        cell.trust.borrow_mut().begin_at(log.written_end());
+        self.in_turn(|logs| logs.insert(log));
         self.partitions.borrow_mut().insert(number, cell.clone());
         cell
     }

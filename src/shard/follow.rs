@@ -30,12 +30,20 @@ impl Partition {
 
 impl Follow {
     /// The next batch, as soon as there is one. The first may begin before the offset asked for,
-    /// since a batch is never split.
+    /// since a batch is never split. Damaged batches are reported in `lost.jsonl` and left out.
     ///
     /// # Errors
     /// As [`Partition::read`]: also when the partition stops serving, or when retention has
     /// overtaken this reader. The next call tries the same offset again.
     pub async fn next(&mut self) -> Result<RecordBatch, ReadError> {
+        match self.take().await {
+            Err(error) if error.shows_damage() => self.partition.distrust(),
+            outcome => return outcome,
+        }
+        self.take().await
+    }
+
+    async fn take(&mut self) -> Result<RecordBatch, ReadError> {
         let mut beyond = self.next;
         while self.read.is_empty() {
             self.partition.changed(beyond).await;

@@ -17,7 +17,7 @@ use crate::log::{Cause, LogState, PartitionLog, RecoveryReport};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::PartitionCell;
 use crate::shard::stats::Stats;
-use crate::units::{ByteCount, LeaderEpoch, Position, Timestamp, u64_of};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of};
 
 /// A report grows no further, at about 20,000 lines.
 const REPORT_BYTES_MAX: u64 = 4 << 20;
@@ -230,16 +230,32 @@ fn hide_again(log: &mut PartitionLog, loss: &Loss) {
         return;
     };
     let Some(Extent { segment, at, bytes }) = loss.extent else { return };
-    let Some(found) = log.resting_segment(segment) else { return };
+    let Some(found) = log.resting_segment(segment).or_else(|| log.segments().last()) else {
+        return;
+    };
     let end = Position((at.0 + bytes.0).min(found.size.0));
-    let is_same = (found.base, Some(found.size)) == (segment, loss.segment_bytes);
-    let fits = at < end && [segment, from, to, found.next_base].is_sorted();
+    let fits =
+        found.base == segment && at < end && [segment, from, to, found.next_base].is_sorted();
     let (from, to) = (Boundary { at, offset: from }, Boundary { at: end, offset: to });
     let corrupt_range = CorruptRange { segment, from, to };
-    if is_same && fits && !is_whole(log.directory(), corrupt_range, &|_| true) {
+    let is_same = || match loss.segment_bytes {
+        Some(length) => length == found.size,
+        // It was active, and may have been cut there and written anew.
+        None if end.0 == found.size.0 => to.offset == found.next_base,
+        None => begins_batch(log.directory(), segment, to),
+    };
+    if fits && is_same() && !is_whole(log.directory(), corrupt_range, &|_| true) {
         tracing::warn!("{}: not served: {loss}", log.directory().display());
         log.hide(corrupt_range);
     }
+}
+
+/// Whether a segment has the boundary's offset at its position, as a batch that begins there does.
+fn begins_batch(directory: &Path, segment: Offset, Boundary { at, offset }: Boundary) -> bool {
+    let path = directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
+    let mut base = [0; size_of::<u64>()];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut base, at.0));
+    read.is_ok() && u64::from_be_bytes(base) == offset.0
 }
 
 fn append(path: &Path, mut text: String) -> io::Result<()> {

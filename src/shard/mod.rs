@@ -9,6 +9,7 @@ mod background_tasks;
 mod channel;
 mod cleaner;
 mod create;
+pub(crate) mod damage;
 mod embed;
 mod engine;
 mod error;

@@ -23,6 +23,7 @@ use crate::log::{
 use crate::shard::engine::{Core, now};
 use crate::shard::error::EngineError;
 use crate::shard::losses::Unsynced;
+use crate::shard::reader::Trust;
 use crate::shard::runtime;
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
@@ -59,6 +60,8 @@ pub(crate) struct PartitionCell {
     pub unsynced: OnceCell<Arc<Unsynced>>,
     /// Whether the log has been told that one of its indexes is wrong.
     pub has_wrong_index: Cell<bool>,
+    /// What readers get without a check.
+    pub(super) trust: RefCell<Trust>,
     /// Told when a load of a sealed segment's index is over.
     pub loaded: Notify,
     /// The time of serving that is not over yet.
@@ -84,6 +87,7 @@ impl PartitionCell {
             resume_not_before: Cell::new(None),
             is_uncleanable: Cell::new(false),
             unsynced: OnceCell::new(),
+            trust: RefCell::default(),
             loaded: Notify::new(),
             term: RefCell::default(),
             idle: Notify::new(),

@@ -8,22 +8,30 @@ mod entries;
 
 mod times;
 
+mod replay;
+
+mod trust;
+
+mod checks;
+
+use std::time::Instant;
+
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
-use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::batch::BatchHeader;
 use crate::format::scan::{self, Scan, Window};
-use crate::format::stored;
 use crate::log::producers::Ended;
 use crate::log::{Located, Slice};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
 use crate::shard::runtime;
 use crate::shard::slice::{FilePin, ReadSlice};
-use crate::units::{
-    ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, u64_of, usize_of,
-};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
+pub(super) use checks::CHECKS_MAX;
+use checks::Verdict;
+pub(super) use trust::{Allowance, Trust};
 
 /// How much of a file is read at a time while only headers matter.
 const WINDOW_BYTES: u64 = 8 << 10;
@@ -64,7 +72,8 @@ pub type FoundRecord = (Timestamp, Offset, LeaderEpoch);
 impl Partition {
     /// Whole batches from the one that holds `offset` on, at most `bytes_max` bytes of one
     /// segment; with `at_least_one` the first batch comes whatever its size. `None` when nothing
-    /// is readable there yet (or the first batch is too large).
+    /// is readable there yet (or the first batch is too large). Damaged batches that it finds are
+    /// reported in `lost.jsonl` and left out.
     ///
     /// # Errors
     /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
@@ -74,8 +83,7 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let Some((slice, start, _pin)) = self.start(offset).await? else { return Ok(None) };
-        self.cut(&slice, start, (bytes_max, at_least_one)).await
+        self.past_damage(|| self.locate_before((offset, None), (bytes_max, at_least_one))).await
     }
 
     /// The same for a reader of committed records: no batch from `stable` on, which is a last
@@ -89,14 +97,23 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let Some((mut slice, start, _pin)) = self.start(offset).await? else { return Ok(None) };
-        if stable <= offset {
+        let limits = (bytes_max, at_least_one);
+        self.past_damage(|| self.locate_before((offset, Some(stable)), limits)).await
+    }
+
+    async fn locate_before(
+        &self,
+        (offset, stable): (Offset, Option<Offset>),
+        limits: (ByteCount, bool),
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        let found = self.start(offset, limits.0).await?;
+        let Some((mut slice, start, _pin)) = found else { return Ok(None) };
+        if stable.is_some_and(|it| it <= offset) {
             return Ok(None);
         }
         // The end is a batch's, too: transactions begin with one.
-        let ends_here = slice.next_segment.is_none_or(|next| stable < next);
-        if ends_here
-            && let Some((end, at, _pin)) = self.start(stable).await?
+        if let Some(stable) = stable.filter(|it| slice.next_segment.is_none_or(|next| *it < next))
+            && let Some((end, at, _pin)) = self.start(stable, ByteCount(0)).await?
             && end.file == slice.file
         {
             slice.end = slice.end.min(at);
@@ -104,7 +121,7 @@ impl Partition {
         if slice.end <= start {
             return Ok(None);
         }
-        self.cut(&slice, start, (bytes_max, at_least_one)).await
+        self.cut(&slice, start, limits).await
     }
 
     /// The aborted transactions that a reader of committed records has to leave out of what it
@@ -147,18 +164,38 @@ impl Partition {
     }
 
     /// The segment and the start of the batch that holds `offset`, or of the next one behind a gap;
-    /// and what keeps the segment's file open meanwhile.
+    /// and what keeps the segment's file open meanwhile. So many bytes from there on may be served.
     async fn start(
         &self,
         mut offset: Offset,
+        bytes: ByteCount,
     ) -> Result<Option<(Slice, Position, FilePin)>, ReadError> {
         loop {
             let Some(slice) = self.slice(offset).await? else { return Ok(None) };
+            let (log, mut from) = ((slice.segment, slice.file), slice.at);
             let pin = FilePin::new(self, slice.segment, slice.file);
-            if slice.exact && self.entry_at((slice.segment, slice.file), slice.at).is_none() {
-                return Ok(Some((slice, slice.at, pin)));
+            let is_known = slice.exact && self.entry_at(log, slice.at).is_none();
+            let start = match is_known {
+                true => Ok(Some(slice.at)),
+                false => self.exact_start(&slice, offset, &mut from).await,
+            };
+            // Damage may have misled the walk, so all that it has passed is checked too.
+            let until = match start {
+                Ok(Some(at)) => slice.end.min(Position(at.0.saturating_add(bytes.0.max(1)))),
+                Err(ReadError::Corrupt { at }) => at + ByteCount(1),
+                Err(error) if !error.shows_damage() => return Err(error),
+                Ok(None) | Err(_) => slice.end,
+            };
+            if self.check(log, from..until).await? != Verdict::Sound {
+                continue;
             }
-            if let Some(start) = self.exact_start(&slice, offset).await? {
+            if until == slice.end && slice.next_segment.is_none() {
+                self.cell.trust.borrow_mut().note_end((slice.segment, until), Instant::now());
+            }
+            if let Some(start) = start? {
+                if !is_known {
+                    self.cell.log_mut().note(offset, slice.file, start);
+                }
                 return Ok(Some((slice, start, pin)));
             }
             let Some(next) = slice.next_segment else { return Ok(None) };
@@ -204,18 +241,20 @@ impl Partition {
         failed.map_or(Ok(()), |error| Err(ReadError::Disk(error)))
     }
 
-    /// Walks headers from the index's floor to the batch that holds `offset`.
+    /// Walks headers from the index's floor, which it leaves in `from`, to the batch that holds
+    /// `offset`.
     async fn exact_start(
         &self,
         slice: &Slice,
         offset: Offset,
+        from: &mut Position,
     ) -> Result<Option<Position>, ReadError> {
-        let mut walk =
-            self.walk((slice.segment, slice.file), slice.at..slice.end, Position(0)).await?;
+        let known = self.cell.log().sound_from(slice.segment, slice.at).at;
+        let mut walk = self.walk((slice.segment, slice.file), slice.at..slice.end, known).await?;
+        *from = walk.at;
         while let Some((header, at)) = walk.next().await? {
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
             if offset <= last {
-                self.cell.log_mut().note(offset, slice.file, at);
                 return Ok(Some(at));
             }
         }
@@ -248,38 +287,6 @@ impl Partition {
             }
         }
         Ok(end - start)
-    }
-
-    /// All batches from `offset` to the high watermark, one after the other: for replaying a log
-    /// of one's own at start.
-    ///
-    /// # Errors
-    /// As [`Partition::read`]; [`ReadError::Corrupt`] for a batch that is none.
-    pub async fn replay(
-        &self,
-        mut offset: Offset,
-        bytes_max: ByteCount,
-        mut take: impl FnMut(RecordBatch),
-    ) -> Result<Offset, ReadError> {
-        loop {
-            let Some(slice) = self.locate(offset, bytes_max, true).await? else {
-                return Ok(offset);
-            };
-            let bytes = slice.bytes().await?;
-            let limit = self.config().decompressed_bytes_max;
-            let mut rest = BytesMut::from(bytes);
-            while !rest.is_empty() {
-                let at = slice.at + ByteCount(slice.length.0 - u64_of(rest.len()));
-                let corrupt = ReadError::Corrupt { at };
-                let batch = stored::take(&mut rest, limit).map_err(|_| corrupt)?;
-                // Offsets that fall back would have the same batches read for ever.
-                offset =
-                    batch.header().last_offset().filter(|last| offset <= *last).ok_or(corrupt)? + 1;
-                take(batch);
-            }
-            // With plain files a read is over at once, as a rule.
-            crate::shard::background_tasks::yield_briefly().await;
-        }
     }
 }
 

@@ -210,13 +210,13 @@ stats! {
         cleaner_bytes_written,
         #[doc = "Records that cleaning left out."]
         cleaner_records_dropped,
-        #[doc = "Losses that recovery and the scrubber have reported in lost.jsonl."]
+        #[doc = "Losses that recovery, readers and the scrubber have reported in lost.jsonl."]
         losses,
         #[doc = "Offsets that those losses are known to span."]
         lost_offsets,
         #[doc = "Times that a partition's appends had to wait for background syncs."]
         plans_held,
-        #[doc = "Bytes of sealed segments that the scrubber has read."]
+        #[doc = "Bytes of segments that the scrubber has read."]
         scrub_bytes,
         #[doc = "Passes of the scrubber over all partitions; counted by shard 0."]
         scrub_passes,

@@ -134,6 +134,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_damaged_partitions{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_damaged_partitions{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogPartitionsDamaged", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_cleaner_uncleanable_partitions{instance="ill"}', values: 1x60}
       - {series: 'uringlog_cleaner_uncleanable_partitions{instance="well"}', values: 0x60}
     promql_expr_test:

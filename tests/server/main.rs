@@ -12,6 +12,7 @@ mod clock_jumps;
 mod commits;
 mod compaction;
 mod counts;
+mod damaged_reads;
 mod faults;
 mod frames;
 mod full_disk;

@@ -478,7 +478,7 @@ const BROKER: &[Setting] = &[
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),
-        "How fast the scrubber reads sealed segments to find damage, for the whole server. 0 turns \
+        "How fast the scrubber reads segments to find damage, for the whole server. 0 turns \
          it off.",
     ),
     of(

@@ -143,7 +143,7 @@ impl BrokerShard {
                         if open.config() != *config {
                             open.reconfigure(config.clone());
                         }
-                        // The scrubber has found a loss.
+                        // The scrubber or a reader has found a loss.
                         if let Some(epoch) = topic.leader_epoch(partition)
                             && open.leader_epoch() < epoch
                         {

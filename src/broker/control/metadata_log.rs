@@ -150,6 +150,8 @@ impl MetadataLog {
         };
         // Kafka appends to this log before it finds the folder that makes it refuse the directory.
         partition.write_through();
+        // A skipped change may be an ACL, so that is left to `repair` and its operator.
+        partition.refuse_damage();
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
         let reported = engine.spawn_blocking(move || {

@@ -23,6 +23,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     if broker.shard == 0 {
         broker.shared.startup_state().unclean_shutdown.tally.count(&broker.engine.core.stats);
     }
+    raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
     runtime::spawn(open_deferred(broker.clone()));
     let most = capacity::openings_max(broker.shared.shards);
@@ -129,6 +130,25 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     openings.running.set(openings.running.get() - 1);
     openings.changed.notify_one();
     pending.waiters.into_iter().for_each(|waiter| waiter(&broker));
+}
+
+/// Has [`raise_epochs`] take the epochs that losses ask for while a partition serves.
+fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
+    let weak = Rc::downgrade(broker);
+    let raise = move |partition: &Partition, epoch: LeaderEpoch| {
+        let Some(broker) = weak.upgrade() else { return };
+        let (image, topic) = (broker.openings.images().1, partition.topic_id());
+        let is_it = |number: &PartitionId| {
+            let open = broker.open_partition(topic, *number);
+            open.is_some_and(|it| it.cell.number == partition.cell.number)
+        };
+        if let Some(number) = image.topic_by_id(topic).and_then(|it| it.partitions().find(is_it)) {
+            let raised = Raised { id: (topic, number), epoch, opened: None };
+            broker.openings.raised.borrow_mut().push(raised);
+            broker.openings.has_raised.notify_one();
+        }
+    };
+    broker.engine.core.raise_epoch.get_or_init(|| Box::new(raise));
 }
 
 /// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.

@@ -101,6 +101,11 @@ impl<C: Coordinator> Store<C> {
         self.drivers.borrow().keys().copied().collect()
     }
 
+    /// How many of them are not loaded.
+    pub fn loading(&self) -> usize {
+        self.drivers.borrow().values().filter(|it| it.look(|_| ()).is_none()).count()
+    }
+
     /// Looks at the state of one, which may be ahead of its log; `None` unless it is loaded.
     pub fn look<T>(&self, id: PartitionId, look: impl FnOnce(&C) -> T) -> Option<T> {
         self.drivers.borrow().get(&id)?.look(look)

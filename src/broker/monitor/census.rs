@@ -23,6 +23,8 @@ pub struct Census {
     pub groups: Vec<Progress>,
     /// Coordinators whose groups are missing above.
     pub coordinators_loading: usize,
+    /// Partitions of `__transaction_state` that answer no producer yet.
+    pub transaction_coordinators_loading: usize,
     /// How often a client lacked a right.
     pub denials: u64,
 }
@@ -44,6 +46,8 @@ pub struct Figures {
     pub state: State,
     /// Why it doesn't serve.
     pub cause: Option<String>,
+    /// Whether it has corrupt ranges.
+    pub is_damaged: bool,
     pub log_start: Option<Offset>,
     pub high_watermark: Option<Offset>,
     pub bytes: Option<u64>,
@@ -74,6 +78,7 @@ impl Figures {
     pub const NONE: Figures = Figures {
         state: State::Unknown,
         cause: None,
+        is_damaged: false,
         log_start: None,
         high_watermark: None,
         bytes: None,
@@ -106,6 +111,7 @@ pub async fn take(broker: &BrokerShard) -> Census {
         partitions,
         groups,
         coordinators_loading,
+        transaction_coordinators_loading: broker.coordinators.transactions.loading(),
         denials: broker.denials.borrow().total,
     }
 }
@@ -138,6 +144,7 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
     Figures {
         state,
         cause,
+        is_damaged: log.has_corrupt_ranges(),
         log_start: Some(log_start),
         high_watermark: Some(high_watermark),
         bytes: Some(segments.all.bytes),

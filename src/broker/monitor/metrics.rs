@@ -4,6 +4,7 @@
 //! broker count everything, so the first alerts don't depend on the bound.
 
 use crate::broker::monitor::census::State;
+use crate::broker::monitor::damage;
 use crate::broker::monitor::exposition::{Exposition, Labels};
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::{bounded, highest};
@@ -101,8 +102,10 @@ fn of_broker(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>, groups:
     out.single("uringlog_groups", "Consumer groups.", Some(groups.len()));
     let most = groups.iter().filter_map(|it| it.records).max();
     out.single("uringlog_max_group_lag_records", "The largest lag of any group.", most);
-    let help = "Partitions of __consumer_offsets that are not loaded: their groups are missing.";
-    out.single("uringlog_coordinators_loading", help, Some(survey.coordinators_loading()));
+    let help = "Partitions of __consumer_offsets and __transaction_state that are not loaded.";
+    let loading = survey.coordinators_loading() + survey.transaction_coordinators_loading();
+    out.single("uringlog_coordinators_loading", help, Some(loading));
+    damage::write(out, topics);
 }
 
 fn of_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {

@@ -20,6 +20,8 @@ mod listing;
 
 mod exposition;
 
+mod damage;
+
 pub mod metrics;
 
 mod window;

@@ -8,6 +8,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::broker::monitor::census::State;
+use crate::broker::monitor::damage;
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::segments::{Outlook, Run, Segments};
@@ -143,6 +144,11 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
         let cause = figures.cause.as_deref().unwrap_or("see the log");
         problems.push(format!("{word}: {}-{number}{others} ({cause}).", topic.name));
     }
+    problems.extend(damage::problems(survey, topics, now()));
+    if survey.transaction_coordinators_loading() != 0 {
+        problems
+            .push("Some transactional ids are not loaded, and their producers wait.".to_owned());
+    }
     if let Some((free, size)) = survey.host.disk_free_bytes.zip(survey.host.disk_bytes)
         && free < size / 10
     {
@@ -190,6 +196,7 @@ fn partition((Row { topic, number, state, figures }, rates): &Rated<'_>) -> Valu
         "partition": number.0,
         "state": state.name(),
         "cause": figures.cause,
+        "damaged": figures.is_damaged,
         "size_bytes": figures.bytes,
         "log_start": figures.log_start.map(|it| it.0),
         "high_watermark": figures.high_watermark.map(|it| it.0),

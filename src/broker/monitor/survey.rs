@@ -81,6 +81,10 @@ impl Survey {
     pub fn coordinators_loading(&self) -> usize {
         self.censuses().map(|(.., it)| it.coordinators_loading).sum()
     }
+
+    pub fn transaction_coordinators_loading(&self) -> usize {
+        self.censuses().map(|(.., it)| it.transaction_coordinators_loading).sum()
+    }
 }
 
 /// Their size together; `None` while a part is yet to be learnt, or a restart would look like a

@@ -42,6 +42,8 @@ mod indexes;
 
 mod repair;
 
+mod last_batch;
+
 pub(in crate::log) mod walk;
 
 mod adoption;
@@ -414,6 +416,7 @@ impl Recovery<'_> {
             report,
             rebuilt,
             proven,
+            points: self.points,
             is_deferred,
             clean: self.how.clean,
             recovery_point,

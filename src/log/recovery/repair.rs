@@ -152,6 +152,11 @@ impl Examination<'_, '_> {
     ) -> Result<Left, OpenError> {
         let walked = broken.walked;
         let (from, end) = (walked.end, window.length);
+        if (behind.batch, broken.next_base) == (None, None)
+            && let Some(log_end) = self.end_of_damaged(broken, window)?
+        {
+            return self.keep_end(broken, window, log_end, seen);
+        }
         match (behind.batch, broken.next_base) {
             (None, None) => match formats::unknown(self.files, window, from)? {
                 Some(lost_to) if walked.next < lost_to => {
@@ -270,7 +275,7 @@ impl Examination<'_, '_> {
 
     /// Copies the bytes from the last valid batch up to `to` to a file of their own. Without an
     /// offset behind them, they are what was never synced.
-    fn quarantine(
+    pub(super) fn quarantine(
         &mut self,
         broken: &Broken<'_>,
         window: &Window,

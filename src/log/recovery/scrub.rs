@@ -1,4 +1,4 @@
-//! Checks the batches of a sealed segment, and finds where damage begins and ends. Only reads.
+//! Checks the batches of a segment, and finds where damage begins and ends. Only reads.
 
 use std::path::Path;
 
@@ -48,7 +48,18 @@ impl<'a> Scrub<'a> {
     /// # Errors
     /// A read failed.
     pub fn pass_good(&mut self) -> Result<bool, OpenError> {
-        while let Some(batch) = self.good_batch(self.reached)? {
+        self.pass_good_before(self.end.at)?;
+        Ok(self.reached.at == self.end.at)
+    }
+
+    /// Goes on while batches are good and begin before `until`.
+    ///
+    /// # Errors
+    /// A read failed.
+    pub fn pass_good_before(&mut self, until: Position) -> Result<(), OpenError> {
+        while self.reached.at < until
+            && let Some(batch) = self.good_batch(self.reached)?
+        {
             if self.reached.offset < batch.first {
                 // No checksum covers a base offset. It is too high if the next batch begins before
                 // this one's end, and would leave it room.
@@ -61,7 +72,19 @@ impl<'a> Scrub<'a> {
             }
             self.reached = batch.end;
         }
-        Ok(self.reached.at == self.end.at)
+        Ok(())
+    }
+
+    /// Goes on to the batch of an index entry, if a header there agrees with the entry.
+    ///
+    /// # Errors
+    /// A read failed.
+    pub fn skip_to(&mut self, at: Position, last_offset: Offset) -> Result<bool, OpenError> {
+        let offsets = self.reached.offset..self.end.offset;
+        let agrees = |it: &Claim| it.end.offset == last_offset + 1 && offsets.contains(&it.first);
+        let Some(claim) = self.claim(at)?.filter(agrees) else { return Ok(false) };
+        self.reached = Boundary { at, offset: claim.first };
+        Ok(true)
     }
 
     /// Goes on from what is no good batch to the next one, or to the end.

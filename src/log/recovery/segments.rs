@@ -1,6 +1,7 @@
 //! One segment after the other: walked where that is necessary, repaired where it is damaged.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::checkpoint_validation::Proven;
 use super::directory::Seen;
@@ -11,7 +12,7 @@ use super::report::{Gap, OpenError, RecoveryReport};
 use super::walk::{Rebuilt, Walk, Window, are_zeros};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
-use crate::format::durable_points::Prefix;
+use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::LogConfig;
@@ -28,6 +29,8 @@ pub(super) struct Examination<'a, 'b> {
     pub report: &'a mut RecoveryReport,
     pub rebuilt: &'a mut Rebuilt,
     pub proven: Option<&'a Proven>,
+    /// All durable points, also those that don't hold.
+    pub points: &'a [Arc<RecoveryCheckpoint>],
     /// Whether the last segment's tail is left to the background; what a repair splits off isn't.
     pub is_deferred: bool,
     pub clean: bool,
@@ -284,6 +287,7 @@ impl Examination<'_, '_> {
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
         let mut window = Window::new(file, segment.log_bytes);
+        window.known_end = self.known_end().filter(|_| next_base.is_none());
         let is_known = from.is_some() || is_deferred;
         let existing = if is_known { IndexBytes::default() } else { self.existing(base, segment)? };
         let limit = next_base.unwrap_or(Offset::MAX).min(self.limit);

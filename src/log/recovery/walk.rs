@@ -40,6 +40,8 @@ pub(in crate::log) struct Window {
     /// Whether what is read is written back, so that the next sync brings it to the device whatever
     /// became of earlier ones.
     pub writes_back: bool,
+    /// In a log's last segment: the offset at which the log is known to have ended.
+    pub known_end: Option<Offset>,
     at: Position,
     bytes: BytesMut,
 }
@@ -47,7 +49,7 @@ pub(in crate::log) struct Window {
 impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
         let (length, at) = (Position(length.0), Position(0));
-        Window { file, length, writes_back: false, at, bytes: BytesMut::new() }
+        Window { file, length, writes_back: false, known_end: None, at, bytes: BytesMut::new() }
     }
 
     /// Whether there are only zeros from `at` on.
@@ -105,7 +107,7 @@ impl Window {
     }
 
     /// Whether the batch at a position has a damaged offset, which no checksum covers: it jumps
-    /// ahead of `next`, and the one behind it goes on exactly as if it had not.
+    /// ahead of `next`, and the one after it goes on, or the log ended, exactly as if it had not.
     pub fn is_displaced(
         &mut self,
         files: &mut Files<'_>,
@@ -115,7 +117,7 @@ impl Window {
         let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
         let Some((first, last)) = offsets else { return Ok(false) };
         let behind = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
-        Ok(behind == Some(next + (last.0 - first.0 + 1)))
+        Ok(behind.or(self.known_end) == Some(next + (last.0 - first.0 + 1)))
     }
 
     /// The first offset that a header at this position names.

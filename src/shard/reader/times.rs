@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::checks::{CHECK_BYTES_MIN, Verdict};
 use super::{FoundRecord, HeaderWalk, ReadError};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
@@ -20,6 +21,10 @@ impl Partition {
         &self,
         target: Timestamp,
     ) -> Result<Option<FoundRecord>, ReadError> {
+        self.past_damage(|| self.first_from(target)).await
+    }
+
+    async fn first_from(&self, target: Timestamp) -> Result<Option<FoundRecord>, ReadError> {
         let mut from = Offset(0);
         while let Some(range) = self.searched(|log| log.timestamp_search_from(target, from)).await?
         {
@@ -38,6 +43,10 @@ impl Partition {
     /// # Errors
     /// [`ReadError::Disk`], [`ReadError::Corrupt`].
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
+        self.past_damage(|| self.first_of_largest()).await
+    }
+
+    async fn first_of_largest(&self) -> Result<Option<FoundRecord>, ReadError> {
         let Some(range) = self.searched(PartitionLog::max_timestamp_search).await? else {
             return Ok(None);
         };
@@ -46,7 +55,7 @@ impl Partition {
         }
         match self.largest_left().await? {
             Timestamp::NONE => Ok(None),
-            largest => self.offset_for_timestamp(largest).await,
+            largest => self.first_from(largest).await,
         }
     }
 
@@ -92,8 +101,9 @@ impl Partition {
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
         let _pin = FilePin::new(self, range.segment, range.file);
         let from = self.cell.log().position_past_corruption(range.segment, range.from);
-        let walk = self.walk((range.segment, range.file), from..range.to, Position(0)).await?;
-        Ok(Served { partition: self, range, walk, _pin })
+        let known = self.cell.log().sound_from(range.segment, from).at;
+        let walk = self.walk((range.segment, range.file), from..range.to, known).await?;
+        Ok(Served { partition: self, range, checked_to: walk.at, walk, _pin })
     }
 }
 
@@ -102,6 +112,8 @@ struct Served<'a> {
     partition: &'a Partition,
     range: TimestampScan,
     walk: HeaderWalk<'a>,
+    /// Batches that begin before it need no further check.
+    checked_to: Position,
     _pin: FilePin,
 }
 
@@ -144,9 +156,20 @@ impl Served<'_> {
     }
 
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
-        let Served { partition, range, walk, .. } = self;
+        let Served { partition, range, walk, checked_to, .. } = self;
         loop {
-            walk.at = partition.cell.log().position_past_corruption(range.segment, walk.at);
+            let past = partition.cell.log().position_past_corruption(range.segment, walk.at);
+            // A check ends at a corrupt range.
+            let has_skipped = std::mem::replace(&mut walk.at, past) < past;
+            if has_skipped || *checked_to <= past {
+                let until = range.to.min(past + CHECK_BYTES_MIN);
+                let verdict = partition.check((range.segment, range.file), past..until).await?;
+                if verdict == Verdict::Damaged {
+                    *checked_to = past;
+                    continue;
+                }
+                *checked_to = until;
+            }
             let Some((header, at)) = walk.next().await? else { return Ok(None) };
             if range.offset_min <= header.last_offset().ok_or(ReadError::Corrupt { at })? {
                 return Ok(Some((header, at)));

@@ -4,6 +4,7 @@
 
 use super::share::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
+use crate::log::PartitionLog;
 use crate::net::AnswerPart;
 use crate::shard::Partition;
 use crate::units::{
@@ -11,10 +12,13 @@ use crate::units::{
 };
 use crate::wire::fetch::Records;
 
-/// Whether sealed segments reach from `offset` to `end`, the reader's, and have no batch there.
+/// Whether no batch is served from `offset` to `end`, the reader's.
 pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool {
-    let is_sealed = offset < end && partition.cell.log().is_complete(Offset(end.0 - 1));
-    is_sealed
+    // An active segment has no gaps but its corrupt ranges.
+    let may_lack =
+        |log: &PartitionLog| log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges();
+    let may_be_lost = offset < end && may_lack(&partition.cell.log());
+    may_be_lost
         && matches!(partition.locate_stable((offset, end), ByteCount(0), true).await, Ok(None))
 }
 

@@ -1,4 +1,5 @@
-//! The scrubber: a thread that slowly reads all sealed segments from the device, pass after pass.
+//! The scrubber: a thread that slowly reads all segments from the device, pass after pass. Of an
+//! active one it reads what is synced.
 //!
 //! It opens their files by itself, for reading only. A shard is asked once for each segment, and
 //! hears of what is found.
@@ -19,13 +20,12 @@ use tokio::sync::oneshot;
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
-use crate::format::loss_report::{Loss, LossKind};
+use crate::disk::FileId;
 use crate::log::SegmentInfo;
-use crate::shard::losses::LossReport;
-use crate::shard::{Mailbox, runtime};
+use crate::shard::Mailbox;
+use crate::shard::damage::Finding;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 use bookmark::Bookmark;
-use segment::Finding;
 
 /// A read counts as at least this much, so that the rate bounds seeks as well.
 const READ_BYTES_MIN: u64 = 64 << 10;
@@ -40,6 +40,8 @@ struct Target {
     directory: Arc<Path>,
     segment: SegmentInfo,
     is_compacted: bool,
+    /// The `.log` of an active segment, of which `segment` describes the synced part.
+    active: Option<FileId>,
 }
 
 /// Its methods return `None` when the broker stops.
@@ -113,50 +115,33 @@ impl Scrubber {
             broker.engine.core.stats.scrub_bytes.add(read);
             let partition = broker.open_partition(id.0, id.1)?;
             let log = partition.cell.log();
-            Some(Target {
+            let (segment, active) = match log.resting_segment(from) {
+                Some(sealed) => (sealed, None),
+                None => log.synced_part().map(|(part, file)| (part, Some(file)))?,
+            };
+            (from <= segment.base).then(|| Target {
                 directory: log.directory().clone(),
-                segment: log.resting_segment(from)?,
+                segment,
+                active,
                 is_compacted: log.config().cleanup_policy.compact || log.first_dirty().is_some(),
             })
         })
     }
 
     /// Hides and reports a finding, unless retention or the cleaner has been at the segment.
-    fn tell(
-        &self,
-        id: Id,
-        target: &Target,
-        Finding { corrupt_range, loss }: Finding,
-    ) -> Option<()> {
+    fn tell(&self, id: Id, target: &Target, finding: Finding) -> Option<()> {
         // A read that the stop has cancelled shows nothing.
         self.pause(Duration::ZERO)?;
-        let (shard, segment, kind) = (self.shard_of(id), target.segment, loss.kind);
-        let epoch = self.ask(shard, move |broker| {
+        let Target { segment, active, .. } = *target;
+        let reported = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let mut log = partition.cell.log_mut();
-            log.resting_segment(segment.base).filter(|it| *it == segment)?;
-            // A read error may pass. Consumers wait at it, and skip nothing that may come back.
-            if kind == LossKind::Damaged {
-                log.hide(corrupt_range);
-            }
-            Some(log.leader_epoch())
+            let is_same = match active {
+                Some(file) => partition.cell.log().is_named((segment.base, file)),
+                None => partition.cell.log().resting_segment(segment.base) == Some(segment),
+            };
+            is_same.then(|| partition.report(finding))
         })??;
-        let mut report = LossReport::load(&target.directory);
-        let explains = |it: &Loss| kind == LossKind::Missing && it.from == loss.from;
-        if !report.losses().any(|it| *it == loss || explains(it)) {
-            report.add(vec![loss], Some(epoch));
-        }
-        let (tally, raised) = (report.tally(), report.epoch().filter(|it| epoch < *it));
-        self.ask(shard, move |broker| {
-            tally.count(&broker.engine.core.stats);
-            let changes = Vec::from_iter(raised.map(|it| broker.shared.epoch_change(id, it)));
-            let broker = broker.clone();
-            runtime::spawn(async move {
-                if let Some(Err(refusal)) = broker.change(changes, false).await.pop() {
-                    tracing::warn!("a leader epoch is raised by the next pass only: {refusal}");
-                }
-            });
-        })
+        reported.blocking_recv().ok()
     }
 
     /// Waits as long as a read may take of the rate.

@@ -3,24 +3,17 @@
 use super::Target;
 use crate::disk::DiskError;
 use crate::disk::uncached::Uncached;
-use crate::format::loss_report::{Extent, Loss, LossKind};
+use crate::format::loss_report::LossKind;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::corrupt_ranges::{Boundary, CorruptRange};
+use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::Scrub;
 use crate::log::{OpenError, SegmentInfo};
+use crate::shard::damage::Finding;
 use crate::shard::losses::is_whole;
 use crate::units::{ByteCount, Position};
 
-/// The last finding of so many covers the rest of its segment.
-const CORRUPT_RANGES_MAX: usize = 256;
-
 /// How far it skips after a read error; twice as far after each further one.
 const SKIP_BYTES: u64 = 256 << 10;
-
-pub struct Finding {
-    pub corrupt_range: CorruptRange,
-    pub loss: Loss,
-}
 
 /// Reads the segment and tells of each finding at once. A passing error ends the check.
 pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn FnMut(Finding)) {
@@ -29,17 +22,12 @@ pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn 
     let end = Boundary { at: Position(size.0), offset: next_base };
     let path = target.directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
     let opened = Uncached::open(&path, admit);
-    let segment_bytes = opened.as_ref().ok().map(|(_, length)| *length);
+    let segment_bytes = opened.as_ref().ok().map(|it| it.1).filter(|_| target.active.is_none());
     let mut found = |kind, from: Boundary, to: Boundary| {
         let corrupt_range = CorruptRange { segment, from, to };
         // One bad reading may be the fault of a cable or of memory.
         if kind == LossKind::Missing || !is_whole(&target.directory, corrupt_range, admit) {
-            let extent = Some(Extent { segment, at: from.at, bytes: to.at - from.at });
-            let (from, to) = (Some(from.offset), Some(to.offset));
-            tell(Finding {
-                corrupt_range,
-                loss: Loss { kind, from, to, extent, segment_bytes, kept_in: None },
-            });
+            tell(Finding::new(kind, corrupt_range, segment_bytes));
         }
     };
     let (mut file, length) = match opened {
@@ -117,7 +105,12 @@ mod tests {
             modified_ms: 0,
             next_base: Offset(8),
         };
-        let target = Target { directory: directory.path().into(), segment, is_compacted: false };
+        let target = Target {
+            directory: directory.path().into(),
+            segment,
+            is_compacted: false,
+            active: None,
+        };
         let mut found = Vec::new();
         check(&target, &|_| true, &mut |Finding { corrupt_range, loss }| {
             found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));

@@ -1,0 +1,66 @@
+//! Damage in a log's last batch. No batch follows that would show where the log ended, so what is
+//! known from outside has to: else a raised offset would be believed, and lost offsets given again.
+
+use std::collections::BTreeMap;
+
+use super::directory::Seen;
+use super::repair::{Broken, Left};
+use super::report::OpenError;
+use super::segments::Examination;
+use super::walk::Window;
+use crate::format::batch::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
+
+impl Examination<'_, '_> {
+    /// The furthest offset at which the log is known to have ended.
+    pub(super) fn known_end(&self) -> Option<Offset> {
+        let points = self.points.iter().map(|it| it.next);
+        // The recovery point also follows the log start, which may lie inside a batch.
+        let ends = points.chain([self.recovery_point, self.synced]);
+        ends.filter(|it| self.log_start < *it && *it < Offset::MAX).max()
+    }
+
+    /// Where the log ended, if the walk has stopped at the very batch that a durable point ends
+    /// with: all its bytes are there, and its checksum or what that covers is unchanged.
+    pub(super) fn end_of_damaged(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+    ) -> Result<Option<Offset>, OpenError> {
+        let (at, next) = (broken.walked.end, broken.walked.next);
+        let Some(point) = self.points.iter().max_by_key(|it| it.next).filter(|it| {
+            (it.segment, it.last_batch.at) == (broken.base, at)
+                && (at + byte_count(HEADER_BYTES)..=window.length).contains(&it.at)
+                && next < it.next
+                && it.next <= self.limit
+        }) else {
+            return Ok(None);
+        };
+        let header = window.get(self.files, at, u64_of(HEADER_BYTES), 0)?;
+        let is_named = header[CRC_AT..ATTRIBUTES_AT] == point.last_batch.crc.to_be_bytes();
+        let (covered, mut crc) = (at + byte_count(ATTRIBUTES_AT), 0);
+        window.each(self.files, covered, point.at, |it| crc = crc32c::crc32c_append(crc, it))?;
+        Ok((is_named || crc == point.last_batch.crc).then_some(point.next))
+    }
+
+    /// Sets the batch aside and goes on with an empty segment at `end`. A group that has committed
+    /// that offset would skip new records with lower ones.
+    pub(super) fn keep_end(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        end: Offset,
+        seen: &mut BTreeMap<Offset, Seen>,
+    ) -> Result<Left, OpenError> {
+        self.quarantine(broken, window, window.length, Some(end))?;
+        // Before the cut: after a crash in between, its name still says where the log ends.
+        let file = self.files.create(&SegmentFile::new(end, FileKind::Log).to_string())?;
+        self.files.close(file)?;
+        self.files.sync_directory()?;
+        seen.insert(end, Seen { modified_ms: self.now.0, ..Seen::default() });
+        let at = broken.walked.end;
+        self.files.truncate(window.file, ByteCount(at.0))?;
+        Ok(if Position(0) < at { Left::Batches(()) } else { Left::Nothing })
+    }
+}

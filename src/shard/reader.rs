@@ -83,7 +83,7 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        self.past_damage(|| self.locate_before((offset, None), (bytes_max, at_least_one))).await
+        self.past_damage(|| self.locate_once((offset, None), (bytes_max, at_least_one))).await
     }
 
     /// The same for a reader of committed records: no batch from `stable` on, which is a last
@@ -98,10 +98,10 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         let limits = (bytes_max, at_least_one);
-        self.past_damage(|| self.locate_before((offset, Some(stable)), limits)).await
+        self.past_damage(|| self.locate_once((offset, Some(stable)), limits)).await
     }
 
-    async fn locate_before(
+    async fn locate_once(
         &self,
         (offset, stable): (Offset, Option<Offset>),
         limits: (ByteCount, bool),

@@ -219,30 +219,54 @@ fn a_flipped_marker_type_hides_no_later_transaction() {
 }
 
 #[test]
-fn coordinators_load_what_follows_damage() {
+fn coordinators_load_what_follows_damage_and_end_transactions_as_the_log_did() {
     let launch = unscrubbed("auto").set("transaction.state.log.num.partitions=1");
     let launch = launch.set("offsets.topic.num.partitions=1");
     let cluster = Cluster::new(launch.start());
-    cluster.broker.connect().create("topic", 1, &[]);
+    cluster.broker.connect().create("topic", 4, &[]);
     let mut producer = cluster.init("id", 600_000);
-    for offset in [5, 6, 7] {
+    // A batch and a marker for each partition.
+    for (partition, commits) in (0..).zip([false, true, false, true]) {
         assert_eq!(cluster.add_offsets("id", producer, "group"), 0);
-        let commit = (("group", "topic", 0), offset);
-        assert_eq!(cluster.commit_offset(("id", 5), producer, commit), 0);
-        producer = cluster.end(("id", 5), producer, true).expect("it ends");
-        wait::until("it counts", || cluster.offset(commit.0, true) == (0, offset));
+        let committed = ("group", "topic", partition);
+        assert_eq!(cluster.commit_offset(("id", 5), producer, (committed, 7)), 0);
+        producer = cluster.end(("id", 5), producer, commits).expect("it ends");
+        wait::until("it is over", || cluster.offset(committed, true).0 == 0);
     }
     cluster.broker.stop();
     let folders =
         ["__transaction_state-0", "__consumer_offsets-0"].map(|it| launch.place().join(it));
     flip(&folders[0], &[(1, RECORD)]);
-    flip(&folders[1], &[(2, LENGTH)]);
+    flip(&folders[1], &[(1, RECORD), (3, LENGTH)]);
     let cluster = Cluster::new(launch.start());
     let (id, producer_epoch) = cluster.init("id", 600_000);
     assert!(id == producer.0 && producer.1 < producer_epoch);
-    wait::until("the group is loaded", || cluster.offset(("group", "topic", 0), true) == (0, 7));
-    assert_eq!(folders.map(|it| reported(&it)), [lines(&[1]), lines(&[2])]);
+    wait::until("all are loaded", || cluster.broker.gauge("coordinators_loading") == 0);
+    let committed = [0, 1, 2, 3].map(|it| cluster.offset(("group", "topic", it), true));
+    assert_eq!(committed, [(0, -1), (0, 7), (0, -1), (0, 7)]);
+    assert_eq!(folders.map(|it| reported(&it)), [lines(&[1]), lines(&[1, 3])]);
     assert_eq!(cluster.broker.gauge("damaged_partitions"), 2);
+}
+
+#[test]
+fn a_transaction_coordinator_that_cannot_load_is_shown() {
+    let launch = unscrubbed("auto").set("transaction.state.log.num.partitions=1");
+    let cluster = Cluster::new(launch.start());
+    for name in ["first", "second"] {
+        cluster.init(name, 600_000);
+    }
+    cluster.broker.stop();
+    // No reader takes an unknown codec, and its checksum says that it is no damage.
+    let path = launch.place().join("__transaction_state-0/00000000000000000000.log");
+    let mut bytes = fs::read(&path).expect("it is there");
+    let size = usize_of(BatchHeader::decode(&bytes).expect("a batch").size.0);
+    let first = batch::sealed(batch::patched(&bytes[..size], batch::ATTRIBUTES_AT, &[0, 7]));
+    bytes[..size].copy_from_slice(&first);
+    fs::write(path, bytes).expect("it is ours");
+    let broker = launch.set("log.initial.task.delay.ms=0").start();
+    wait::until("it has failed", || broker.output().contains("can't be loaded"));
+    assert_eq!(broker.gauge("coordinators_loading"), 1);
+    assert!(broker.get("/status").contains("transactional ids are not loaded"));
 }
 
 #[test]

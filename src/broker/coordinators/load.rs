@@ -1,12 +1,13 @@
 //! Reading a partition of an internal topic into its coordinator.
 
+use crate::broker::coordinators::lost_markers::LostMarkers;
 use crate::coordinator::{Coordinator, Entry, Origin};
 use crate::format::batch::RecordBatch;
 use crate::format::codec;
 use crate::format::record::RecordsIter;
 use crate::log::LogState;
 use crate::shard::{Partition, ReadError};
-use crate::units::ByteCount;
+use crate::units::{ByteCount, Offset};
 
 /// How much of the log is read at a time.
 const LOAD_BYTES: ByteCount = ByteCount(1 << 20);
@@ -28,7 +29,7 @@ pub enum LoadError {
     Read(#[from] ReadError),
 }
 
-/// The coordinator as the log's durable records make it.
+/// The coordinator as the log's durable records make it. Damaged batches are reported and left out.
 ///
 /// # Errors
 /// [`LoadError`]; trying again may help.
@@ -42,9 +43,11 @@ pub async fn load<C: Coordinator>(
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }
-    let mut loading = Loading { coordinator: C::new(settings), unreadable: 0 };
+    let mut loading =
+        Loading { coordinator: C::new(settings), unreadable: 0, markers: LostMarkers::default() };
     let start = partition.cursors().log_start;
     partition.replay(start, LOAD_BYTES, |batch| loading.take(partition, &batch)).await?;
+    loading.end_lost(partition, partition.cursors().high_watermark);
     if loading.unreadable > NAMED_MAX {
         let (count, place) = (loading.unreadable, partition.directory().display());
         tracing::error!("{place}: {count} records can't be read; they are passed over");
@@ -55,16 +58,26 @@ pub async fn load<C: Coordinator>(
 struct Loading<C> {
     coordinator: C,
     unreadable: u64,
+    markers: LostMarkers,
 }
 
 impl<C: Coordinator> Loading<C> {
     fn take(&mut self, partition: &Partition, batch: &RecordBatch) {
+        self.end_lost(partition, batch.header().base().unwrap_or_default());
+        self.markers.take(batch.header());
         if let Err((offset, error)) = self.replay(batch) {
             self.unreadable += 1;
             if self.unreadable <= NAMED_MAX {
                 let place = partition.directory().display();
                 tracing::error!("{place}: offset {offset}: {error}; it is passed over");
             }
+        }
+    }
+
+    /// Ends the transactions whose markers may lie in damage before `base`.
+    fn end_lost(&mut self, partition: &Partition, base: Offset) {
+        for (producer_id, commits) in self.markers.before(&partition.cell.log(), base) {
+            self.coordinator.replay_marker(producer_id, commits);
         }
     }
 

@@ -18,6 +18,7 @@ mod clock;
 mod driver;
 mod kind;
 mod load;
+mod lost_markers;
 mod marker_rounds;
 mod store;
 mod topics;

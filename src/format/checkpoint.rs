@@ -17,6 +17,10 @@ use crate::units::{LeaderEpoch, Offset, PartitionId, u64_of};
 
 /// The file at a data directory's root that names every partition, with its recovery point.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// The one with the log starts that no segment's name says.
+pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
+/// The one with the first offsets that the cleaner has not gone over.
+pub const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
 
 /// The only version.
 const VERSION: &str = "0";

@@ -6,7 +6,7 @@
 //!
 //! superblock   0  magic "uringJNL"        8  version u32 (1)     12  CRC-32C u32 of [16, 512)
 //!             16  generation u64         24  nonce u64           32  directory id, 16 bytes
-//!             48  length of the file u64 56  shard u32
+//!             48  length of the file u64 56  shard u32           60  number of journals u32, or 0
 //!
 //! record       0  magic u32              4  CRC-32C u32 of [8, length)
 //!              8  length u32, without the padding                12  entries u32
@@ -29,6 +29,7 @@
 //! each restart of the journal, so records of former rounds mean nothing; the nonce is drawn at
 //! random then, so that no client can send a batch that looks like a record.
 
+use crate::format::flipped_bit;
 use crate::format::properties::DirectoryId;
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, PartitionId, Position, TopicId, u64_of, usize_of,
@@ -91,6 +92,8 @@ pub struct Superblock {
     pub length: ByteCount,
     /// Whose journal it is.
     pub shard: u32,
+    /// How many journals were made with it, as in `commit-journals`; 0 from earlier releases.
+    pub shards: u32,
 }
 
 /// Why bytes are no superblock of ours.
@@ -123,6 +126,7 @@ impl Superblock {
         put(&mut block, 32, &self.directory.0);
         put(&mut block, 48, &self.length.0.to_be_bytes());
         put(&mut block, 56, &self.shard.to_be_bytes());
+        put(&mut block, 60, &self.shards.to_be_bytes());
         let crc = crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..SUPERBLOCK_BYTES]);
         put(&mut block, 12, &crc.to_be_bytes());
         block
@@ -153,7 +157,24 @@ impl Superblock {
             directory: DirectoryId(bytes_at(block, 32)),
             length: ByteCount(u64_at(block, 48)),
             shard: u32_at(block, 56),
+            shards: u32_at(block, 60),
         })
+    }
+
+    /// Turns back one flipped bit in either copy at the beginning of a file; whether there was one.
+    /// No checksum covers the version, so a later one has to differ from this in two bits.
+    pub fn correct(head: &mut [u8]) -> bool {
+        let is_whole = |copy: &[u8]| Superblock::decode(copy).is_ok();
+        let mut is_corrected = false;
+        for at in [0, BLOCK_BYTES] {
+            if !is_blank(head, at)
+                && let Some(copy) = head.get_mut(at..at + SUPERBLOCK_BYTES)
+                && !is_whole(copy)
+            {
+                is_corrected |= flipped_bit::correct(copy, 0..8 * SUPERBLOCK_BYTES, is_whole);
+            }
+        }
+        is_corrected
     }
 
     /// The newer of the copies at the beginning of a file that can be read. When one can't, it may
@@ -400,6 +421,27 @@ impl<'a> Record<'a> {
         Some((generation, u32_at(head, 8).into()))
     }
 
+    /// Whether `bytes` begin as a record of this generation does, but for one bit at most.
+    pub fn is_nearly_of(bytes: &[u8], generation: Generation) -> bool {
+        bytes.get(..RECORD_HEADER_BYTES).is_some_and(|head| {
+            let magic = (u32_at(head, 0) ^ RECORD_MAGIC).count_ones();
+            let number = (u64_at(head, 16) ^ generation.number).count_ones();
+            magic + number + (u64_at(head, 24) ^ generation.nonce).count_ones() <= 1
+        })
+    }
+
+    /// Turns back the one flipped bit that keeps [`Record::parse`] from taking the bytes; `false`
+    /// when they are damaged in another way.
+    pub fn correct(bytes: &mut [u8], generation: Generation) -> bool {
+        let checked = Record::claim(bytes).and_then(|(_, length)| {
+            let checked = bytes.get(RECORD_CHECKED_FROM..usize_of(length))?;
+            Some(8 * RECORD_CHECKED_FROM + flipped_bit::locate(checked, u32_at(bytes, 4))?)
+        });
+        // The checksum can't show a flip in the magic, in itself or in the length.
+        let bits = checked.into_iter().chain(0..8 * bytes.len().min(12));
+        flipped_bit::correct(bytes, bits, |it| Record::parse(it, generation).is_some())
+    }
+
     /// Bytes that it takes in the file.
     pub fn padded_length(&self) -> u64 {
         u64_of((RECORD_HEADER_BYTES + self.entries.len()).next_multiple_of(BLOCK_BYTES))
@@ -467,6 +509,7 @@ mod tests {
             directory: DirectoryId([4; 16]),
             length: ByteCount(1 << 20),
             shard: 1,
+            shards: 2,
         }
     }
 

@@ -2,15 +2,18 @@
 //!
 //! ```text
 //! {"version":1,"time_ms":1798177200000,"kind":"damaged","from_offset":751,"to_offset":771,
-//!  "segment":0,"position":404871,"bytes":3261,"segment_bytes":1047552,"leader_epoch":1}
+//!  "segment":0,"position":404871,"bytes":3261,"segment_bytes":1047552,"leader_epoch":1,
+//!  "crc":2596069104}
 //! ```
 //!
-//! What is not known is left out. Lines are only ever added.
+//! What is not known is left out. Lines are only ever added. `crc` is the CRC-32C of the line before
+//! its comma; earlier releases wrote none.
 
 use std::fmt;
 
 use serde_json::{Value, json};
 
+use crate::format::flipped_bit;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
 
@@ -18,6 +21,10 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
 pub const FILE_NAME: &str = "lost.jsonl";
 
 const VERSION: u64 = 1;
+const CRC_KEY: &str = ",\"crc\":";
+/// So many lines of a report are searched for a flipped bit, if they are no longer than this.
+const CORRECTIONS_MAX: usize = 8;
+const CORRECTED_BYTES_MAX: usize = 2048;
 
 /// What happened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -124,11 +131,15 @@ impl Entry {
         ];
         let known = fields.iter().filter(|(_, value)| !value.is_null());
         let known: Vec<String> = known.map(|(name, value)| format!("\"{name}\":{value}")).collect();
-        format!("{{{}}}\n", known.join(","))
+        let front = format!("{{{}", known.join(","));
+        format!("{front}{CRC_KEY}{}}}\n", crc32c::crc32c(front.as_bytes()))
     }
 
-    /// `None` for a line that is torn, of another version, or somebody else's.
+    /// `None` for a line that is torn, damaged, of another version, or somebody else's.
     pub fn parse(line: &str) -> Option<Entry> {
+        if line.contains(CRC_KEY) && !has_right_crc(line) {
+            return None;
+        }
         let object: Value = serde_json::from_str(line.trim_start_matches('\u{feff}')).ok()?;
         // Below 2^63, so that two can be added.
         let number = |name: &str| u64::try_from(object[name].as_i64()?).ok();
@@ -148,6 +159,28 @@ impl Entry {
         let time = Timestamp(object["time_ms"].as_i64()?);
         (number("version")? == VERSION).then_some(Entry { loss, time, epoch })
     }
+}
+
+/// Turns back a flipped bit in lines that have a checksum; says in how many.
+pub fn correct(report: &mut [u8]) -> usize {
+    // A flipped newline has joined two lines.
+    let is_whole = |it: &[u8]| str::from_utf8(it).is_ok_and(|it| it.lines().all(has_right_crc));
+    let is_readable = |it: &[u8]| str::from_utf8(it).is_ok_and(|it| Entry::parse(it).is_some());
+    let lines = report.split_mut(|byte| *byte == b'\n');
+    let broken =
+        lines.filter(|it| (2..=CORRECTED_BYTES_MAX).contains(&it.len()) && !is_readable(it));
+    let tried = broken.take(CORRECTIONS_MAX).map(|line| {
+        let bits = 0..8 * line.len();
+        flipped_bit::correct(line, bits, is_whole)
+    });
+    tried.filter(|is_corrected| *is_corrected).count()
+}
+
+fn has_right_crc(line: &str) -> bool {
+    let line = line.trim_start_matches('\u{feff}').trim_matches([' ', '\t', '\r', '\n']);
+    line.strip_suffix('}')
+        .and_then(|it| it.rsplit_once(CRC_KEY))
+        .is_some_and(|(front, crc)| crc == crc32c::crc32c(front.as_bytes()).to_string())
 }
 
 impl fmt::Display for Loss {
@@ -175,8 +208,10 @@ mod tests {
             r#"{"version":1,"time_ms":5,"kind":"damaged","from_offset":7,"to_offset":9,"#,
             r#""segment":0,"position":40,"bytes":32,"segment_bytes":99,"leader_epoch":1}"#
         );
-        for saved in [line.to_owned(), format!("\u{feff} {line}\r")] {
-            assert_eq!(Entry::parse(&saved).map(|it| it.print()), Some(format!("{line}\n")));
+        let front = line.trim_end_matches('}');
+        let checked = format!("{front},\"crc\":{}}}\n", crc32c::crc32c(front.as_bytes()));
+        for saved in [line.to_owned(), format!("\u{feff} {line}\r"), checked.clone()] {
+            assert_eq!(Entry::parse(&saved).map(|it| it.print()).as_ref(), Some(&checked));
         }
         for other in [&line[..60], &line.replace("n\":1", "n\":2"), "[]", "7"] {
             assert_eq!(Entry::parse(other), None, "{other}");

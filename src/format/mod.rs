@@ -22,7 +22,9 @@ pub mod kraft_users;
 pub mod schema;
 
 pub mod checkpoint;
+pub mod checksums;
 pub mod clean_shutdown;
+pub mod flipped_bit;
 pub mod id;
 pub mod java_properties;
 pub mod java_text;

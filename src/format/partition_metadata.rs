@@ -6,7 +6,7 @@
 //! ```
 
 use crate::format::id::{self, IdError};
-use crate::format::text;
+use crate::format::{flipped_bit, text};
 use crate::units::TopicId;
 
 /// Name of the file.
@@ -55,6 +55,12 @@ pub fn parse(bytes: &[u8]) -> Result<TopicId, PartitionMetadataError> {
 /// Writes the file.
 pub fn print(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {}", id::encode(topic_id.0))
+}
+
+/// Whether the bytes are this topic's file but for one byte at most. Topic ids are random, so no
+/// other topic's file is that close.
+pub fn is_nearly(bytes: &[u8], topic_id: TopicId) -> bool {
+    flipped_bit::is_within_a_byte(bytes, print(topic_id).as_bytes())
 }
 
 fn value<'a>(line: &'a str, name: &str) -> Option<&'a str> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::checksums::Known;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::format::names::{DirectoryState, PartitionDirectory};
@@ -33,7 +34,9 @@ impl Reached {
         for (name, point) in durable_points::frames(&bytes).into_iter().flatten() {
             points.insert(name, point.map(|it| it.next));
         }
-        let lines = checkpoint::parse_offsets(&read(RECOVERY_POINTS)).unwrap_or_default();
+        let mut text = read(RECOVERY_POINTS);
+        Known::load(root).check(RECOVERY_POINTS, &mut text);
+        let lines = checkpoint::parse_offsets(&text).unwrap_or_default();
         let checkpoints = lines.into_iter().map(|it| ((it.topic, it.partition), it.offset));
         let mut checkpoints = BTreeMap::from_iter(checkpoints);
         // Kafka makes a topic anew without writing them first: the line may be its namesake's.

@@ -3,7 +3,12 @@
 //! Most of them have no checksum, so a value that removes or shows records is confirmed first. A
 //! mismatch costs no record, but it shows a bad disk or a bad restore, so the operator is told.
 
+use super::housekeeping::EPOCHS_NAME;
 use super::partition::PartitionLog;
+use super::recovery::RecoveryReport;
+use crate::format::checksums::OffsetCopy;
+use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::units::Offset;
 
 /// A log remembers so many, the newest.
 const MISMATCHES_MAX: usize = 16;
@@ -33,6 +38,33 @@ impl PartitionLog {
     /// Those found since the log was opened, oldest first.
     pub fn mismatches(&self) -> &[Mismatch] {
         &self.mismatches
+    }
+
+    /// Notes the files that a recovery had to do without. A crash may tear a snapshot, so those
+    /// count only after a clean stop.
+    pub fn note_rebuilt(&mut self, report: &RecoveryReport, was_clean: bool) {
+        let is_snapshot = |name: &&str| {
+            SegmentFile::parse(name).is_some_and(|it| {
+                (it.kind, it.suffix) == (FileKind::Snapshot, Suffix::None)
+                    && report.log_start < it.base
+            })
+        };
+        let removed = report.removed.iter().map(String::as_str).filter(is_snapshot);
+        let snapshots = removed.filter(|_| was_clean && !report.is_lossy());
+        let epochs = report.epochs_rebuilt && self.epochs.latest().is_some();
+        for file in snapshots.chain(epochs.then_some(EPOCHS_NAME)) {
+            let finding = "could not be read, and the batches were read instead".to_owned();
+            self.note_mismatch(Mismatch { file: file.to_owned(), finding });
+        }
+    }
+
+    /// What confirms the log's lines in the checkpoints at the next start.
+    pub fn offset_copy(&self) -> OffsetCopy {
+        let log_start = self.needs_log_start_checkpoint().then_some(self.cursors.log_start);
+        let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
+        let first = if self.housekeeping.is_renaming() { Offset(0) } else { first };
+        let segments = self.segments().map(|it| (it.base, it.size));
+        OffsetCopy::new(self.topic_id, (log_start, self.first_dirty()), first, segments)
     }
 
     /// After a resume.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::uncached::Uncached;
-use crate::format::loss_report::{Entry, Extent, FILE_NAME, Loss, LossKind};
+use crate::format::loss_report::{self, Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::{Evidence, Scrub};
@@ -58,6 +58,12 @@ impl LossReport {
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!("{}: {error}; earlier losses are not known", path.display());
+        }
+        if let lines @ 1.. = loss_report::correct(&mut bytes) {
+            tracing::warn!(
+                "{}: lines with a flipped bit, read as they were: {lines}",
+                path.display()
+            );
         }
         let text = String::from_utf8_lossy(&bytes);
         let lines = text.lines().filter(|line| !line.trim().is_empty());

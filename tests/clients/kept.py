@@ -103,6 +103,8 @@ def install(uringlog, kept):
     lines = [line for line in lines if not line.startswith(PREFIX)]
     lines += [f"{it.topic} 0 {it.log_start}" for it in kept if it.log_start]
     path.write_text("\n".join(["0", str(len(lines)), *lines]) + "\n")
+    # Otherwise the edit is taken for damage.
+    (uringlog.data / "checkpoint-checksums").unlink(missing_ok=True)
 
 
 def is_stamped(topic, kept):

@@ -265,8 +265,9 @@ impl World {
     /// Makes a partition under a new topic id; nothing else is under way.
     pub fn create(&mut self, slot: usize) {
         let number = self.new_number();
+        // Ids differ in more than one character, as random ones do.
         let mut topic = [7; 16];
-        topic[..4].copy_from_slice(&number.to_be_bytes());
+        topic[..8].copy_from_slice(&number.to_be_bytes().repeat(2));
         let at = &mut self.slots[slot];
         (at.number, at.topic, at.known) = (number, TopicId(topic), Known::default());
         let (mut log, plan) = PartitionLog::create(self.spec(slot), self.now);

@@ -211,7 +211,8 @@ fn a_damaged_newest_superblock_is_found() {
     let mut bytes = killed.read(0);
     let newest = Superblock::newest(&bytes).expect("a journal");
     let at = usize::try_from(newest.block()).expect("0 or 1") * BLOCK_BYTES;
-    bytes[at + 20] ^= 1;
+    // One flipped bit would be corrected.
+    bytes[at + 20] ^= 3;
     fs::write(killed.path(0), &bytes).expect("it is ours");
     killed.assert_refused(&["shard-0.journal", "its first blocks are damaged"]);
 }

@@ -267,7 +267,7 @@ fn deleted_records_stay_deleted_after_a_kill() {
     assert_eq!(broker.connect().list_offset("trimmed", 0, -2), (0, 3));
 }
 
-fn delete_records(client: &mut Client, (topic, index): (&str, i32), to: i64) {
+pub fn delete_records(client: &mut Client, (topic, index): (&str, i32), to: i64) {
     let partition = DeleteRecordsPartition::default().with_partition_index(index).with_offset(to);
     let topic = DeleteRecordsTopic::default()
         .with_name(text(topic).into())

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
+use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
 use crate::broker::files::reserve;
 use crate::broker::metadata::image::{Image, Topic};
@@ -255,6 +256,7 @@ impl BrokerShard {
                 first_dirty: partition.first_dirty(),
                 log_start: partition.needs_log_start_checkpoint().then_some(cursors.log_start),
                 high_watermark: cursors.high_watermark,
+                folder: Folder::Open(partition.cell.log().offset_copy()),
             }
         };
         let mut reports = Vec::new();
@@ -264,7 +266,7 @@ impl BrokerShard {
                 if let Some(partition) = self.open_partition(topic.id, number) {
                     reports.push(report(topic, number, partition));
                 } else if self.owns(topic.id, number) && self.openings.is_old((topic.id, number)) {
-                    reports.push(self.report_of_start(key));
+                    reports.push(self.report_of_start(key, topic.id));
                 }
             }
         }
@@ -272,13 +274,13 @@ impl BrokerShard {
     }
 
     /// A partition that was never opened stands where it stood.
-    fn report_of_start(&self, key: PartitionKey) -> PartitionReport {
+    fn report_of_start(&self, key: PartitionKey, topic: TopicId) -> PartitionReport {
         let checkpoints = &self.shared.startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
-        let log_start = checkpoints.log_start(&key);
-        let first_dirty = checkpoints.first_dirty(&key);
-        let high_watermark = recovery_point;
-        PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark }
+        let lines = checkpoints.lines(&key);
+        let (log_start, first_dirty) = (lines.log_start, lines.first_dirty);
+        let (high_watermark, folder) = (recovery_point, Folder::Unopened(topic, lines));
+        PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark, folder }
     }
 }
 

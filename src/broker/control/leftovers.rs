@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::{
-    Found, PartitionKey, look_into, name_aside, topic_id_in, warn_left_alone,
+    Found, PartitionKey, is_of_topic, look_into, name_aside, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -89,7 +89,7 @@ pub(crate) fn arrival(
 ) -> Result<Arrival, String> {
     // Spares the listing, which recovery makes anyway.
     let own = Found { topic_id: Some(topic), has_records: true };
-    let is_own = topic_id_in(&place(shared, key)) == own.topic_id;
+    let is_own = is_of_topic(&place(shared, key), topic);
     let found = if is_own { Some(own) } else { look(shared, key)? };
     match found {
         Some(Found { topic_id: Some(id), .. }) if id == topic => {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::disk::Disk;
@@ -66,6 +67,7 @@ impl LogLoader {
             cut(Offset(0))?;
         }
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
+        let confirmed = self.confirm(arrival, name)?;
         // A clean directory must not be left with a partition that is half open.
         let may_stop = *is_old && !shared.startup_state().was_clean;
         let opened = match arrival {
@@ -76,9 +78,9 @@ impl LogLoader {
                 Ok((log, (None, tally)))
             }
             _ if may_stop => {
-                self.open(&mut Interruptible(disk, &shared.is_stopping), spec, arrival)
+                self.open(&mut Interruptible(disk, &shared.is_stopping), spec, (arrival, confirmed))
             }
-            _ => self.open(disk, spec, arrival),
+            _ => self.open(disk, spec, (arrival, confirmed)),
         };
         match opened.and_then(|it| self.compare_with_checkpoint(name, &it.0).map(|()| it)) {
             Err(_) if may_stop && shared.is_stopping.load(Ordering::Relaxed) => {
@@ -89,11 +91,22 @@ impl LogLoader {
         }
     }
 
+    /// The offsets of the checkpoints, as far as the folder bears them out.
+    fn confirm(&self, arrival: Arrival, name: PartitionName) -> Result<Confirmed, LoadFailure> {
+        let (copies, key) = (&self.shared.root.copies, &self.key);
+        if arrival != Arrival::Open {
+            copies.forget(key, name.topic);
+            return Ok(Confirmed::default());
+        }
+        let lines = self.shared.startup_state().checkpoints.lines(key);
+        copies.confirm((key, name.topic), lines).map_err(|it| LoadFailure::Failed(it.to_string()))
+    }
+
     fn open(
         &self,
         disk: &mut dyn Disk,
         spec: LogSpec,
-        arrival: Arrival,
+        (arrival, confirmed): (Arrival, Confirmed),
     ) -> Result<(PartitionLog, Recovered), OpenError> {
         let (startup_state, key) = (self.shared.startup_state(), &self.key);
         let is_own = self.is_old && arrival == Arrival::Open;
@@ -101,7 +114,7 @@ impl LogLoader {
         let opening = Opening {
             clean: is_own && startup_state.was_clean,
             recovery_point: checkpoints.recovery_point(key),
-            log_start: checkpoints.log_start(key),
+            log_start: confirmed.log_start,
             leader_epoch_bump: false,
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
@@ -113,7 +126,13 @@ impl LogLoader {
             _ => PartitionLog::open_at(disk, spec, (opening, &points), now()),
         }?;
         tell(key, &report);
-        log.set_first_dirty(checkpoints.first_dirty(key).filter(|it| *it <= report.log_end));
+        log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
+        let mismatches = confirmed.mismatches.into_iter().chain(self.shared.root.take_mismatches());
+        mismatches.for_each(|it| log.note_mismatch(it));
+        if is_own {
+            log.note_rebuilt(&report, opening.clean);
+            log.confirm_epochs(disk);
+        }
         // Records from another cluster, or from a backup, may carry later epochs than the metadata.
         let epoch =
             log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));

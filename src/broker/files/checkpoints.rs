@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use crate::format::checksums::OffsetCopy;
 use crate::format::names::TopicName;
-use crate::units::{Offset, PartitionId};
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// A partition, by name.
 pub type PartitionKey = (TopicName, PartitionId);
@@ -15,6 +16,34 @@ pub struct Checkpoints {
     pub(super) recovery_points: HashMap<PartitionKey, Offset>,
     pub(super) log_starts: HashMap<PartitionKey, Offset>,
     pub(super) first_dirty: HashMap<PartitionKey, Offset>,
+    pub(super) are_starts_confirmed: bool,
+    pub(super) is_dirty_confirmed: bool,
+}
+
+/// The two lines of a partition that may remove records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lines {
+    /// See [`Checkpoints::log_start`].
+    pub log_start: Option<Offset>,
+    /// See [`Checkpoints::first_dirty`].
+    pub first_dirty: Option<Offset>,
+    /// Whether the folder had a copy of the log start when its file was written.
+    pub is_start_confirmed: bool,
+    /// The same for the first dirty offset.
+    pub is_dirty_confirmed: bool,
+}
+
+impl Lines {
+    /// Whether the partition has neither.
+    pub fn is_empty(&self) -> bool {
+        self.log_start.is_none() && self.first_dirty.is_none()
+    }
+
+    /// Whether the folder may lack the copy of one.
+    pub fn has_unconfirmed(&self) -> bool {
+        (self.log_start.is_some() && !self.is_start_confirmed)
+            || (self.first_dirty.is_some() && !self.is_dirty_confirmed)
+    }
 }
 
 impl Checkpoints {
@@ -37,6 +66,16 @@ impl Checkpoints {
     /// First offset of the partition that the cleaner has not gone over, if it has cleaned any.
     pub fn first_dirty(&self, key: &PartitionKey) -> Option<Offset> {
         self.first_dirty.get(key).copied()
+    }
+
+    /// Its log start and first dirty offset, before its folder has confirmed them.
+    pub fn lines(&self, key: &PartitionKey) -> Lines {
+        Lines {
+            log_start: self.log_start(key),
+            first_dirty: self.first_dirty(key),
+            is_start_confirmed: self.are_starts_confirmed,
+            is_dirty_confirmed: self.is_dirty_confirmed,
+        }
     }
 
     /// Forgets the partition's offsets beyond `end`; whether there were any.
@@ -64,4 +103,15 @@ pub struct PartitionReport {
     pub first_dirty: Option<Offset>,
     /// First offset that consumers may not read.
     pub high_watermark: Offset,
+    /// What its folder is to have first.
+    pub folder: Folder,
+}
+
+/// What a partition's folder is to say of its offsets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Folder {
+    /// As its log has them.
+    Open(OffsetCopy),
+    /// What follows from these lines and from what it has.
+    Unopened(TopicId, Lines),
 }

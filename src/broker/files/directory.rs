@@ -9,22 +9,25 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, PartitionReport};
+use crate::broker::files::checksums::{Known, Replacement};
+use crate::broker::files::offset_copies::OffsetCopies;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
-use crate::format::checkpoint::{self, PartitionOffset, RECOVERY_POINTS};
+use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS, PartitionOffset, RECOVERY_POINTS};
+use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, Unique};
 use crate::format::properties::{self, DirectoryId, MetaProperties, MetaPropertiesError};
-use crate::format::{clean_shutdown, id, partition_metadata};
+use crate::format::{clean_shutdown, flipped_bit, id, partition_metadata};
+use crate::log::Mismatch;
 use crate::log::recovery::has_records;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
 
-const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
 
 /// The file systems that Linux has put `lost+found` on; not worth a warning.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -124,7 +127,11 @@ pub type FoundPartitions = BTreeMap<PartitionKey, Found>;
 #[derive(Debug)]
 pub struct DataDirectory {
     /// Held from reading the state that goes into the checkpoint files until they are written.
-    pub(crate) checkpointing: std::sync::Mutex<()>,
+    pub(crate) checkpointing: Mutex<()>,
+    /// What the partitions' folders say of their lines in those files.
+    pub(crate) copies: OffsetCopies,
+    /// Of files at the root, until a log takes them over for monitoring.
+    mismatches: Mutex<Vec<Mismatch>>,
     path: PathBuf,
     /// Who owns the directory.
     pub identity: MetaProperties,
@@ -144,6 +151,7 @@ impl DataDirectory {
         create_directories(path)
             .map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
         let lock = DirectoryLock::acquire(path)?;
+        let mended = Known::load(path).mend_identity(node)?;
         let identity = identity(path, node, now)?;
         super::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
@@ -151,14 +159,18 @@ impl DataDirectory {
         let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
         let broker_epoch = epoch.unwrap_or(clean_shutdown::EPOCH_NONE);
         let path = path.to_owned();
-        Ok(DataDirectory {
+        let directory = DataDirectory {
             checkpointing: Default::default(),
+            copies: OffsetCopies::new(&path),
+            mismatches: Mutex::default(),
             path,
             identity,
             was_clean,
             broker_epoch,
             _lock: lock,
-        })
+        };
+        mended.into_iter().for_each(|it| directory.note_mismatch(it));
+        Ok(directory)
     }
 
     /// From here on until [`DataDirectory::mark_clean`] a stop counts as a crash.
@@ -190,10 +202,33 @@ impl DataDirectory {
 
     /// Reads the checkpoint files.
     pub fn checkpoints(&self) -> Checkpoints {
+        let known = Known::load(&self.path);
+        if known.is_damaged {
+            let finding = "is damaged, so the checkpoints count unchecked this time".to_owned();
+            self.note_mismatch(Mismatch { file: CHECKSUMS_NAME.to_owned(), finding });
+        }
+        let (recovery_points, _) = self.read_checkpoint(&known, RECOVERY_POINTS);
+        let (log_starts, are_starts_confirmed) = self.read_checkpoint(&known, LOG_STARTS);
+        let (first_dirty, is_dirty_confirmed) = self.read_checkpoint(&known, FIRST_DIRTY);
         Checkpoints {
-            recovery_points: self.read_checkpoint(RECOVERY_POINTS),
-            log_starts: self.read_checkpoint(LOG_STARTS),
-            first_dirty: self.read_checkpoint(FIRST_DIRTY),
+            recovery_points,
+            log_starts,
+            first_dirty,
+            are_starts_confirmed,
+            is_dirty_confirmed,
+        }
+    }
+
+    /// The damaged files at the root that no log has been told of.
+    pub(crate) fn take_mismatches(&self) -> Vec<Mismatch> {
+        std::mem::take(&mut self.mismatches.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn note_mismatch(&self, mismatch: Mismatch) {
+        let mut mismatches = self.mismatches.lock().unwrap_or_else(PoisonError::into_inner);
+        if !mismatches.contains(&mismatch) {
+            tracing::warn!("{} {}", self.path.join(&mismatch.file).display(), mismatch.finding);
+            mismatches.push(mismatch);
         }
     }
 
@@ -239,12 +274,17 @@ impl DataDirectory {
     /// # Errors
     /// The file that could not be replaced; the old one is still there.
     pub fn write_checkpoints(&self, reports: &[PartitionReport]) -> Result<(), DirectoryError> {
-        // First: a recovery point follows the log start without a sync, and beside an older start
-        // it would vouch for records that never reached the device.
-        self.write_checkpoint(LOG_STARTS, reports, |report| report.log_start)?;
-        self.write_checkpoint(RECOVERY_POINTS, reports, |report| Some(report.recovery_point))?;
-        self.write_checkpoint(FIRST_DIRTY, reports, |report| report.first_dirty)?;
-        self.write_checkpoint(HIGH_WATERMARKS, reports, |report| Some(report.high_watermark))
+        let is_confirmed = self.copies.write_all(reports);
+        let file = |name, text| Replacement { name, text, is_confirmed };
+        self.replace_checkpoints(&[
+            // First: a recovery point follows the log start without a sync, and beside an older
+            // start it would vouch for records that never reached the device.
+            file(LOG_STARTS, print(reports, |report| report.log_start)),
+            file(RECOVERY_POINTS, print(reports, |report| Some(report.recovery_point))),
+            file(FIRST_DIRTY, print(reports, |report| report.first_dirty)),
+        ])?;
+        let text = print(reports, |report| Some(report.high_watermark));
+        replace(&self.path.join(HIGH_WATERMARKS), text.as_bytes())
     }
 
     /// Takes out of the checkpoint files what lies beyond these ends.
@@ -257,16 +297,21 @@ impl DataDirectory {
             return Ok(());
         }
         // The log starts come last: their file's time vouches for the others.
-        for (name, lines) in [
-            (RECOVERY_POINTS, all.recovery_points),
-            (FIRST_DIRTY, all.first_dirty),
-            (LOG_STARTS, all.log_starts),
-        ] {
+        let files = [
+            (RECOVERY_POINTS, all.recovery_points, false),
+            (FIRST_DIRTY, all.first_dirty, all.is_dirty_confirmed),
+            (LOG_STARTS, all.log_starts, all.are_starts_confirmed),
+        ];
+        self.replace_checkpoints(&files.map(|(name, lines, is_confirmed)| {
             let entry = |((topic, partition), offset)| PartitionOffset { topic, partition, offset };
             let entries = Vec::from_iter(BTreeMap::from_iter(lines).into_iter().map(entry));
-            replace(&self.path.join(name), checkpoint::print_offsets(&entries).as_bytes())?;
-        }
-        Ok(())
+            Replacement { name, text: checkpoint::print_offsets(&entries), is_confirmed }
+        }))
+    }
+
+    fn replace_checkpoints(&self, files: &[Replacement]) -> Result<(), DirectoryError> {
+        Known::load(&self.path).announce(files)?;
+        files.iter().try_for_each(|it| replace(&self.path.join(it.name), it.text.as_bytes()))
     }
 
     pub(super) fn log_starts_written(&self) -> Option<SystemTime> {
@@ -311,10 +356,23 @@ impl DataDirectory {
         fs::remove_dir_all(&path).map_err(|error| DirectoryError::File { path, error })
     }
 
-    fn read_checkpoint(&self, name: &str) -> HashMap<PartitionKey, Offset> {
-        let path = self.path.join(name);
+    /// Its lines, and whether the folders had copies of them.
+    fn read_checkpoint(
+        &self,
+        known: &Known<'_>,
+        name: &str,
+    ) -> (HashMap<PartitionKey, Offset>, bool) {
+        let (path, mut is_confirmed) = (self.path.join(name), false);
         let entries = match fs::read(&path) {
-            Ok(bytes) => checkpoint::parse_offsets(&bytes).map_err(|error| error.to_string()),
+            Ok(mut bytes) => {
+                let verdict = known.check(name, &mut bytes);
+                if verdict.is_damaged {
+                    let finding = "does not match its checksum, and is rebuilt".to_owned();
+                    self.note_mismatch(Mismatch { file: name.to_owned(), finding });
+                }
+                is_confirmed = verdict.is_confirmed;
+                checkpoint::parse_offsets(&bytes).map_err(|error| error.to_string())
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error.to_string()),
         };
@@ -322,22 +380,17 @@ impl DataDirectory {
             tracing::warn!("{}: {error}; it is taken as empty", path.display());
             Vec::new()
         });
-        entries.into_iter().map(|entry| ((entry.topic, entry.partition), entry.offset)).collect()
+        let lines = entries.into_iter().map(|it| ((it.topic, it.partition), it.offset));
+        (lines.collect(), is_confirmed)
     }
+}
 
-    fn write_checkpoint(
-        &self,
-        name: &str,
-        reports: &[PartitionReport],
-        offset: impl Fn(&PartitionReport) -> Option<Offset>,
-    ) -> Result<(), DirectoryError> {
-        let entry = |report: &PartitionReport| {
-            let (topic, partition) = report.key.clone();
-            offset(report).map(|offset| PartitionOffset { topic, partition, offset })
-        };
-        let entries: Vec<PartitionOffset> = reports.iter().filter_map(entry).collect();
-        replace(&self.path.join(name), checkpoint::print_offsets(&entries).as_bytes())
-    }
+fn print(reports: &[PartitionReport], offset: fn(&PartitionReport) -> Option<Offset>) -> String {
+    let entry = |report: &PartitionReport| {
+        let (topic, partition) = report.key.clone();
+        offset(report).map(|offset| PartitionOffset { topic, partition, offset })
+    };
+    checkpoint::print_offsets(&Vec::from_iter(reports.iter().filter_map(entry)))
 }
 
 /// Reads `meta.properties`, or makes it in a directory that has none.
@@ -365,11 +418,26 @@ fn identity(
     }
     match identity.directory_id {
         Some(_) => Ok(identity),
+        None if has_garbled_directory_id(&bytes) => {
+            let (line, error) = (line_of(&bytes, ""), MetaPropertiesError::Missing("directory.id"));
+            Err(DirectoryError::MetaProperties { path, line, error })
+        }
         None => {
             let directory_id = new_identity(node).directory_id;
             write_identity(&path, MetaProperties { directory_id, ..identity }, now)
         }
     }
+}
+
+/// Whether a file that sets no `directory.id` did so before one of its bytes changed. A new id would
+/// take the place of the one that the journals have.
+fn has_garbled_directory_id(bytes: &[u8]) -> bool {
+    const KEY: &[u8] = b"directory.id=";
+    let is_commented_out =
+        |line: &[u8]| line.strip_prefix(b"#").is_some_and(|it| it.trim_ascii().starts_with(KEY));
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    !lines.any(is_commented_out)
+        && bytes.windows(KEY.len()).any(|it| flipped_bit::is_within_a_byte(it, KEY))
 }
 
 /// Random ids; none of Kafka's reserved ones, which random UUIDs can't be.
@@ -425,8 +493,20 @@ pub fn look_into(directory: &Path) -> Result<Found, DirectoryError> {
 
 /// What its `partition.metadata` says, if that can be read.
 pub fn topic_id_in(directory: &Path) -> Option<TopicId> {
+    partition_metadata::parse(&partition_metadata_in(directory)?).ok()
+}
+
+/// Whether that file names this topic, or would without one wrong byte.
+pub fn is_of_topic(directory: &Path, topic: TopicId) -> bool {
+    partition_metadata_in(directory).is_some_and(|bytes| {
+        partition_metadata::is_nearly(&bytes, topic)
+            || partition_metadata::parse(&bytes) == Ok(topic)
+    })
+}
+
+fn partition_metadata_in(directory: &Path) -> Option<Vec<u8>> {
     let path = Some(directory.join(partition_metadata::FILE_NAME)).filter(|it| it.is_file())?;
-    partition_metadata::parse(&fs::read(path).ok()?).ok()
+    fs::read(path).ok()
 }
 
 fn is_deleted(directory: &PartitionDirectory) -> bool {
@@ -477,7 +557,8 @@ fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
 /// Replaces a file as a whole: after a crash there is the old one or the new one.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
+    // The usual name is the marker that tells whether somebody else has written the log starts.
+    temporary.push(if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" });
     let temporary = PathBuf::from(temporary);
     let write = || {
         // What a copy has left under that name may be read-only, or a link.
@@ -491,7 +572,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     sync_directory(path.parent().expect("a file has its directory"))
 }
 
-fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
+pub(super) fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
     let synced = File::open(path).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }
@@ -499,6 +580,8 @@ fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::files::checkpoints::Folder;
+    use crate::format::checksums::OffsetCopy;
     use crate::format::names::TopicName;
     use crate::units::PartitionId;
 
@@ -578,6 +661,7 @@ mod tests {
             log_start,
             first_dirty: log_start.map(|start| start + 2),
             high_watermark: Offset(12),
+            folder: Folder::Open(OffsetCopy::none(TopicId([5; 16]))),
         };
         let reports = [report("a", None), report("b-c", Some(Offset(7)))];
         directory.write_checkpoints(&reports).expect("written");

@@ -6,6 +6,10 @@ pub mod capacity;
 
 pub mod checkpoints;
 
+pub mod checksums;
+
+pub mod offset_copies;
+
 pub mod directory;
 
 pub mod recovery_checkpoints;

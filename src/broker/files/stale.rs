@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
+use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
@@ -43,9 +43,9 @@ impl StartupCheckpoints {
         self.state().checkpoints.log_start(key)
     }
 
-    /// See [`Checkpoints::first_dirty`].
-    pub fn first_dirty(&self, key: &PartitionKey) -> Option<Offset> {
-        self.state().checkpoints.first_dirty(key)
+    /// See [`Checkpoints::lines`].
+    pub fn lines(&self, key: &PartitionKey) -> Lines {
+        self.state().checkpoints.lines(key)
     }
 
     /// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait

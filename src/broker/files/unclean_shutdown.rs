@@ -60,7 +60,9 @@ pub(crate) fn record_boot_id(root: &Path) {
 }
 
 fn read(path: &Path) -> Option<String> {
-    Some(std::fs::read_to_string(path).ok()?.trim_start_matches('\u{feff}').trim().to_owned())
+    // A damaged id is another boot's, not none.
+    let bytes = std::fs::read(path).ok()?;
+    Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
 }
 
 fn write(root: &Path, word: &str) {

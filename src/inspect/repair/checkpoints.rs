@@ -6,13 +6,13 @@ use std::io;
 use std::path::Path;
 
 use super::RepairError;
-use crate::format::checkpoint::{self, PartitionOffset};
+use crate::broker::files::checksums::{Known, Replacement};
+use crate::format::checkpoint::{self, LOG_STARTS, PartitionOffset};
 use crate::format::names::PartitionDirectory;
 use crate::inspect::log_file::read_whole;
 use crate::inspect::reached::RECOVERY_POINTS;
 use crate::units::Offset;
 
-const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const NAMES: [&str; 4] =
     [RECOVERY_POINTS, LOG_STARTS, "replication-offset-checkpoint", "cleaner-offset-checkpoint"];
 
@@ -44,12 +44,16 @@ pub fn clamp_all(
             let path = path.clone();
             move |error| RepairError::Io { what, path, error }
         };
-        let bytes = match read_whole(&path) {
+        let mut bytes = match read_whole(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             read => read.map_err(failed("read"))?,
         };
+        let known = Known::load(root);
+        let verdict = known.check(name, &mut bytes);
         let parsed = checkpoint::parse_offsets(&bytes).map(|lines| clamped(name, lines, repaired));
-        if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
+        if verdict.is_damaged {
+            said.push(format!("{name}: it did not match its checksum, and is rebuilt"));
+        } else if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
             continue;
         }
         if let Some(backup) = backup {
@@ -58,7 +62,11 @@ pub fn clamp_all(
         match parsed {
             Ok((lines, changes)) => {
                 let text = checkpoint::print_offsets(&lines);
-                fs::write(&path, text).map_err(failed("write"))?;
+                let file = [Replacement { name, text, is_confirmed: verdict.is_confirmed }];
+                if verdict.is_own {
+                    known.announce(&file).map_err(io::Error::other).map_err(failed("write"))?;
+                }
+                fs::write(&path, &file[0].text).map_err(failed("write"))?;
                 said.extend(changes);
             }
             Err(error) => {

@@ -11,6 +11,7 @@ use super::root;
 use super::transactions::{self, Event};
 use crate::disk::Listed;
 use crate::disk::plain::list_directory;
+use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{partition_metadata, producer_snapshot};
 use crate::inspect::log_file::{LogFile, LogFileError};
@@ -124,6 +125,7 @@ impl Partition {
                 None if name.ends_with(QUARANTINE_SUFFIX) => {
                     findings.push(Finding::note(&file, "bytes that a recovery has set aside"));
                 }
+                None if name == COPY_NAME => findings.extend(check_copy(&file)),
                 None if KNOWN.contains(&name.as_str()) => {}
                 None if name.ends_with(".checkpoint") => partition.checkpoints.push(file),
                 None if SegmentFile::parse(&name.to_ascii_lowercase()).is_some() => {
@@ -294,6 +296,15 @@ impl Partition {
 
 fn lossy(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn check_copy(path: &Path) -> Option<Finding> {
+    match index::read(path) {
+        Ok(bytes) => OffsetCopy::parse(&bytes?)
+            .is_none()
+            .then(|| Finding::damage(path, None, "damaged; the next start writes it anew")),
+        Err(finding) => Some(finding),
+    }
 }
 
 fn segment(base: i64, log: &Path) -> Segment {

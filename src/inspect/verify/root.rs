@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use super::finding::{Finding, Limited};
 use super::index;
 use super::partition::Partition;
+use crate::broker::files::checksums::Known;
 use crate::format::checkpoint::{self, PartitionOffset};
+use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
@@ -51,10 +53,14 @@ impl Root {
             note_writers(&root_of(directory), findings);
             return None;
         }
-        let mut files = BTreeMap::new();
+        let (mut files, known) = (BTreeMap::new(), Known::load(directory));
+        if known.is_damaged {
+            let what = "damaged; the next start writes it anew";
+            findings.push(Finding::damage(&directory.join(CHECKSUMS_NAME), None, what));
+        }
         for name in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANED] {
             let path = directory.join(name);
-            let bytes = match index::read(&path) {
+            let mut bytes = match index::read(&path) {
                 Ok(Some(bytes)) => bytes,
                 Ok(None) => continue,
                 Err(finding) => {
@@ -62,6 +68,10 @@ impl Root {
                     continue;
                 }
             };
+            if known.check(name, &mut bytes).is_damaged {
+                let what = "it does not match its checksum; the next start rebuilds it";
+                findings.push(Finding::damage(&path, None, what));
+            }
             match checkpoint::parse_offsets(&bytes) {
                 Ok(entries) => drop(files.insert(name, entries)),
                 Err(error) => findings.push(Finding::damage(&path, None, error)),

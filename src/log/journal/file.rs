@@ -231,6 +231,7 @@ fn make_all(
             directory: wanted.directory,
             length: wanted.length,
             shard,
+            shards: wanted.shards,
         };
         made.push(make_one(files, found, first)?);
     }

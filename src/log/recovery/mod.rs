@@ -26,6 +26,8 @@ mod checkpoint_validation;
 
 mod deferral;
 
+mod epochs;
+
 mod producers;
 
 pub(in crate::log) mod files;
@@ -66,6 +68,7 @@ use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::EPOCHS_NAME;
 use super::lifecycle::LogParts;
+use super::mismatches::Mismatch;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
@@ -113,12 +116,19 @@ struct Start {
     may_defer: bool,
     /// No hole before it is a write that a crash lost. Unlike a recovery point it spares no check.
     synced: Offset,
+    /// Whether `partition.metadata` was found with a wrong byte.
+    is_id_damaged: bool,
 }
 
 impl Start {
     /// For all of a log, when only its [`Opening`] is known.
-    const PLAIN: Start =
-        Start { files: 0, limit: Offset::MAX, may_defer: false, synced: Offset(0) };
+    const PLAIN: Start = Start {
+        files: 0,
+        limit: Offset::MAX,
+        may_defer: false,
+        synced: Offset(0),
+        is_id_damaged: false,
+    };
 }
 
 impl PartitionLog {
@@ -215,8 +225,8 @@ impl PartitionLog {
         let start = Start {
             files: self.files,
             limit: cursors.log_end,
-            may_defer: false,
             synced: cursors.log_end,
+            ..Start::PLAIN
         };
         let points = self.checkpoints.last.as_slice();
         let recovery = Recovery { spec: self.spec(), how, now, start, points };
@@ -287,7 +297,7 @@ impl Recovery<'_> {
         let mut report = RecoveryReport::default();
         let listed = files.list()?;
         report.strangers = strangers::among(&listed)?;
-        let has_id = has_topic_id(files, &listed, self.spec.topic_id)?;
+        let has_id = self.has_topic_id(files, &listed)?;
         let directory = Directory::tidy(files, &listed, &mut report)?;
         let on_disk = read_epochs(files, &directory)?;
         report.epochs_rebuilt = on_disk.is_none();
@@ -364,10 +374,34 @@ impl Recovery<'_> {
         if let Some(from) = deferred {
             log.has_only_synced(from);
         }
+        if self.start.is_id_damaged {
+            let finding = "had a wrong byte, and is written anew".to_owned();
+            log.note_mismatch(Mismatch { file: partition_metadata::FILE_NAME.to_owned(), finding });
+        }
         if self.how.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }
         log
+    }
+
+    /// Whether the directory says whose it is, without a wrong byte; another topic's is refused.
+    fn has_topic_id(
+        &mut self,
+        files: &mut Files<'_>,
+        listed: &[Listed],
+    ) -> Result<bool, OpenError> {
+        let (name, expected) = (partition_metadata::FILE_NAME, self.spec.topic_id);
+        let Some(entry) = listed.iter().find(|entry| entry.name == name) else { return Ok(false) };
+        let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
+        match partition_metadata::parse(&bytes) {
+            Ok(found) if found == expected => Ok(true),
+            _ if partition_metadata::is_nearly(&bytes, expected) => {
+                self.start.is_id_damaged = true;
+                Ok(false)
+            }
+            Ok(found) => Err(OpenError::TopicId { expected, found }),
+            Err(error) => Err(OpenError::Metadata(error)),
+        }
     }
 
     fn recovered(&self, directory: &Directory) -> Recovered {
@@ -495,19 +529,6 @@ impl Found {
             txn_index: Prefix::default(),
         }
     }
-}
-
-/// Whether the directory says whose it is; another topic's is refused.
-fn has_topic_id(
-    files: &mut Files<'_>,
-    listed: &[Listed],
-    expected: TopicId,
-) -> Result<bool, OpenError> {
-    let name = partition_metadata::FILE_NAME;
-    let Some(entry) = listed.iter().find(|entry| entry.name == name) else { return Ok(false) };
-    let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
-    let found = partition_metadata::parse(&bytes).map_err(OpenError::Metadata)?;
-    if found == expected { Ok(true) } else { Err(OpenError::TopicId { expected, found }) }
 }
 
 fn write_topic_id(files: &mut Files<'_>, id: TopicId) -> Result<(), OpenError> {

@@ -6,6 +6,7 @@ use super::files::Files;
 use super::repair::QUARANTINE_SUFFIX;
 use super::report::{OpenError, RecoveryReport};
 use crate::disk::Listed;
+use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{loss_report, partition_metadata};
 use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
@@ -118,12 +119,13 @@ pub(super) fn has(listed: &[Listed], name: &str) -> bool {
 
 /// Whether the log was writing it when it was cut short.
 pub(super) fn is_temporary(name: &str) -> bool {
-    name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| SMALL_FILES.contains(&it) || it == "room")
+    let written = name.strip_suffix(TEMPORARY_SUFFIX);
+    written.is_some_and(|it| SMALL_FILES.contains(&it) || ["room", COPY_NAME].contains(&it))
 }
 
 /// What recovery sets aside, and what Kafka keeps beside its metadata log.
 fn is_known(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
         || name.ends_with(".checkpoint")
-        || ["quorum-state", loss_report::FILE_NAME].contains(&name)
+        || ["quorum-state", COPY_NAME, loss_report::FILE_NAME].contains(&name)
 }

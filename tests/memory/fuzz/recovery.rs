@@ -113,7 +113,7 @@ fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
     let segment = SegmentFile::parse(&place(path).name).expect("its name").base;
     let (generation, mut file) = (GENERATION, vec![0; 4 * BLOCK_BYTES]);
     let length = ByteCount(file.len() as u64);
-    let superblock = Superblock { generation, directory: DIRECTORY, length, shard: 0 };
+    let superblock = Superblock { generation, directory: DIRECTORY, length, shard: 0, shards: 1 };
     file[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
     let (mut at, blocks) = (Position(0), file.chunks_mut(BLOCK_BYTES).skip(2));
     for ((sequence, block), (header, bytes)) in (0..).zip(blocks).zip(records::split(log)) {

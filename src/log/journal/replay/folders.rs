@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::Listed;
 use crate::format::journal::PartitionName;
 use crate::format::names::{DirectoryState, PartitionDirectory};
-use crate::format::{checkpoint, partition_metadata};
+use crate::format::{checkpoint, flipped_bit, partition_metadata};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::{OpenError, has_records, is_bare};
@@ -25,6 +25,8 @@ pub(super) struct Folders {
     by_id: BTreeMap<PartitionName, Vec<(PathBuf, bool)>>,
     /// Those whose topic can't be told, and why.
     unread: BTreeMap<PartitionId, (PathBuf, String)>,
+    /// How each `partition.metadata` begins, for an id that a wrong byte hides.
+    heads: Vec<(PartitionId, Box<[u8]>, PathBuf)>,
 }
 
 impl Folders {
@@ -41,8 +43,10 @@ impl Folders {
         });
         let named = Vec::from_iter(named);
         let glimpsed = glimpse(files, named.iter().map(|(name, _)| name.as_str()));
-        for ((name, named), glimpsed) in named.into_iter().zip(glimpsed) {
+        for ((name, named), head) in named.into_iter().zip(glimpsed) {
             let (path, was_served) = (root.join(name), served.contains(&named));
+            let glimpsed = head.as_ref().and_then(|it| partition_metadata::parse(it).ok());
+            folders.heads.extend(head.map(|it| (named.partition, it, path.clone())));
             files.directory = path.as_path().into();
             let topic = glimpsed.map_or_else(|| topic_id(files, was_served), |it| Ok(Some(it)));
             files.directory = root.clone();
@@ -71,11 +75,19 @@ impl Folders {
             ([(one, _), (other, _), ..], _) => {
                 unplaced(one, format!("is a copy of {other:?}, or the other way round"))
             }
-            ([], _) => match self.unread.get(&name.partition) {
-                Some((path, why)) => unplaced(path, why.clone()),
-                None => Ok(None),
+            ([], _) => match (self.nearly(name), self.unread.get(&name.partition)) {
+                (None, Some((path, why))) => unplaced(path, why.clone()),
+                (found, _) => Ok(found),
             },
         }
+    }
+
+    /// The directory whose topic id is this one but for a byte. Its recovery puts that right.
+    fn nearly(&self, name: PartitionName) -> Option<&Path> {
+        let text = partition_metadata::print(name.topic);
+        let mut heads = self.heads.iter().filter(|(partition, ..)| *partition == name.partition);
+        let found = heads.find(|(_, head, _)| flipped_bit::is_within_a_byte(head, text.as_bytes()));
+        found.map(|(.., path)| path.as_path())
     }
 }
 
@@ -98,15 +110,14 @@ fn served(
     Ok(served)
 }
 
-/// The topic ids of those directories whose file is as a server writes it, without a listing.
+/// As much of each directory's `partition.metadata` as a server writes, without a listing.
 fn glimpse<'a>(
     files: &mut Files<'_>,
     names: impl Iterator<Item = &'a str>,
-) -> Vec<Option<TopicId>> {
+) -> Vec<Option<Box<[u8]>>> {
     let place = |name| (format!("{name}/{}", partition_metadata::FILE_NAME), Position(0));
     let length = partition_metadata::print(TopicId([0; 16])).len();
-    let read = files.disk.sample(&files.directory, &Vec::from_iter(names.map(place)), length);
-    read.into_iter().map(|bytes| partition_metadata::parse(&bytes?).ok()).collect()
+    files.disk.sample(&files.directory, &Vec::from_iter(names.map(place)), length)
 }
 
 /// `None` for what a kill in the making of a partition leaves.

@@ -2,8 +2,8 @@
 
 use crate::disk::Step;
 use crate::format::journal::{RECORD_HEADER_BYTES, RECORDS_START, Superblock, file_name, shard_of};
-use crate::format::journal_count;
 use crate::format::properties::DirectoryId;
+use crate::format::{flipped_bit, journal_count};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::units::{ByteCount, u64_of};
@@ -41,7 +41,7 @@ impl Found {
         shards.sort_unstable();
         let counted = listed.iter().find(|entry| entry.name == journal_count::FILE_NAME);
         let count = match counted {
-            Some(entry) => count(files, entry.length)?,
+            Some(entry) => count(files, entry.length, (own, &shards))?,
             None => 0,
         };
         let is_there = |shard: &u32| shards.iter().any(|(it, _)| it == shard);
@@ -107,7 +107,10 @@ fn head(
     let path = files.directory.join(&name);
     let head =
         files.read_range(&name, 0, length.0.min(RECORDS_START + u64_of(RECORD_HEADER_BYTES)));
-    let head = head.map_err(|error| JournalError::disk(&files.directory, error))?;
+    let mut head = head.map_err(|error| JournalError::disk(&files.directory, error))?;
+    if Superblock::correct(&mut head) {
+        tracing::warn!("{}: a superblock has a flipped bit, which is corrected", path.display());
+    }
     let superblock = Superblock::newest(&head)
         .map_err(|error| JournalError::Superblock { path: path.clone(), error })?;
     if superblock.directory != own {
@@ -120,9 +123,24 @@ fn head(
 }
 
 /// How many journals there were while the last program ran, if it was cut short.
-fn count(files: &mut Files<'_>, length: ByteCount) -> Result<u32, JournalError> {
+fn count(
+    files: &mut Files<'_>,
+    length: ByteCount,
+    (own, journals): (DirectoryId, &[(u32, ByteCount)]),
+) -> Result<u32, JournalError> {
     let name = journal_count::FILE_NAME;
     let bytes = files.read_range(name, 0, length.0.min(journal_count::BYTES_MAX));
     let bytes = bytes.map_err(|error| JournalError::disk(&files.directory, error))?;
-    journal_count::parse(&bytes).ok_or_else(|| JournalError::Count(files.directory.join(name)))
+    let (path, count) = (files.directory.join(name), journal_count::parse(&bytes));
+    // The file has no checksum, so a superblock is asked before it stops a start.
+    if count.is_none_or(|it| u64_of(journals.len()) < u64::from(it))
+        && let Some(&(shard, length)) = journals.first()
+        && let Ok((Superblock { shards: shards @ 1.., .. }, _)) = head(files, own, shard, length)
+        && count != Some(shards)
+        && flipped_bit::is_within_a_bit(&bytes, journal_count::print(shards).as_bytes())
+    {
+        tracing::warn!("{} has a flipped bit; there were {shards} journals", path.display());
+        return Ok(shards);
+    }
+    count.ok_or(JournalError::Count(path))
 }

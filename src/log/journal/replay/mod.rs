@@ -244,6 +244,9 @@ impl Run {
         if scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
         }
+        if scanned.is_corrected {
+            tracing::warn!("{}: a record has a flipped bit, which is corrected", path.display());
+        }
         let usable = usable(&scanned, is_counted && length < superblock.length);
         let mut report = Replayed {
             records: u64_of(usable.records.len()),

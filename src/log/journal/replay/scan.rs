@@ -10,6 +10,7 @@ use crate::format::journal::{
     AbortEntry, BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START,
     Record, RecordHeader, Superblock,
 };
+use crate::log::journal::RECORD_BYTES_MAX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
@@ -19,6 +20,8 @@ use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Shorter entries are kept: a read for each would cost more than their memory.
 const KEPT_BYTES_MAX: usize = 2048;
+/// Records of one journal that are searched for a flipped bit.
+const CORRECTIONS_MAX: usize = 4;
 
 /// What a journal holds.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(super) struct Scanned {
     pub newest: Option<RecordHeader>,
     /// Whether one of its superblocks can't be read, and a record shows that it was the newer one.
     pub is_superseded: bool,
+    /// Whether the newest record had a flipped bit. Its entries can't be read again then.
+    pub is_corrected: bool,
 }
 
 /// An [`Entry`] that has outlived the window.
@@ -60,9 +65,10 @@ pub(super) fn scan(
 ) -> Result<Scanned, OpenError> {
     let (mut scanned, mut window) = (Scanned::default(), Window::new(file, length));
     let is_doubtful = Superblock::is_doubtful(window.get(files, Position(0), RECORDS_START, 0)?);
-    let mut at = Position(RECORDS_START);
+    let (mut at, mut broken) = (Position(RECORDS_START), Vec::new());
     while at < window.length {
         let head = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
+        let is_nearly_own = Record::is_nearly_of(head, own);
         let claim = Record::claim(head)
             .filter(|(it, _)| *it == own || (is_doubtful && own.number < it.number));
         let record = match claim {
@@ -73,6 +79,7 @@ pub(super) fn scan(
             None => None,
         };
         let Some((record, bytes)) = record else {
+            broken.extend((is_nearly_own && broken.len() < CORRECTIONS_MAX).then_some(at));
             at += byte_count(BLOCK_BYTES);
             continue;
         };
@@ -81,6 +88,18 @@ pub(super) fn scan(
         }
         scanned.take(record, (bytes, at));
         at += ByteCount(record.padded_length());
+    }
+    // A damaged record leaves a gap, which is reported. The newest one would pass for a torn write.
+    for at in broken {
+        let bytes = window.get(files, at, u64_of(RECORD_BYTES_MAX), 0)?;
+        let mut bytes = bytes[..bytes.len().min(RECORD_BYTES_MAX)].to_vec();
+        if Record::correct(&mut bytes, own)
+            && let Some(record) = Record::parse(&bytes, own)
+            && scanned.newest.is_none_or(|it| it.sequence < record.header.sequence)
+        {
+            scanned.is_corrected = true;
+            scanned.take(record, (&bytes, at));
+        }
     }
     Ok(scanned)
 }
@@ -102,18 +121,23 @@ impl Scanned {
             Entry::Abort(abort) => Noted::Abort(abort),
             Entry::Data(data) => {
                 let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
-                Noted::Data(Stored::of(data, at + byte_count(distance)))
+                let from = (!self.is_corrected).then(|| at + byte_count(distance));
+                Noted::Data(Stored::of(data, from))
             }
         });
-        self.records.insert(header.sequence, noted.collect());
+        let noted = noted.collect();
+        self.records.insert(header.sequence, noted);
     }
 }
 
 impl Stored {
-    fn of(Data { name, first, segment, at, bytes, .. }: Data<'_>, from: Position) -> Stored {
-        let batches = match bytes.len() {
-            ..=KEPT_BYTES_MAX => Batches::Kept(Bytes::copy_from_slice(bytes)),
-            _ => Batches::InJournal(from, crc32c::crc32c(bytes)),
+    fn of(
+        Data { name, first, segment, at, bytes, .. }: Data<'_>,
+        from: Option<Position>,
+    ) -> Stored {
+        let batches = match from.filter(|_| KEPT_BYTES_MAX < bytes.len()) {
+            None => Batches::Kept(Bytes::copy_from_slice(bytes)),
+            Some(from) => Batches::InJournal(from, crc32c::crc32c(bytes)),
         };
         Stored { name, first, segment, at, length: byte_count(bytes.len()), batches }
     }

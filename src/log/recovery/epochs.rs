@@ -1,0 +1,167 @@
+//! Confirms `leader-epoch-checkpoint` against the batches. It has no checksum, and a wrong line
+//! tells consumers that records which they have read are lost.
+
+use bytes::BytesMut;
+
+use super::files::Files;
+use super::report::OpenError;
+use super::walk::Window;
+use crate::disk::Disk;
+use crate::format::batch::HEADER_BYTES;
+use crate::format::checkpoint::EpochStart;
+use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::format::scan::{self, Scan};
+use crate::log::epochs::LeaderEpochs;
+use crate::log::housekeeping::EPOCHS_NAME;
+use crate::log::mismatches::Mismatch;
+use crate::log::partition::PartitionLog;
+use crate::log::retention::SegmentInfo;
+use crate::units::{LeaderEpoch, Offset, Position, u64_of};
+
+/// So many of the newest epochs are looked up. Each restart of Kafka's adds one.
+const EPOCHS_CHECKED_MAX: usize = 16;
+/// A lookup reads no more headers, however sparse the index is.
+const HEADERS_READ_MAX: usize = 1024;
+/// What one read brings in: the usual distance of two index entries, twice.
+const READ_BYTES: u64 = 8 << 10;
+
+/// What a batch's header says.
+#[derive(Clone, Copy)]
+struct Stamped {
+    first: Offset,
+    last: Offset,
+    epoch: LeaderEpoch,
+}
+
+impl PartitionLog {
+    /// For a log that was just opened on this disk: looks at the batches where its epochs change,
+    /// and takes all epochs from the batches if one disagrees. A log whose epoch never changed
+    /// costs no read.
+    pub fn confirm_epochs(&mut self, disk: &mut dyn Disk) {
+        let (start, end) = (self.cursors.log_start, self.cursors.log_end);
+        let is_plain = |it: &EpochStart| it.epoch == self.leader_epoch && it.start <= start;
+        if start == end || matches!(self.epochs.entries(), [only] if is_plain(only)) {
+            return;
+        }
+        let mut files = Files::new(disk, self.directory.clone(), self.number);
+        files.count = self.files;
+        let rebuilt = self.do_epochs_hold(&mut files).and_then(|do_hold| {
+            if do_hold { Ok(None) } else { self.epochs_of_batches(&mut files).map(Some) }
+        });
+        files.abandon();
+        self.files = files.count;
+        match rebuilt {
+            Ok(Some(epochs)) if epochs != self.epochs => {
+                (self.epochs, self.housekeeping.has_new_epochs) = (epochs, true);
+                let finding = "disagrees with the batches, and is rebuilt from them".to_owned();
+                self.note_mismatch(Mismatch { file: EPOCHS_NAME.to_owned(), finding });
+            }
+            Ok(_) => {}
+            // The other segments can still be served.
+            Err(error) => tracing::debug!("{}: epochs: {error}", self.directory.display()),
+        }
+    }
+
+    fn do_epochs_hold(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
+        let (start, end) = (self.cursors.log_start, self.cursors.log_end);
+        let starts = self.epochs.entries().iter().rev().take(EPOCHS_CHECKED_MAX).map(|it| it.start);
+        let around = starts.chain([end]).flat_map(|it| [Offset(it.0.saturating_sub(1)), it]);
+        let mut do_hold = true;
+        for offset in around.filter(|it| (start..end).contains(it)) {
+            let Some(segment) = self.segments().find(|it| offset < it.next_base) else { continue };
+            let (from, mut left) =
+                (self.position_before(files, segment, offset)?, HEADERS_READ_MAX);
+            self.read_headers(files, (segment, from), |batch| {
+                let offsets = [batch.first, batch.last].into_iter();
+                let mut readable = offsets.filter(|it| start <= *it);
+                do_hold &= readable.all(|it| self.epochs.epoch_of(it) == Some(batch.epoch));
+                left -= 1;
+                batch.last < offset && 0 < left
+            })?;
+        }
+        Ok(do_hold)
+    }
+
+    /// No checksum covers a batch's epoch, so one batch that is out of order is passed over.
+    fn epochs_of_batches(&self, files: &mut Files<'_>) -> Result<LeaderEpochs, OpenError> {
+        let (mut epochs, mut pending) = (LeaderEpochs::default(), None::<Stamped>);
+        let mut take = |batch: Stamped, next: Option<Stamped>| {
+            let latest = epochs.latest().map(|it| it.epoch);
+            let is_too_high =
+                next.is_some_and(|it| it.epoch < batch.epoch && latest <= Some(it.epoch));
+            if latest < Some(batch.epoch) && !is_too_high {
+                epochs.assign(batch.epoch, batch.first);
+            }
+        };
+        for segment in self.segments() {
+            self.read_headers(files, (segment, Position(0)), |batch| {
+                pending.replace(batch).into_iter().for_each(|before| take(before, Some(batch)));
+                true
+            })?;
+        }
+        pending.into_iter().for_each(|last| take(last, None));
+        epochs.truncate_from_start(self.cursors.log_start);
+        Ok(epochs)
+    }
+
+    /// Where the index has the last batch that ends at or before an offset.
+    fn position_before(
+        &self,
+        files: &mut Files<'_>,
+        segment: SegmentInfo,
+        offset: Offset,
+    ) -> Result<Position, OpenError> {
+        let wanted = u32::try_from(offset.0.saturating_sub(segment.base.0)).unwrap_or(u32::MAX);
+        let position = |entry: OffsetEntry| Position(u64::from(entry.position));
+        let Some(sealed) = self.sealed.iter().find(|it| it.base == segment.base) else {
+            let entry = index::floor_by_offset(&self.active.index.offsets, wanted);
+            return Ok(entry.map_or(Position(0), position));
+        };
+        let file = files.open(&SegmentFile::new(segment.base, FileKind::Index).to_string())?;
+        let entry_bytes = u64_of(OFFSET_ENTRY_BYTES);
+        let (mut left, mut found) = (0..u64::from(sealed.index_bytes) / entry_bytes, Position(0));
+        while !left.is_empty() {
+            let middle = left.start.midpoint(left.end);
+            let buffer = BytesMut::zeroed(OFFSET_ENTRY_BYTES);
+            let bytes = files.read(file, Position(middle * entry_bytes), buffer)?;
+            match bytes.first_chunk().map(OffsetEntry::decode) {
+                Some(entry) if entry.offset(segment.base) <= offset => {
+                    (left.start, found) = (middle + 1, position(entry));
+                }
+                Some(_) | None => left.end = middle,
+            }
+        }
+        files.close(file).map(|()| found)
+    }
+
+    /// Hands out headers from a position on while `take` wants more, and up to the first damage.
+    /// Leaves out those without an epoch, and those with numbers that can't be right.
+    fn read_headers(
+        &self,
+        files: &mut Files<'_>,
+        (segment, mut at): (SegmentInfo, Position),
+        mut take: impl FnMut(Stamped) -> bool,
+    ) -> Result<(), OpenError> {
+        let newest = self.epochs.latest().map_or(self.leader_epoch, |it| it.epoch);
+        let epochs = LeaderEpoch(0)..=newest.max(self.leader_epoch);
+        let file = files.open(&SegmentFile::new(segment.base, FileKind::Log).to_string())?;
+        let (mut window, mut least) = (Window::new(file, segment.size), segment.base);
+        let end = window.length;
+        while at < end {
+            let bytes = window.get(files, at, u64_of(HEADER_BYTES), READ_BYTES)?;
+            let found = scan::header_at(scan::Window { bytes, at }, at, end);
+            let Scan::Batch { header, next, .. } = found else { break };
+            at = next;
+            let Some((first, last)) = header.base().zip(header.last_offset()) else { continue };
+            let epoch = header.leader_epoch;
+            if least <= first && last < segment.next_base && epochs.contains(&epoch) {
+                least = Offset(last.0 + 1);
+                if !take(Stamped { first, last, epoch }) {
+                    break;
+                }
+            }
+        }
+        files.close(file)
+    }
+}

@@ -37,6 +37,8 @@ pub mod workers;
 
 pub(crate) mod pool;
 
+pub(crate) mod sparse;
+
 pub mod writeback;
 
 pub mod plain;

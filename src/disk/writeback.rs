@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Result;
 
+use crate::disk::sparse::trailing_hole;
+
 /// At low append rates, larger pieces hurt produce p99 as much as one `fdatasync` of the file.
 const SMALL_BYTES: u64 = 256 << 10;
 /// At high append rates, the wake-ups of small pieces cost throughput.
@@ -91,12 +93,16 @@ impl Writeback {
         let takes_turns =
             matches!(*lock(&self.priority), WritebackPriority::None | WritebackPriority::Behind);
         let _turn = takes_turns.then(|| lock(&self.turn));
-        let (mut pieces, mut in_flight) = (Pieces::of(tail), None);
+        let (written, mut pieces, mut in_flight) = (tail.end, Pieces::of(tail), None);
         loop {
             let priority = *lock(&self.priority);
             let appended = self.appended.load(Ordering::Relaxed) - before;
-            let look =
-                Look { priority, length: length_of(file), appended, passed: began.elapsed() };
+            let look = Look {
+                priority,
+                length: length_of(file, written),
+                appended,
+                passed: began.elapsed(),
+            };
             let Some(piece) = pieces.next(look) else { return Ok(()) };
             let overlaps = priority == WritebackPriority::Behind;
             (self.sync_range)(file, piece.clone(), !overlaps)?;
@@ -107,8 +113,13 @@ impl Writeback {
     }
 }
 
-/// 0 if it can't be told; the sync will say why.
-fn length_of(file: &OwnedFd) -> u64 {
+/// Of the data, of which there are `written` bytes at least. 0 if it can't be told; the sync will
+/// say why.
+fn length_of(file: &OwnedFd, written: u64) -> u64 {
+    if let Some(hole) = trailing_hole(file, written) {
+        // The last block before it may be the one that is being appended to.
+        return hole.saturating_sub(1).max(written);
+    }
     rustix::fs::fstat(file).ok().and_then(|it| u64::try_from(it.st_size).ok()).unwrap_or(0)
 }
 
@@ -120,7 +131,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Clone, Copy)]
 struct Look {
     priority: WritebackPriority,
-    /// Of the file by now: `fdatasync` would write whole what has come meanwhile.
+    /// Of the file's data by now: `fdatasync` would write whole what has come meanwhile.
     length: u64,
     appended: u64,
     passed: Duration,
@@ -234,6 +245,18 @@ mod tests {
         };
         let all = Vec::from_iter(std::iter::from_fn(|| pieces.next(look)));
         assert_eq!(all, [4 << 20..6 << 20, 6 << 20..8 << 20]);
+    }
+
+    #[test]
+    fn the_hole_of_a_preallocated_file_is_no_data() {
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        std::io::Write::write_all(&mut file, &vec![1; 1 << 20]).expect("there is space");
+        file.set_len(1 << 30).expect("a hole takes no space");
+        let file = OwnedFd::from(file);
+        // The page cache may count a whole folio as data.
+        assert!(((1 << 20) - 1..2 << 20).contains(&length_of(&file, 1_000)));
+        rustix::fs::ftruncate(&file, 1 << 20).expect("it is ours");
+        assert_eq!(length_of(&file, 1_000), 1 << 20);
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::slice;
 
+use rustix::io::{ReadWriteFlags, preadv2};
+
 use crate::support::process::{Launch, directory};
 use crate::support::{ENGINES, batch, wait};
 
@@ -65,4 +67,30 @@ fn neither_producers_nor_consumers_leave_more_in_the_page_cache_than_the_budget(
             BUDGET <= cached(&logs[2..]) && cached(slice::from_ref(&stranger)) == 1 << 20
         });
     }
+}
+
+#[test]
+fn the_budget_keeps_the_newest_records_of_a_preallocated_segment_and_not_its_zeros() {
+    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
+        return eprintln!("skipped: on tmpfs the page cache is the file");
+    }
+    let launch = Launch::new("uring").with(&["--durability", "page-cache"]);
+    let logs = [launch.place().join(format!("topic-0/{:020}.log", 0))];
+    let broker = launch.set(&format!("uringlog.cache.bytes.max={BUDGET}")).start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[("segment.bytes", "40000000"), ("preallocate", "true")]);
+    for seed in 0..24 {
+        client.accepted("topic", 0, batch::large(seed, 500_000));
+    }
+    let file = File::open(&logs[0]).expect("it is there");
+    file.sync_all().expect("a sync");
+    assert_eq!(file.metadata().expect("it is open").len(), 40_000_000);
+    // The kernel may reclaim a clean page at any time; a wrong server drops it every time.
+    wait::until("the newest records stay", || {
+        fs::read(&logs[0]).expect("it is there");
+        wait::until("the rest is dropped", || cached(&logs) <= BUDGET + 3 * FOLIO_BYTES_MAX);
+        let mut byte = [0];
+        let mut into = [std::io::IoSliceMut::new(&mut byte)];
+        preadv2(&file, &mut into, 11_000_000, ReadWriteFlags::NOWAIT) == Ok(1)
+    });
 }

@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 use std::fs;
 use std::num::NonZeroU64;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, SystemTime};
@@ -14,6 +16,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{Advice, Mode, OFlags, fadvise};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::disk::sparse::{is_sparse, trailing_hole};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, Suffix};
 use crate::units::{ByteCount, u64_of};
 
@@ -23,9 +26,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 10;
 /// An active segment that has grown within this time may have consumers at its end.
 const GROWING: Duration = Duration::from_secs(30);
+/// Appends may be filling so much of a preallocated segment's hole by the time that it is dropped.
+const HOLE_KEPT_BYTES: u64 = 2 << 20;
 
 struct Segment {
     path: PathBuf,
+    /// Of its records: a preallocated file is longer.
     length: u64,
     claim: Claim,
 }
@@ -49,12 +55,23 @@ pub fn run(root: &Path, budget: ByteCount, stopped: &Receiver<()>) {
         let segments = folders.flat_map(|(_, folder)| segments_in(&folder)).collect();
         for (path, bytes) in beyond(segments, budget).take_while(|_| goes_on()) {
             // It may have been deleted meanwhile; the next look tries again.
-            let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
-            let file = rustix::fs::open(path, flags, Mode::empty());
-            let _ = file.and_then(|file| fadvise(file, 0, Some(bytes), Advice::DontNeed));
+            let _ = open(&path).and_then(|file| fadvise(file, 0, Some(bytes), Advice::DontNeed));
         }
         pause = ((thread_cpu() - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
     }
+}
+
+fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
+    rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty())
+}
+
+/// Where the records of a preallocated segment end. Drops the zeros after them, which read-ahead
+/// or a backup may have put into the cache.
+fn drop_hole(path: &Path) -> Option<u64> {
+    let file = open(path).ok()?;
+    let hole = trailing_hole(&file, 0)?;
+    let _ = fadvise(&file, hole + HOLE_KEPT_BYTES, None, Advice::DontNeed);
+    Some(hole)
 }
 
 fn thread_cpu() -> Duration {
@@ -90,7 +107,9 @@ fn segments_in(folder: &Path) -> Vec<Segment> {
         } else {
             Claim::ByAge(Reverse(modified))
         };
-        Some(Segment { path, length: file.len(), claim })
+        let may_have_hole = Some(name) == active && is_sparse(file.len(), file.blocks());
+        let length = may_have_hole.then(|| drop_hole(&path)).flatten().unwrap_or(file.len());
+        Some(Segment { path, length, claim })
     };
     logs.into_iter().filter_map(segment).collect()
 }

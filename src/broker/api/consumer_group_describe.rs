@@ -4,15 +4,15 @@
 //! - Version 1 says which members speak the classic protocol.
 //! - A group that is named again is described once. Kafka: as often as it is named.
 
-use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, ConsumerGroupDescribeResponse, DescribedGroup, Member, TopicPartitions,
 };
+use kafka_protocol::messages::{GroupId, TopicName};
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::ask_named;
+use crate::broker::api::groups::{all_of, ask_named};
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
@@ -33,49 +33,43 @@ pub async fn answer(
     caller: Caller<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut groups = Vec::new();
-    for group in once(request.group_ids) {
+    let asked = request.include_authorized_operations;
+    let one = async |group: GroupId| {
         let name = group.0.to_string();
         let described = DescribedGroup::default()
             .with_group_id(group)
             .with_authorized_operations(AUTHORIZED_OPERATIONS_NONE);
         if let Err(code) = caller.check(Operation::Describe, Resource::Group(&name)) {
-            groups.push(described.with_error_code(code.to_wire()));
-            continue;
+            return described.with_error_code(code.to_wire());
         }
-        groups.push(
-            match ask_named(broker, &name, Request::ConsumerDescribe(name.clone())).await {
-                Ok(Answer::ConsumerDescribe(Some(found)))
-                    if !is_visible(broker, caller, &found) =>
-                {
-                    let message = "The group has topics that the client may not describe.";
-                    described
-                        .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
-                        .with_error_message(Some(text(message)))
-                }
-                Ok(Answer::ConsumerDescribe(Some(found))) => {
-                    let asked = request.include_authorized_operations;
-                    describe(described, found, &broker.image()).with_authorized_operations(
-                        caller.operations(asked, Resource::Group(&name)),
-                    )
-                }
-                Ok(Answer::ConsumerDescribe(None)) => {
-                    let is_there = ask_named(broker, &name, Request::Describe(name.clone())).await;
-                    let message = match is_there {
-                        Ok(Answer::Describe(Some(_))) => {
-                            format!("Group {name} is not a consumer group.")
-                        }
-                        _ => format!("Group {name} not found."),
-                    };
-                    described
-                        .with_error_code(ErrorCode::GroupIdNotFound.to_wire())
-                        .with_error_message(Some(text(&message)))
-                }
-                Ok(_) => unreachable!("a description is answered as one"),
-                Err(code) => described.with_error_code(code.to_wire()),
-            },
-        );
-    }
+        match ask_named(broker, &name, Request::ConsumerDescribe(name.clone())).await {
+            Ok(Answer::ConsumerDescribe(Some(found))) if !is_visible(broker, caller, &found) => {
+                let message = "The group has topics that the client may not describe.";
+                described
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.to_wire())
+                    .with_error_message(Some(text(message)))
+            }
+            Ok(Answer::ConsumerDescribe(Some(found))) => {
+                describe(described, found, &broker.image())
+                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
+            }
+            Ok(Answer::ConsumerDescribe(None)) => {
+                let is_there = ask_named(broker, &name, Request::Describe(name.clone())).await;
+                let message = match is_there {
+                    Ok(Answer::Describe(Some(_))) => {
+                        format!("Group {name} is not a consumer group.")
+                    }
+                    _ => format!("Group {name} not found."),
+                };
+                described
+                    .with_error_code(ErrorCode::GroupIdNotFound.to_wire())
+                    .with_error_message(Some(text(&message)))
+            }
+            Ok(_) => unreachable!("a description is answered as one"),
+            Err(code) => described.with_error_code(code.to_wire()),
+        }
+    };
+    let groups = all_of(once(request.group_ids).into_iter().map(&one)).await;
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 

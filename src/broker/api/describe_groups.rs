@@ -5,13 +5,14 @@
 //! - What members have is shown of stable groups only.
 //! - A group that is named again is described once. Kafka: as often as it is named.
 
+use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use kafka_protocol::messages::describe_groups_response::{
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::ask_named;
+use crate::broker::api::groups::{all_of, ask_named};
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, once, text};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
@@ -33,31 +34,28 @@ pub async fn answer(
     request: DescribeGroupsRequest,
     version: i16,
 ) -> DescribeGroupsResponse {
-    let mut groups = Vec::new();
-    for group in once(request.groups) {
+    let asked = request.include_authorized_operations;
+    let one = async |group: GroupId| {
         let name = group.0.to_string();
         let described = DescribedGroup::default()
             .with_group_id(group)
             .with_authorized_operations(AUTHORIZED_OPERATIONS_NONE);
         if let Err(code) = caller.check(Operation::Describe, Resource::Group(&name)) {
-            groups.push(described.with_error_code(code.to_wire()));
-            continue;
+            return described.with_error_code(code.to_wire());
         }
-        groups.push(match ask_named(broker, &name, Request::Describe(name.clone())).await {
-            Ok(Answer::Describe(Some(found))) => {
-                let asked = request.include_authorized_operations;
-                describe(described, found)
-                    .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
-            }
+        match ask_named(broker, &name, Request::Describe(name.clone())).await {
+            Ok(Answer::Describe(Some(found))) => describe(described, found)
+                .with_authorized_operations(caller.operations(asked, Resource::Group(&name))),
             Ok(Answer::Describe(None)) => {
-                let asked = request.include_authorized_operations && version < NOT_FOUND_FROM;
+                let asked = asked && version < NOT_FOUND_FROM;
                 missing(described, &name, version)
                     .with_authorized_operations(caller.operations(asked, Resource::Group(&name)))
             }
             Ok(_) => unreachable!("a description is answered as one"),
             Err(code) => described.with_error_code(code.to_wire()),
-        });
-    }
+        }
+    };
+    let groups = all_of(once(request.groups).into_iter().map(&one)).await;
     DescribeGroupsResponse::default().with_groups(groups)
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 
 use crate::broker::authorization::audit::java_address;
 use crate::broker::coordinator_routing::GROUPS;
@@ -12,6 +13,15 @@ use crate::coordinator::group::{Answer, GroupError, Request};
 use crate::net::ConnectionInfo;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
+
+/// Groups of one request that are asked for at a time.
+const GROUPS_AT_ONCE_MAX: usize = 512;
+
+/// The answers for the groups of a request, in their order. One after the other, each would cost a
+/// round trip to its shard, and wait for a sync whenever its coordinator has just taken a commit.
+pub(super) async fn all_of<F: Future>(answers: impl Iterator<Item = F>) -> Vec<F::Output> {
+    stream::iter(answers).buffered(GROUPS_AT_ONCE_MAX).collect().await
+}
 
 /// Puts a request to the coordinator of a group.
 ///

@@ -21,7 +21,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::groups::{ask, code};
+use crate::broker::api::groups::{all_of, ask, code};
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Image;
@@ -52,15 +52,11 @@ pub async fn answer(
     broker.served().await;
     let stable = request.require_stable;
     if version >= GROUPS_FROM {
-        let mut groups = Vec::new();
         let mut seen = HashSet::new();
-        for group in request.groups {
-            if group.topics.is_none() && !seen.insert(group.group_id.clone()) {
-                continue;
-            }
-            groups.push(fetch(broker, caller, group, (version, stable)).await);
-        }
-        return OffsetFetchResponse::default().with_groups(groups);
+        let groups = request.groups.into_iter();
+        let groups = groups.filter(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
+        let answers = groups.map(|group| fetch(broker, caller, group, (version, stable)));
+        return OffsetFetchResponse::default().with_groups(all_of(answers).await);
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {

@@ -113,12 +113,36 @@ groups:
           description: They keep growing. The log names them and the cause.
 
       - alert: UringlogOpenFilesNearLimit
-        expr: process_open_fds / process_max_fds > 0.9 and uringlog_ready
+        expr: process_open_fds / process_max_fds >= 0.8 and uringlog_ready
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: Raise LimitNOFILE= or ulimit -Hn.
+
+      - alert: UringlogLimitNear
+        # Descriptors have the rule above.
+        expr: uringlog_limit_used{limit!="descriptors"} / uringlog_limit_max >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}"
+          description: Further ones are refused at the limit. The status page and the log say where, and what to do.
+
+      - alert: UringlogOffsetsBeyondEnd
+        # No delay: the count falls again as soon as the group has skipped the records and commits.
+        expr: max_over_time(uringlog_committed_offsets_beyond_end[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Committed offsets beyond their log's end on {{ $labels.instance }}: {{ $value }}"
+          description: Their groups skip new records. The status page and the log have the command that resets them.
+
+      - alert: UringlogFilesDisagree
+        expr: uringlog_file_mismatches > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Indexes, snapshots or checkpoints on {{ $labels.instance }} that disagreed with a log: {{ $value }}"
+          description: The status page and the log name them. Check the disk. A restart clears the count.
 
       - alert: UringlogCertificateExpires
         expr: uringlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -27,9 +27,9 @@ use super::resources::only;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
-const GROUP_ID_NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
+pub(super) const GROUP_ID_NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
 /// What a coordinator calls a group that it doesn't know, before it had an error for that.
-const DEAD: &str = "Dead";
+pub(super) const DEAD: &str = "Dead";
 
 /// A partition of a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -332,7 +332,10 @@ pub(super) fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-fn from_classic(connection: &Connection, group: &classic::DescribedGroup) -> GroupDescription {
+pub(super) fn from_classic(
+    connection: &Connection,
+    group: &classic::DescribedGroup,
+) -> GroupDescription {
     let member = |member: &DescribedGroupMember| GroupMember {
         id: member.member_id.to_string(),
         instance: member.group_instance_id.as_deref().map(str::to_owned),
@@ -350,7 +353,10 @@ fn from_classic(connection: &Connection, group: &classic::DescribedGroup) -> Gro
     }
 }
 
-fn from_new(connection: &Connection, group: &new_groups::DescribedGroup) -> GroupDescription {
+pub(super) fn from_new(
+    connection: &Connection,
+    group: &new_groups::DescribedGroup,
+) -> GroupDescription {
     let assigned = |topic: &new_groups::TopicPartitions| {
         let name = topic.topic_name.to_string();
         let one = move |partition: &i32| TopicPartition::new(&name, *partition);
@@ -390,7 +396,7 @@ fn renamed(topic: OffsetFetchRequestTopic) -> OffsetFetchRequestTopics {
 }
 
 /// The group's error, or else the first partition's, and its offsets.
-fn read_committed(answer: OffsetFetchResponse) -> (i16, Vec<Committed>) {
+pub(super) fn read_committed(answer: OffsetFetchResponse) -> (i16, Vec<Committed>) {
     let mut code = answer.error_code;
     let mut committed = Vec::new();
     let mut add = |topic: &str, partition: i32, found: (i64, i32, Option<&str>)| {

@@ -31,6 +31,8 @@ mod acls;
 
 mod groups;
 
+mod group_batches;
+
 mod lookup;
 
 mod resources;
@@ -47,6 +49,7 @@ pub use error::ClientError;
 pub use fetch::{
     AbortedTransaction, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
 };
+pub(crate) use group_batches::GroupOffsets;
 pub use groups::{Committed, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use keys::{key_hash, partition_of_key};
 pub use lookup::{Asker, Lookup};

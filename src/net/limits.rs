@@ -77,6 +77,14 @@ impl ConnectionLimits {
         self.ledger().is_held = false;
     }
 
+    /// Each scope that has a limit: its open connections, and the limit.
+    pub fn usage(&self) -> Vec<(Scope, u32, u32)> {
+        let Ledger { rules: LimitRules { open_max, .. }, open, .. } = &*self.ledger();
+        let idle = open_max.keys().filter(|scope| !open.contains_key(scope)).map(|it| (it, &0));
+        let limited = |(&scope, &open): (&Scope, &u32)| Some((scope, open, rule(open_max, scope)?));
+        open.iter().chain(idle).filter_map(limited).collect()
+    }
+
     /// How long this listener must not accept.
     pub(super) fn pause(&self, listener: usize, now: Instant) -> Duration {
         let ledger = self.ledger();

@@ -48,6 +48,8 @@ pub(crate) struct PartitionCell {
     removed: OnceCell<Box<RefCell<PartitionLog>>>,
     pub waiting: RefCell<Waiting>,
     pub meter: Meter,
+    /// Where the log ended when the shard got it.
+    opened_end: Offset,
     /// When the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
     /// When the append plan in flight was submitted, and whether it ends in a sync.
@@ -74,7 +76,9 @@ pub(crate) struct PartitionCell {
 
 impl PartitionCell {
     pub fn new(number: u32, logs: Rc<RefCell<Logs>>, directory: Arc<Path>) -> PartitionCell {
+        let opened_end = logs.borrow().log(number).cursors().next;
         PartitionCell {
+            opened_end,
             number,
             directory,
             logs,
@@ -326,6 +330,11 @@ impl Partition {
     /// Where readers of committed records stop.
     pub fn last_stable(&self) -> Offset {
         self.cell.log().last_stable()
+    }
+
+    /// Where the log ended when it was opened.
+    pub fn opened_end(&self) -> Offset {
+        self.cell.opened_end
     }
 
     /// Where the partition's offsets stand.

@@ -152,16 +152,45 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'process_open_fds{instance="ill"}', values: 95x60}
+      - {series: 'process_open_fds{instance="ill"}', values: 80x60}
       - {series: 'process_max_fds{instance="ill"}', values: 100x60}
       - {series: 'uringlog_ready{instance="ill"}', values: 1x60}
-      - {series: 'process_open_fds{instance="well"}', values: 85x60}
+      - {series: 'process_open_fds{instance="well"}', values: 79x60}
       - {series: 'process_max_fds{instance="well"}', values: 100x60}
       - {series: 'uringlog_ready{instance="well"}', values: 1x60}
     promql_expr_test:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogOpenFilesNearLimit", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_limit_used{instance="ill", limit="groups"}', values: 80x60}
+      - {series: 'uringlog_limit_max{instance="ill", limit="groups"}', values: 100x60}
+      - {series: 'uringlog_limit_used{instance="well", limit="groups"}', values: 79x60}
+      - {series: 'uringlog_limit_max{instance="well", limit="groups"}', values: 100x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogLimitNear", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_committed_offsets_beyond_end{instance="ill"}', values: 0x30 1 0x29}
+      - {series: 'uringlog_committed_offsets_beyond_end{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogOffsetsBeyondEnd", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_file_mismatches{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_file_mismatches{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogFilesDisagree", instance="ill"}', value: 1}]
 
   - interval: 1m
     input_series:

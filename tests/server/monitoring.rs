@@ -65,6 +65,11 @@ pub fn launch() -> Launch {
 /// Offsets of topic `t`, from partition 0 on.
 pub fn commit(client: &mut Client, group: &str, offsets: &[i64]) {
     coordinated(client);
+    commit_at_once(client, group, offsets);
+}
+
+/// The same when the coordinators are loaded.
+pub fn commit_at_once(client: &mut Client, group: &str, offsets: &[i64]) {
     let partitions = (0..).zip(offsets).map(|(index, offset)| {
         let partition = OffsetCommitRequestPartition::default().with_partition_index(index);
         partition.with_committed_offset(*offset)

@@ -13,17 +13,13 @@ use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAc
 use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_acls::NO_AUTHORIZER;
 use crate::broker::api::text;
-use crate::broker::metadata::acls::Acls;
+use crate::broker::metadata::acls::{ACLS_MAX, ACLS_TEXT_BYTES_MAX, Acls};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, CLUSTER_NAME, ResourceType};
 use crate::format::kraft::MetadataRecord;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
-
-/// Most ACLs, and most bytes of their texts: one answer can list them all.
-const ACLS_MAX: usize = 500_000;
-const ACLS_TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Most ACLs that a request creates or deletes (`QuorumController.MAX_RECORDS_PER_USER_OP`).
 pub(super) const CHANGES_MAX: usize = 10_000;

@@ -26,7 +26,7 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
 /// And at least.
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// The running thread, and those of the scrubber and the cache budget.
+/// The running thread, and those of the scrubber, the cache budget and the monitor.
 pub struct BackgroundTasks {
     stops: Vec<mpsc::Sender<()>>,
     threads: Vec<JoinHandle<()>>,
@@ -46,7 +46,7 @@ impl BackgroundTasks {
     }
 
     /// A further thread, which the server can do without.
-    fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
+    pub fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
         let (stop, stopped) = mpsc::channel();
         match std::thread::Builder::new().name(name.to_owned()).spawn(move || run(stopped)) {
             Ok(thread) => self.threads.push(thread),

@@ -11,6 +11,11 @@ use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use crate::format::acl::{Acl, AclFilter, AclId, EVERYONE, PatternType, ResourceType, WILDCARD};
 
+/// Most ACLs: one answer can list them all.
+pub const ACLS_MAX: usize = 500_000;
+/// Most bytes of their texts, for the same reason.
+pub const ACLS_TEXT_BYTES_MAX: usize = 64 << 20;
+
 /// Whom an ACL is for; `None` is the wildcard.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Subject {

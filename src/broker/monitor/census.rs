@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::monitor::limits::{self, Usage};
+use crate::broker::monitor::mismatches::Mismatches;
 use crate::broker::monitor::segments::Segments;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::progress::Progress;
@@ -19,6 +21,9 @@ const SLICE: Duration = Duration::from_micros(500);
 pub struct Census {
     pub stats: ShardStats,
     pub image: Arc<Image>,
+    /// Of the limits of its coordinators.
+    pub usages: Vec<Usage>,
+    pub mismatches: Vec<Mismatches>,
     pub partitions: Vec<(TopicId, PartitionId, Figures)>,
     pub groups: Vec<Progress>,
     /// Coordinators whose groups are missing above.
@@ -50,6 +55,10 @@ pub struct Figures {
     pub is_damaged: bool,
     pub log_start: Option<Offset>,
     pub high_watermark: Option<Offset>,
+    /// Where its log ended when it was opened, if it is older than the start.
+    pub opened_end: Option<Offset>,
+    /// How many producers it remembers.
+    pub producers: usize,
     pub bytes: Option<u64>,
     pub segments: Option<Segments>,
     pub traffic: Traffic,
@@ -81,6 +90,8 @@ impl Figures {
         is_damaged: false,
         log_start: None,
         high_watermark: None,
+        opened_end: None,
+        producers: 0,
         bytes: None,
         segments: None,
         traffic: Traffic { records_in: 0, bytes_in: 0, bytes_out: 0 },
@@ -98,7 +109,11 @@ pub async fn take(broker: &BrokerShard) -> Census {
             |number: &PartitionId| broker.location_of(topic.id, *number).shard == broker.shard;
         for number in topic.partitions().filter(is_own) {
             let figures = match broker.open_partition(topic.id, number) {
-                Some(partition) => of_open(&partition, now),
+                Some(partition) => {
+                    let is_old = broker.openings.is_old((topic.id, number));
+                    let opened_end = is_old.then(|| partition.opened_end());
+                    Figures { opened_end, ..of_open(&partition, now) }
+                }
                 None => of_closed(broker, topic, number),
             };
             partitions.push((topic.id, number, figures));
@@ -108,6 +123,8 @@ pub async fn take(broker: &BrokerShard) -> Census {
     Census {
         stats,
         image,
+        usages: limits::of_coordinators(broker),
+        mismatches: mismatches(broker, &mut pace).await,
         partitions,
         groups,
         coordinators_loading,
@@ -147,10 +164,22 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         is_damaged: log.has_corrupt_ranges(),
         log_start: Some(log_start),
         high_watermark: Some(high_watermark),
+        opened_end: None,
+        producers: log.producers().len(),
         bytes: Some(segments.all.bytes),
         segments: Some(segments),
         traffic: partition.cell.meter.read(),
     }
+}
+
+/// By the engine's list, which has the metadata log too.
+async fn mismatches(broker: &BrokerShard, pace: &mut Pace) -> Vec<Mismatches> {
+    let mut found = Vec::new();
+    for partition in broker.engine.partitions() {
+        found.extend(Mismatches::of(&partition));
+        pace.keep().await;
+    }
+    found
 }
 
 fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {

@@ -4,21 +4,25 @@
 //! so later surveys are quick and its mailbox doesn't fill.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, oneshot};
 
+use crate::broker::monitor::beyond_end::{self, Loaded, Tracker};
 use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::host::Host;
+use crate::broker::monitor::limits::{Usages, Warned};
 use crate::broker::monitor::survey::{Shard, Survey};
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::shard::{Mailbox, ShardStats, now, runtime};
-use crate::units::Timestamp;
+use crate::units::{PartitionId, Timestamp, TopicId};
 
 /// Well within the 10 s that Prometheus waits.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// A part of that, for partitions that have to be opened first.
+const OPENING_WAIT: Duration = Duration::from_millis(500);
 
 /// Asks the shards how they are; cheap to clone, usable from any thread.
 #[derive(Clone)]
@@ -27,12 +31,15 @@ pub struct Monitor {
     shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
     asking: Arc<Mutex<Asking>>,
+    loaded: mpsc::Sender<Loaded>,
 }
 
 struct Asking {
     shards: Vec<Source<Arc<Census>>>,
     host: Source<Host>,
     newest: Option<Arc<Survey>>,
+    warned: Warned,
+    tracker: Tracker,
 }
 
 /// Somebody who is asked one question at a time.
@@ -45,10 +52,12 @@ struct Source<T> {
 impl Monitor {
     pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Monitor {
         let sources = shards.iter().map(|_| Source::new()).collect();
-        let asking = Asking { shards: sources, host: Source::new(), newest: None };
+        let (loaded, arrivals) = mpsc::channel();
+        let (warned, tracker) = (Warned::default(), Tracker::new(arrivals));
+        let asking = Asking { shards: sources, host: Source::new(), newest: None, warned, tracker };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
-        Monitor { shared, shards, started, asking: Arc::new(Mutex::new(asking)) }
+        Monitor { shared, shards, started, asking: Arc::new(Mutex::new(asking)), loaded }
     }
 
     /// Counters and histograms of every shard; `None` when one has stopped.
@@ -69,11 +78,25 @@ impl Monitor {
         if let Some(newest) = asking.newest.as_ref().filter(|it| wanted < it.asked) {
             return newest.clone();
         }
+        let mut survey = self.gather(asking, &[]).await;
+        let suspects = asking.tracker.suspects(&survey);
+        if !suspects.is_empty() {
+            survey = self.gather(asking, &suspects.unopened).await;
+        }
+        let topics = survey.topics();
+        let usages = Usages::of(&survey, &topics);
+        asking.warned.follow(&usages);
+        let beyond_end = asking.tracker.follow(&survey, &topics, &suspects);
+        asking.newest.insert(Arc::new(Survey { usages, beyond_end, ..survey })).clone()
+    }
+
+    /// What the shards say once they have opened these partitions, and what the host says.
+    async fn gather(&self, asking: &mut Asking, to_open: &[(TopicId, PartitionId)]) -> Survey {
         // Late answers, and those to a caller who has left.
         asking.answers().await;
         let asked = Instant::now();
         for (source, shard) in asking.shards.iter_mut().zip(&self.shards) {
-            source.ask(|answer| shard.offer(order(answer)));
+            source.ask(|answer| shard.offer(order(answer, to_open.to_vec(), self.loaded.clone())));
         }
         asking.host.ask(|answer| {
             let directory = self.shared.directory.clone();
@@ -83,14 +106,25 @@ impl Monitor {
         });
         let (shards, host) = asking.answers().await;
         let (started, shared) = (self.started, self.shared.clone());
-        asking.newest.insert(Arc::new(Survey { asked, started, shared, shards, host })).clone()
+        let (usages, beyond_end) = Default::default();
+        Survey { asked, started, shared, shards, host, usages, beyond_end }
     }
 }
 
-fn order(answer: oneshot::Sender<Arc<Census>>) -> ShardCommand {
+fn order(
+    answer: oneshot::Sender<Arc<Census>>,
+    to_open: Vec<(TopicId, PartitionId)>,
+    loaded: mpsc::Sender<Loaded>,
+) -> ShardCommand {
     ShardCommand::Look(Box::new(|broker: &Rc<BrokerShard>| {
         let broker = broker.clone();
-        runtime::spawn(async move { drop(answer.send(Arc::new(census::take(&broker).await))) });
+        runtime::spawn(async move {
+            // Those of other shards are not pending here.
+            let locations = to_open.into_iter().map(|(id, number)| broker.location_of(id, number));
+            let _ = tokio::time::timeout(OPENING_WAIT, broker.open_all(locations)).await;
+            beyond_end::hand_over(&broker, &loaded);
+            drop(answer.send(Arc::new(census::take(&broker).await)));
+        });
     }))
 }
 

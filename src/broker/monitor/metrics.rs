@@ -9,6 +9,7 @@ use crate::broker::monitor::exposition::{Exposition, Labels};
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
+use crate::broker::monitor::{beyond_end, mismatches};
 use crate::shard::{ShardStats, Traffic};
 
 type Count = fn(Traffic) -> u64;
@@ -27,6 +28,9 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     let groups = lag::of_groups(survey, &topics);
     of_shards(out, survey);
     of_host(out, survey);
+    survey.usages.write(out);
+    beyond_end::write(out, &survey.beyond_end);
+    mismatches::write(out, survey);
     of_broker(out, survey, &topics, &groups);
     let omitted = [
         ("topic", of_topics(out, &topics, series_max)),

@@ -1,8 +1,9 @@
 //! The broker seen from outside: metrics, health checks and the status page.
 //!
-//! Nothing is computed until somebody asks. Then each shard takes a `census` of what it holds in
-//! memory, and the thread of the HTTP port does the rest: it joins them into a `survey`, derives
-//! the `lag` of groups, and writes the answer.
+//! When somebody asks, each shard takes a `census` of what it holds in memory, and the thread of
+//! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
+//! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
+//! thread takes one now and then (`unattended`).
 
 mod segments;
 
@@ -12,7 +13,15 @@ mod host;
 
 mod survey;
 
+mod limits;
+
+mod beyond_end;
+
+mod mismatches;
+
 mod gather;
+
+pub(super) mod unattended;
 
 mod lag;
 

@@ -14,6 +14,7 @@ use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::segments::{Outlook, Run, Segments};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::broker::monitor::window::{Rates, Window};
+use crate::broker::monitor::{beyond_end, mismatches};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -149,6 +150,9 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
         problems
             .push("Some transactional ids are not loaded, and their producers wait.".to_owned());
     }
+    problems.extend(beyond_end::problems(&survey.beyond_end));
+    problems.extend(mismatches::problems(survey));
+    problems.extend(survey.usages.problems());
     if let Some((free, size)) = survey.host.disk_free_bytes.zip(survey.host.disk_bytes)
         && free < size / 10
     {

@@ -7,7 +7,9 @@ use std::time::Instant;
 use crate::broker::metadata::image::Topic;
 use crate::broker::monitor::census::{Census, Figures, State};
 use crate::broker::monitor::host::Host;
+use crate::broker::monitor::limits::Usages;
 use crate::broker::state::Shared;
+use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::units::{PartitionId, Timestamp, usize_of};
 
 /// What the shards and the host have said.
@@ -18,6 +20,8 @@ pub struct Survey {
     pub shared: Arc<Shared>,
     pub shards: Vec<Shard>,
     pub host: Host,
+    pub usages: Usages,
+    pub beyond_end: Vec<BeyondEnd>,
 }
 
 /// What a shard has said.

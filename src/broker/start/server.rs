@@ -21,6 +21,7 @@ use crate::broker::files::{capacity, reserve, unclean_shutdown};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
+use crate::broker::monitor::unattended;
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::shards::{Shards, Starting};
 use crate::broker::start::write_cache::{self, WriteThrough};
@@ -277,8 +278,9 @@ impl Server {
         shared.listeners.limits.release();
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let commands = shards.mailboxes.clone();
-        let background_tasks = threads::start(&shared, commands, unwritten_max);
+        let mut background_tasks = threads::start(&shared, commands, unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
+        unattended::start(&mut background_tasks, monitor.clone());
         Ok(Server {
             shared,
             monitor,

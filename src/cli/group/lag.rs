@@ -5,13 +5,16 @@
 //! between commits, so a process knows those of its own reading only: `consume --group --lag` shows
 //! them, and from outside there is a dash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
-use crate::client::{Asker, Broker, Client, GroupDescription, TopicPartition, timestamp};
+use crate::client::{
+    Asker, Broker, Client, ClientError, Committed, GroupDescription, TopicPartition, timestamp,
+};
+use crate::coordinator::group::beyond_end::BeyondEnd;
 
 /// A partition that a group reads or has offsets of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -33,6 +36,21 @@ impl Lag {
         let from = self.committed?.max(self.log_start.unwrap_or(0));
         Some((self.high_watermark? - from).max(0))
     }
+
+    pub(super) fn at(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.partition)
+    }
+
+    /// The committed offset and the log's end, if the first is beyond the second.
+    fn beyond_end(&self) -> Option<(i64, i64)> {
+        self.committed.zip(self.high_watermark.max(self.log_end)).filter(|(it, end)| end < it)
+    }
+
+    fn finding(&self, group: &str) -> Option<BeyondEnd> {
+        let ((committed, end), partition) = (self.beyond_end()?, self.partition);
+        let (group, topic) = (group.into(), self.topic.as_str().into());
+        Some(BeyondEnd { group, topic, partition, committed, end })
+    }
 }
 
 /// The lag of a whole group.
@@ -42,6 +60,8 @@ pub(in crate::cli) struct Total {
     pub known: Option<i64>,
     /// Whether the others are empty.
     is_complete: bool,
+    /// Whether an offset is beyond its log's end.
+    pub is_beyond_end: bool,
 }
 
 impl Total {
@@ -50,6 +70,7 @@ impl Total {
         Total {
             known: lags.iter().filter_map(Lag::lag).reduce(i64::saturating_add),
             is_complete: lags.iter().all(|one| one.lag().is_some() || is_empty(one)),
+            is_beyond_end: lags.iter().any(|one| one.beyond_end().is_some()),
         }
     }
 
@@ -58,9 +79,10 @@ impl Total {
         self.known.filter(|_| self.is_complete)
     }
 
-    /// `60`, `60+` for at least so many, or a dash.
+    /// `60`, `60+` for at least so many, a dash, or `beyond-end`.
     pub(super) fn cell(self) -> Cell {
         match (self.known, self.is_complete) {
+            _ if self.is_beyond_end => Cell::from("beyond-end").toned(Tone::Bad),
             (None, _) => Cell::known(None),
             (Some(0), true) => Cell::from(0).toned(Tone::Good),
             (Some(lag), true) => Cell::from(lag).toned(Tone::Warning),
@@ -77,9 +99,23 @@ pub(in crate::cli) async fn lags(
     client: &Client,
     group: &GroupDescription,
 ) -> Result<Vec<Lag>, CommandError> {
-    let committed = client.committed_offsets(&group.id).await?;
+    let mut rows = rows(group, &client.committed_offsets(&group.id).await?);
+    // After the committed offsets, so that none seems beyond an end that has moved meanwhile.
+    let wanted = with_leader(client, rows.iter().map(Lag::at).collect()).await?;
+    for (target, asker, set) in QUESTIONS {
+        let found = BTreeMap::from_iter(client.lookup_offsets(&wanted, *target, *asker).await?);
+        for row in &mut rows {
+            let found = found.get(&row.at()).and_then(|it| it.as_ref().ok());
+            set(row, found.map(|it| it.offset).filter(|offset| *offset >= 0));
+        }
+    }
+    Ok(rows)
+}
+
+/// The same in order, without the offsets of the logs.
+pub(super) fn rows(group: &GroupDescription, committed: &[Committed]) -> Vec<Lag> {
     let mut rows: BTreeMap<TopicPartition, Lag> = BTreeMap::new();
-    for one in &committed {
+    for one in committed {
         entry(&mut rows, &one.at).committed = Some(one.offset);
     }
     for member in &group.members {
@@ -87,20 +123,19 @@ pub(in crate::cli) async fn lags(
             entry(&mut rows, at).reader = Some((member.id.clone(), member.host.clone()));
         }
     }
-    let wanted = with_leader(client, rows.keys()).await?;
-    for (target, asker, set) in QUESTIONS {
-        for (at, found) in client.lookup_offsets(&wanted, *target, *asker).await? {
-            let offset = found.ok().map(|found| found.offset).filter(|offset| *offset >= 0);
-            set(entry(&mut rows, &at), offset);
-        }
-    }
-    Ok(rows.into_values().collect())
+    rows.into_values().collect()
+}
+
+/// A line for each offset beyond its log's end, with the command that resets it.
+pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator<Item = String> {
+    let found = groups.iter().flat_map(|(group, lags)| lags.iter().map(|it| it.finding(&group.id)));
+    found.flatten().map(|it| format!("warning: {}", it.sentence(usize::MAX)))
 }
 
 /// What is asked for each partition, and where the answer goes.
-type Question = (i64, Asker, fn(&mut Lag, Option<i64>));
+pub(super) type Question = (i64, Asker, fn(&mut Lag, Option<i64>));
 
-const QUESTIONS: &[Question] = &[
+pub(super) const QUESTIONS: &[Question] = &[
     (timestamp::EARLIEST, Asker::Consumer, |lag, offset| lag.log_start = offset),
     (timestamp::LATEST, Asker::Consumer, |lag, offset| lag.high_watermark = offset),
     (timestamp::LATEST, Asker::Debugger, |lag, offset| lag.log_end = offset),
@@ -112,11 +147,10 @@ fn entry<'a>(rows: &'a mut BTreeMap<TopicPartition, Lag>, at: &TopicPartition) -
 }
 
 /// Those whose leader can be asked: a topic may be gone while the group still has its offsets.
-async fn with_leader(
+pub(super) async fn with_leader(
     client: &Client,
-    all: impl Iterator<Item = &TopicPartition>,
-) -> Result<Vec<TopicPartition>, CommandError> {
-    let all: Vec<_> = all.cloned().collect();
+    all: Vec<TopicPartition>,
+) -> Result<Vec<TopicPartition>, ClientError> {
     let names: Vec<&str> = all
         .chunk_by(|one, next| one.topic == next.topic)
         .map(|own| own[0].topic.as_str())
@@ -125,7 +159,7 @@ async fn with_leader(
         return Ok(Vec::new());
     }
     let cluster = client.metadata(Some(&names)).await?;
-    let led: Vec<_> = cluster
+    let led: BTreeSet<_> = cluster
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
@@ -174,7 +208,7 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
 
 /// The same for programs.
 pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[Broker]) -> Value {
-    let partition = |one: &Lag| {
+    let partition = |group: &str, one: &Lag| {
         json!({
             "topic": one.topic,
             "partition": one.partition,
@@ -184,6 +218,8 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "high_watermark": one.high_watermark,
             "log_end_offset": one.log_end,
             "lag": one.lag(),
+            "beyond_end": one.beyond_end().is_some(),
+            "reset_command": one.finding(group).and_then(|it| it.command()),
             "member": one.reader.as_ref().map(|(member, _)| member),
             "host": one.reader.as_ref().map(|(_, host)| host),
         })
@@ -200,7 +236,8 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "members": group.members.len(),
             "lag": Total::of(lags).exact(),
             "known_lag": Total::of(lags).known,
-            "partitions": lags.iter().map(partition).collect::<Vec<_>>(),
+            "beyond_end": Total::of(lags).is_beyond_end,
+            "partitions": lags.iter().map(|one| partition(&group.id, one)).collect::<Vec<_>>(),
         })
     };
     groups.iter().map(group).collect()

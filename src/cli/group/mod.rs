@@ -2,10 +2,13 @@
 
 pub(super) mod lag;
 
+pub(super) mod listed;
+
 mod reset;
 
 pub mod selection;
 
+use std::collections::HashMap;
 use std::io::Write;
 use std::time::Duration;
 
@@ -22,8 +25,10 @@ use crate::client::{
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
-/// How long a list waits for the lag of one group. After such a wait the rest is left unknown.
+/// How long a list waits for one answer about lags.
 const LAG_WAIT: Duration = Duration::from_secs(5);
+/// Warnings of one kind after a list; the others are counted.
+const WARNINGS_MAX: usize = 10;
 
 /// Runs the command.
 ///
@@ -124,26 +129,25 @@ async fn list<W: Write>(
 ) -> Result<(), CommandError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|one| state.is_none_or(|state| one.state.eq_ignore_ascii_case(state)));
-    let mut groups: Vec<_> = groups.into_iter().map(|one| (one, Total::default())).collect();
-    for (group, total) in &mut groups {
-        match tokio::time::timeout(LAG_WAIT, total_lag(client, &group.id)).await {
-            Ok(Ok(found)) => *total = found,
-            Ok(Err(error)) => output::say(&format!("warning: a lag is unknown: {error}")),
-            Err(_) => {
-                output::say(&format!(
-                    "warning: no answer; lags from {:?} on are unknown",
-                    group.id
-                ));
-                break;
-            }
-        }
-    }
-    output.show(out, &groups_table(&groups), &groups_json(&groups, &brokers(client).await?))
+    let found = listed::lags(client, &groups, LAG_WAIT).await;
+    let totals = found.groups.iter().map(|(group, lags)| (group.id.as_str(), Total::of(lags)));
+    let totals: HashMap<_, _> = totals.collect();
+    let with_total = |one: GroupListing| {
+        let total = totals.get(one.id.as_str()).copied().unwrap_or_default();
+        (one, total)
+    };
+    let groups = Vec::from_iter(groups.into_iter().map(with_total));
+    output.show(out, &groups_table(&groups), &groups_json(&groups, &brokers(client).await?))?;
+    warn(found.failures.iter().map(|error| format!("warning: a lag is unknown: {error}")));
+    warn(lag::warnings(&found.groups));
+    Ok(())
 }
 
-async fn total_lag(client: &Client, group: &str) -> Result<Total, CommandError> {
-    let Some(found) = client.describe_group(group).await? else { return Ok(Total::default()) };
-    Ok(Total::of(&lag::lags(client, &found).await?))
+fn warn(mut lines: impl Iterator<Item = String>) {
+    lines.by_ref().take(WARNINGS_MAX).for_each(|line| output::say(&line));
+    if let more @ 1.. = lines.count() {
+        output::say(&format!("warning: {more} more like these"));
+    }
 }
 
 fn groups_table(groups: &[(GroupListing, Total)]) -> Table {
@@ -191,6 +195,7 @@ fn groups_json(groups: &[(GroupListing, Total)], brokers: &[Broker]) -> Value {
             "coordinator_address": coordinator.map(|broker| &broker.address),
             "lag": total.exact(),
             "known_lag": total.known,
+            "beyond_end": total.is_beyond_end,
         })
     };
     groups.iter().map(group).collect()
@@ -201,27 +206,28 @@ async fn describe<W: Write>(
     names: &[String],
     (output, out): (&Output, &mut W),
 ) -> Result<(), CommandError> {
-    let mut names = names.to_vec();
-    let is_all = names.is_empty();
-    if is_all {
-        names = client.list_groups().await?.into_iter().map(|one| one.id).collect();
-    }
     let mut groups = Vec::new();
-    for name in &names {
-        let found = match is_all {
-            true => client.describe_group(name).await?,
-            false => Some(find(client, name).await?),
-        };
-        // It may have gone since it was listed, or be no group of consumers.
-        let Some(group) = found else { continue };
+    if names.is_empty() {
+        let all = client.list_groups().await?;
+        let found = listed::lags(client, &all, client.options().timeout).await;
+        found.failures.into_iter().next().map_or(Ok(()), Err)?;
+        groups = found.groups;
+    }
+    for name in names {
+        let group = find(client, name).await?;
         let lags = lag::lags(client, &group).await?;
         groups.push((group, lags));
     }
-    if !output.json && !is_all {
+    if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;
     }
-    output.show(out, &lag::table(&groups), &lag::json(&groups, &brokers(client).await?))
+    output.show(out, &lag::table(&groups), &lag::json(&groups, &brokers(client).await?))?;
+    if output.json {
+        return Ok(());
+    }
+    let warnings = lag::warnings(&groups).map(|line| output::printable(&line) + "\n");
+    output::print(out, &String::from_iter(warnings))
 }
 
 fn heading(group: &GroupDescription) -> String {

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::cli::args::top::Sort;
 use crate::cli::command::CommandError;
-use crate::cli::group::lag::{self, Total};
+use crate::cli::group::lag::Total;
+use crate::cli::group::listed;
 use crate::client::{Asker, Client, Cluster, LogDirectory, TopicPartition, timestamp};
 
 const WINDOW_MIN: Duration = Duration::from_secs(1);
-/// The client would try an offline partition for 30 s, for each group that reads it.
+/// The client would try an offline partition for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);
 
 pub struct ByKafka {
@@ -41,7 +42,7 @@ impl ByKafka {
         let (now, mut problems) = (&self.last, Vec::new());
         // A user may have the right to see topics, and not these.
         let directories = or_problem(self.directories().await, &mut problems);
-        let groups = or_problem(self.groups().await, &mut problems);
+        let groups = or_problem(self.groups(&mut problems).await, &mut problems);
         let sizes = BTreeMap::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
         let seconds = (now.at - before.at).as_secs_f64();
         let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
@@ -90,12 +91,13 @@ impl ByKafka {
         Ok(all)
     }
 
-    async fn groups(&self) -> Result<Vec<Value>, CommandError> {
+    async fn groups(&self, problems: &mut Vec<String>) -> Result<Vec<Value>, CommandError> {
+        let all = self.client.list_groups().await?;
+        let found = listed::lags(&self.client, &all, LAG_WAIT).await;
+        problems.extend(found.failures.first().map(ToString::to_string));
         let mut groups = Vec::new();
-        for listed in self.client.list_groups().await? {
-            let Some(group) = self.client.describe_group(&listed.id).await? else { continue };
-            let lags = timeout(LAG_WAIT, lag::lags(&self.client, &group)).await;
-            let total = Total::of(&lags.unwrap_or(Ok(Vec::new()))?);
+        for (group, lags) in found.groups {
+            let total = Total::of(&lags);
             groups.push(json!({
                 "group": group.id,
                 "state": group.state,

@@ -1,5 +1,6 @@
 //! The groups of one partition as a state machine.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use crate::coordinator::group::consumer;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::offsets::Offsets;
+use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Request};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
 use crate::coordinator::group::topics::Topics;
@@ -34,6 +36,8 @@ pub struct GroupCoordinator {
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
     pub(super) timers: Timers<Timer>,
+    /// The offsets as they were loaded, until monitoring takes them.
+    pub(super) loaded: RefCell<Option<Vec<LoadedOffset>>>,
 }
 
 impl GroupCoordinator {
@@ -42,7 +46,7 @@ impl GroupCoordinator {
     }
 
     /// How many groups there are.
-    pub(super) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.groups.len() + self.consumers.len()
     }
 
@@ -292,6 +296,7 @@ impl Coordinator for GroupCoordinator {
             topics: context.topics.clone(),
             offsets: Offsets::default(),
             timers: Timers::default(),
+            loaded: RefCell::default(),
         }
     }
 
@@ -312,6 +317,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn loaded(&mut self, now: Timestamp) -> GroupOutput {
+        self.keep_loaded();
         let mut output = GroupOutput::nothing();
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {

@@ -6,10 +6,11 @@
 //! - `consumers`, `convert`: their requests; from one protocol to the other.
 //! - `offsets`: what groups have committed, those of open transactions included.
 //! - `commit`, `admin`: the requests about offsets and about groups as a whole.
-//! - [`progress`]: how far groups have read, for monitoring.
+//! - [`progress`]: how far groups have read, for monitoring; [`beyond_end`]: further than the log.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
 pub mod answer;
+pub mod beyond_end;
 pub mod error;
 pub mod progress;
 pub mod request;
@@ -32,6 +33,7 @@ mod tests;
 pub use answer::Answer;
 pub use error::GroupError;
 pub use machine::GroupCoordinator;
+pub use offsets::Offsets;
 pub use request::Request;
 pub use settings::{GroupContext, GroupSettings};
 pub use topics::Topics;

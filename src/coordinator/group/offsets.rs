@@ -120,6 +120,13 @@ impl Offsets {
         of_group.map(|(partition, entry)| (partition, &entry.committed))
     }
 
+    /// The offsets of all groups.
+    pub fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Partition, &CommittedOffset)> {
+        self.groups.iter().flat_map(|(group, offsets)| {
+            offsets.iter().map(move |(partition, entry)| (group, partition, &entry.committed))
+        })
+    }
+
     /// How many offsets a group has, those of open transactions included.
     pub fn count(&self, group: &str) -> usize {
         let pending = |of_producer: &BTreeMap<Arc<str>, OfGroup>| {

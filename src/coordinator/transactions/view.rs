@@ -32,6 +32,11 @@ pub struct Filter {
 }
 
 impl Transactions {
+    /// How many ids there are.
+    pub fn id_count(&self) -> usize {
+        self.entries.len()
+    }
+
     /// One id.
     ///
     /// # Errors

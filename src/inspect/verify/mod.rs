@@ -2,12 +2,15 @@
 //! changing it and without a server.
 //!
 //! Segments are read in parallel (`segment`); what spans segments follows (`partition`), then
-//! what lies at the root (`root`). What Kafka itself leaves behind is no finding.
+//! what lies at the root (`root`), and the offsets of groups (`committed`). What Kafka itself
+//! leaves behind is no finding.
 
 pub mod args;
+mod committed;
 mod epochs;
 mod finding;
 mod index;
+mod journals;
 mod look;
 mod partition;
 mod root;
@@ -22,6 +25,7 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use committed::Committed;
 use finding::{Finding, Kind};
 use look::Look;
 use partition::Walked;
@@ -107,6 +111,8 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
     let mut findings = Vec::new();
     // Before the logs are listed, which may roll meanwhile: what it promises must be there.
     let at_root = root::Root::read(&options.directory, &mut findings);
+    let committed =
+        at_root.as_ref().and_then(|_| Committed::read(&options.directory, &mut findings));
     let mut looks = looks(&options.directory, &mut findings)?;
     walk(&mut looks, options);
     let mut counts = Counts { partitions: looks.len(), ..Counts::default() };
@@ -124,6 +130,9 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
     }
     if let Some(root) = at_root {
         root.check(looks.iter().map(|it| &it.partition), &mut findings);
+    }
+    if let Some(committed) = committed {
+        findings.extend(committed.check(looks.iter().map(|it| &it.partition)));
     }
     findings.sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
     report(options, &findings, (counts, started.elapsed().as_secs_f64()), out)?;

@@ -1,0 +1,121 @@
+//! The lags of all listed groups: a few requests for each thousand of them, and one look at each
+//! partition however many groups read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::lag::{self, Lag};
+use crate::client::{Client, ClientError, GroupDescription, GroupListing, GroupOffsets};
+
+/// Groups in one request. With names of 32 KiB it still fits `socket.request.max.bytes`.
+const BATCH_GROUPS_MAX: usize = 1_000;
+
+/// What could be learnt.
+#[derive(Default)]
+pub(in crate::cli) struct Listed {
+    /// By name, without those that have gone or could not be asked for.
+    pub groups: Vec<(GroupDescription, Vec<Lag>)>,
+    /// Why groups or offsets are missing.
+    pub failures: Vec<ClientError>,
+}
+
+/// Waits for each answer for `wait`. Once a single group has had none, the rest is left out.
+pub(in crate::cli) async fn lags(
+    client: &Client,
+    listed: &[GroupListing],
+    wait: Duration,
+) -> Listed {
+    let mut found = Listed::default();
+    if let Err(silence) = found.add_groups(client, listed, wait).await {
+        found.failures.push(silence);
+    }
+    found.groups.sort_by(|one, other| one.0.id.cmp(&other.0.id));
+    // After the committed offsets, so that none seems beyond an end that has moved meanwhile.
+    if let Err(error) = found.add_ends(client, wait).await {
+        found.failures.push(error);
+    }
+    found
+}
+
+impl Listed {
+    async fn add_groups(
+        &mut self,
+        client: &Client,
+        listed: &[GroupListing],
+        wait: Duration,
+    ) -> Result<(), ClientError> {
+        let mut by_broker = BTreeMap::<i32, Vec<&str>>::new();
+        listed.iter().for_each(|it| by_broker.entry(it.coordinator).or_default().push(&it.id));
+        for (broker, names) in by_broker {
+            for batch in names.chunks(BATCH_GROUPS_MAX) {
+                let answers = within(wait, "groups", client.try_group_offsets(broker, batch)).await;
+                let mut answers = answers.flatten().unwrap_or_default();
+                for name in batch {
+                    let outcome = match answers.remove(*name) {
+                        Some(answer) if !answer.as_ref().is_err_and(|it| it.is_retriable()) => {
+                            answer
+                        }
+                        // Its coordinator may have moved, or the whole answer been too large.
+                        _ => within(wait, &format!("group {name:?}"), alone(client, name)).await?,
+                    };
+                    match outcome {
+                        Ok(found) => self.groups.extend(found.map(|(group, committed)| {
+                            let rows = lag::rows(&group, &committed);
+                            (group, rows)
+                        })),
+                        Err(error) => self.failures.push(error),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_ends(&mut self, client: &Client, wait: Duration) -> Result<(), ClientError> {
+        let all = BTreeSet::from_iter(self.groups.iter().flat_map(|it| &it.1).map(Lag::at));
+        let mut wanted = lag::with_leader(client, all.into_iter().collect()).await?;
+        for (target, asker, set) in lag::QUESTIONS {
+            let patient = within(wait, "offsets", client.lookup_offsets(&wanted, *target, *asker));
+            let answers = match patient.await.flatten() {
+                Ok(answers) => answers,
+                // An offline partition must not cost the lags of all others.
+                Err(_) => {
+                    let once = client.try_lookup_offsets(&wanted, *target, *asker);
+                    within(client.options().timeout, "offsets", once).await??
+                }
+            };
+            let mut offsets = BTreeMap::new();
+            for (at, answer) in answers {
+                match answer {
+                    Ok(found) => drop(offsets.insert(at, found.offset)),
+                    Err(error) if error.is_retriable() => self.failures.push(error),
+                    Err(_) => {}
+                }
+            }
+            for row in self.groups.iter_mut().flat_map(|it| &mut it.1) {
+                set(row, offsets.get(&row.at()).copied().filter(|it| 0 <= *it));
+            }
+            wanted = offsets.into_keys().collect();
+        }
+        Ok(())
+    }
+}
+
+async fn alone(client: &Client, name: &str) -> Result<GroupOffsets, ClientError> {
+    let Some(group) = client.describe_group(name).await? else { return Ok(None) };
+    Ok(Some((group, client.committed_offsets(name).await?)))
+}
+
+async fn within<T>(
+    after: Duration,
+    what: &str,
+    asking: impl Future<Output = T>,
+) -> Result<T, ClientError> {
+    timeout(after, asking).await.map_err(|_| ClientError::Timeout {
+        what: format!("asking for {what}"),
+        after,
+        last: String::new(),
+    })
+}

@@ -16,6 +16,7 @@ mod counts;
 mod damaged_reads;
 mod faults;
 mod flipped_bits;
+mod flips;
 mod frames;
 mod full_disk;
 mod group_offsets;

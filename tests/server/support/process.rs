@@ -123,13 +123,21 @@ impl Launch {
 
     /// Starts it and waits until it answers.
     pub fn start(&self) -> Broker {
+        let ended = |it: Stopped| panic!("the server ended: {}\n{}", it.status, it.output);
+        self.try_start().unwrap_or_else(ended)
+    }
+
+    /// The same for a server that may refuse.
+    pub fn try_start(&self) -> Result<Broker, Stopped> {
         for _ in 0..START_TRIES {
             let mut broker = self.spawn(free_ports(self.shards + 1));
             if broker.answers() {
-                return broker;
+                return Ok(broker);
             }
             let (status, output) = broker.end();
-            assert!(output.contains("cannot listen"), "the server ended: {status}\n{output}");
+            if !output.contains("cannot listen") {
+                return Err(Stopped { status, output });
+            }
         }
         panic!("no free port was found in {START_TRIES} tries");
     }

@@ -1,0 +1,210 @@
+//! One case: two runs of a server on a copy of a directory.
+//!
+//! The first has no scrubber, which could mend a file before retention and compaction are misled by
+//! it. The second has one, and shows that nothing is worse after a restart.
+
+use std::path::Path;
+
+use uringlog::Timestamp;
+
+use super::bits::Flip;
+use super::consumer::{self, EARLIEST, LATEST, patiently};
+use super::history::{EXPIRED, directory};
+use super::hit::Hit;
+use super::image::{Image, split};
+use super::judge::Judge;
+use super::model::{METADATA, Model, Record, Topic};
+use super::{Verdict, reports};
+use crate::support::batch;
+use crate::support::process::{Broker, Launch, Stopped};
+
+/// A topic whose records expire at once, which shows when a retention pass has run.
+const CANARY: &str = "canary";
+
+/// After so many passes retention must have caught up with what the scrubber has mended.
+const PASSES_MAX: usize = 4;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    Right,
+    ReportedLoss,
+    Refusal,
+}
+
+/// What all servers of the sweep have in common.
+pub fn configured(launch: Launch) -> Launch {
+    let settings = [
+        "journal.enable=true",
+        "journal.bytes=1048576",
+        "uringlog.reserve.bytes=4096",
+        "auto.create.topics.enable=false",
+        "offsets.topic.num.partitions=1",
+        "transaction.state.log.num.partitions=1",
+        "transaction.max.timeout.ms=2147483647",
+        "log.index.size.max.bytes=4096",
+        "log.retention.ms=-1",
+        "log.roll.ms=9000000000000",
+        "log.segment.delete.delay.ms=0",
+        "log.cleaner.backoff.ms=1",
+    ];
+    settings.into_iter().fold(launch, Launch::set)
+}
+
+/// With retention, compaction and one pass of the scrubber, from the start on.
+pub fn working(launch: Launch) -> Launch {
+    upkeeping(launch).set("uringlog.scrub.bytes.per.second=100000000000")
+}
+
+fn upkeeping(launch: Launch) -> Launch {
+    let launch = launch.set("log.initial.task.delay.ms=0").set("log.retention.check.interval.ms=1");
+    launch.set("log.cleaner.min.cleanable.ratio=0")
+}
+
+pub fn flipped(flip: &Flip) -> Verdict<Outcome> {
+    let directory = directory(flip.state);
+    let mut image = directory.image.clone();
+    image.file(&flip.path).flip(flip.byte, flip.bit);
+    run(&image, &directory.model, &Hit::of(flip, &directory.image), flip.engine())
+}
+
+/// Without any excuse. Compaction must have done its work too.
+pub fn control(image: &Image, model: &Model, engine: &str) -> Verdict<Outcome> {
+    run(image, model, &Hit::default(), engine)
+}
+
+fn run(image: &Image, before: &Model, hit: &Hit, engine: &str) -> Verdict<Outcome> {
+    // Syncs cost nothing on tmpfs.
+    let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let root = root.expect("a temporary directory");
+    let (root, mut model) = (root.path(), before.clone());
+    image.write(root);
+    let launch = configured(Launch::at(engine, root));
+    let first = upkeeping(launch.clone()).set("uringlog.scrub.bytes.per.second=0");
+    let broker = match first.try_start() {
+        Ok(broker) => broker,
+        Err(stopped) => return refusal(&stopped, hit, image, root),
+    };
+    let mut judge = Judge::new(hit, broker.connect());
+    let mut log = String::new();
+    let verdict = Run { broker: &broker, root, hit, judge: &mut judge }.first(&mut model);
+    stop(broker, verdict, &mut log)?;
+
+    let broker = working(launch).try_start().map_err(|it| format!("no restart\n{}", it.output))?;
+    judge.client = broker.connect();
+    let verdict = Run { broker: &broker, root, hit, judge: &mut judge }.second(&mut model);
+    stop(broker, verdict.map_err(|it| format!("after the scrubber: {it}")), &mut log)?;
+    match reports::check(root, hit, before, &judge.debts) {
+        Ok(true) => Ok(Outcome::ReportedLoss),
+        Ok(false) => Ok(Outcome::Right),
+        Err(fault) => Err(format!("{fault}\n{log}")),
+    }
+}
+
+fn refusal(stopped: &Stopped, hit: &Hit, image: &Image, root: &Path) -> Verdict<Outcome> {
+    let (Stopped { status, output }, after) = (stopped, Image::read(root));
+    let fault = if status.code().is_none() || output.contains("panicked") {
+        format!("the start crashes: {status}")
+    } else if !hit.allows_refusal() {
+        "the start is refused for a file that is not one of identity".to_owned()
+    } else if !output.contains(split(&hit.path).1) {
+        "the refusal does not name the file".to_owned()
+    } else if let changed @ [_, ..] = &after.differences(image)[..] {
+        format!("the refused start has changed {changed:?}")
+    } else {
+        return Ok(Outcome::Refusal);
+    };
+    Err(format!("{fault}\n{output}"))
+}
+
+/// Adds the server's warnings to `log`, and that to a fault.
+fn stop(broker: Broker, verdict: Verdict, log: &mut String) -> Verdict {
+    let (Stopped { status, output }, _) = broker.stop();
+    let is_alarm = |line: &&str| ["WARN", "ERROR", "panicked"].iter().any(|it| line.contains(it));
+    log.extend(output.lines().filter(is_alarm).take(10).map(|line| format!("{line}\n")));
+    let ended = if status.success() { Ok(()) } else { Err(format!("the stop fails: {status}")) };
+    verdict.and(ended).map_err(|fault| format!("{fault}\n{log}"))
+}
+
+struct Run<'a, 'hit> {
+    broker: &'a Broker,
+    root: &'a Path,
+    hit: &'a Hit,
+    judge: &'a mut Judge<'hit>,
+}
+
+impl Run<'_, '_> {
+    fn first(&mut self, model: &mut Model) -> Verdict {
+        self.judge.topics(model)?;
+        self.judge.client.create(CANARY, 1, &[("retention.ms", "1")]);
+        for topic in &model.topics {
+            consumer::offset_at(&mut self.judge.client, topic.name, LATEST)?;
+        }
+        self.await_upkeep()?;
+        // The first round of compaction dates the tombstones, and the second removes them.
+        for topic in model.topics.iter_mut().filter(|it| !it.is_internal()) {
+            self.judge.append(topic)?;
+        }
+        // The cleaner waits until the segments that were just sealed are flushed.
+        self.await_upkeep()?;
+        self.await_upkeep()?;
+        for topic in model.topics.iter().filter(|it| !it.is_internal()) {
+            self.judge.partition(topic)?;
+        }
+        self.judge.coordinators(model)
+    }
+
+    fn second(&mut self, model: &mut Model) -> Verdict {
+        patiently(|| holds(0 < self.broker.count("scrub_passes"), "the scrubber is at its pass"))?;
+        self.judge.topics(model)?;
+        for topic in model.topics.iter().filter(|it| !it.is_internal()) {
+            self.await_retention(topic)?;
+            self.judge.partition(topic)?;
+            if self.hit.path.is_empty() && topic.is_compacted() {
+                self.await_compaction(topic)?;
+            }
+        }
+        self.judge.coordinators(model)
+    }
+
+    /// After a loss in the metadata log, retention and compaction pause for a day.
+    fn is_paused(&self) -> bool {
+        self.root.join(format!("{METADATA}-0")).join(reports::FILE_NAME).exists()
+    }
+
+    /// Waits for a retention pass that begins after now, and until the cleaner has nothing to do.
+    fn await_upkeep(&mut self) -> Verdict {
+        if self.is_paused() {
+            return Ok(());
+        }
+        let client = &mut self.judge.client;
+        let offset = consumer::append(client, CANARY, &batch::at(Timestamp(EXPIRED), &["old"]))?;
+        let mut start = || client.list_offset(CANARY, 0, EARLIEST).1;
+        patiently(|| holds(offset < start(), "retention does not run"))?;
+        let dirty = || self.broker.gauge("cleaner_max_dirty_percent");
+        patiently(|| holds(dirty() == 0, "the cleaner is at work"))
+    }
+
+    fn await_compaction(&mut self, topic: &Topic) -> Verdict {
+        let is_live = |it: &Record| topic.newest(&it.key) == Some(it);
+        patiently(|| holds(self.judge.partition(topic)?.iter().all(is_live), "old records stay"))
+    }
+
+    /// Retention may keep a segment whose own bytes it can't trust.
+    fn await_retention(&mut self, topic: &Topic) -> Verdict {
+        if self.is_paused() || self.hit.batch_in(topic.name).is_some() {
+            return Ok(());
+        }
+        for _ in 0..PASSES_MAX {
+            let start = consumer::offset_at(&mut self.judge.client, topic.name, EARLIEST)?;
+            if topic.retained_from <= start || start < topic.start {
+                return Ok(());
+            }
+            self.await_upkeep()?;
+        }
+        Err(format!("{}: retention keeps segments that are due", topic.name))
+    }
+}
+
+fn holds(condition: bool, otherwise: &str) -> Verdict {
+    if condition { Ok(()) } else { Err(otherwise.to_owned()) }
+}

@@ -1,0 +1,97 @@
+//! A data directory in memory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use uringlog::format::batch::BatchHeader;
+use uringlog::units::{u64_of, usize_of};
+
+use crate::support::files;
+
+pub const BLOCK_BYTES: usize = 4096;
+
+/// Journals and the indexes of active segments are long and mostly zeros.
+#[derive(Clone, PartialEq, Eq)]
+pub struct File {
+    /// Up to the last block that is not all zeros, and at least the first one.
+    pub head: Vec<u8>,
+    pub length: usize,
+}
+
+#[derive(Clone, Default)]
+pub struct Image {
+    /// By their paths within the directory.
+    pub files: BTreeMap<String, File>,
+    folders: Vec<String>,
+}
+
+impl File {
+    fn of(mut bytes: Vec<u8>) -> File {
+        let (length, zeros) = (bytes.len(), [0; BLOCK_BYTES]);
+        let last = bytes.chunks(BLOCK_BYTES).rposition(|block| block != &zeros[..block.len()]);
+        bytes.truncate((last.unwrap_or(0) + 1) * BLOCK_BYTES);
+        File { head: bytes, length }
+    }
+
+    /// Position and header of each batch of a sound segment or metadata snapshot.
+    pub fn batches(&self) -> Vec<(usize, BatchHeader)> {
+        let (mut found, mut at) = (Vec::new(), 0);
+        while let Some(Ok(header)) = self.head.get(at..).map(BatchHeader::decode) {
+            found.push((at, header));
+            at += usize_of(header.size.0);
+        }
+        found
+    }
+
+    pub fn flip(&mut self, byte: usize, bit: u8) {
+        assert!(byte < self.length, "the file has only {} bytes", self.length);
+        self.head.resize(self.head.len().max(byte + 1), 0);
+        self.head[byte] ^= 1 << bit;
+    }
+}
+
+impl Image {
+    pub fn read(root: &Path) -> Image {
+        let files = files::contents(root).into_iter().map(|(path, it)| (path, File::of(it)));
+        let folders = files::names(root, |name| root.join(name).is_dir());
+        Image { files: files.collect(), folders }
+    }
+
+    /// Into an empty directory.
+    pub fn write(&self, root: &Path) {
+        self.folders.iter().for_each(|it| fs::create_dir(root.join(it)).expect("it is new"));
+        for (path, File { head, length }) in &self.files {
+            let mut file = fs::File::create(root.join(path)).expect("its folder is there");
+            file.write_all(head).expect("there is room");
+            file.set_len(u64_of(*length)).expect("there is room");
+        }
+    }
+
+    pub fn file(&mut self, path: &str) -> &mut File {
+        self.files.get_mut(path).unwrap_or_else(|| panic!("the directory has no {path}"))
+    }
+
+    /// The files and folders that only one of the two has, or that differ.
+    pub fn differences<'a>(&'a self, other: &'a Image) -> Vec<&'a String> {
+        let files = self.files.keys().chain(other.files.keys());
+        let files = files.filter(|path| self.files.get(*path) != other.files.get(*path));
+        let folders = self.folders.iter().chain(&other.folders);
+        let folders = folders.filter(|it| self.folders.contains(it) != other.folders.contains(it));
+        let mut paths: Vec<&String> = files.chain(folders).collect();
+        paths.sort();
+        paths.dedup();
+        paths
+    }
+}
+
+/// The folder of a path, which is empty at the root, and the file's name.
+pub fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// Whether a file consists of record batches.
+pub fn has_batches(path: &str) -> bool {
+    path.ends_with(".log") || path.ends_with(".checkpoint")
+}

@@ -31,7 +31,10 @@ impl LostMarkers {
     /// The transactions to end before the batch at `base`, and whether each is committed. One that
     /// is committed only later may be among them.
     pub fn before(&mut self, log: &PartitionLog, base: Offset) -> Vec<(ProducerId, bool)> {
-        if self.open.is_empty() || base <= self.next || !log.has_corrupt_ranges() {
+        // Compaction leaves gaps too, at either end of which no offset is hidden.
+        let is_hidden = |offset| offset < log.offset_past_corruption(offset);
+        let is_damage = self.next < base && (is_hidden(self.next) || is_hidden(Offset(base.0 - 1)));
+        if self.open.is_empty() || !is_damage {
             return Vec::new();
         }
         let producers = log.producers().entries();

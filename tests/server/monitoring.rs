@@ -18,6 +18,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::units::u64_of;
 
 use crate::commits::coordinated;
+use crate::limits::problems;
 use crate::support::client::{Client, PRODUCE, produce_request, text};
 use crate::support::mount::Mount;
 use crate::support::process::{Broker, Launch, directory, http_get};
@@ -282,4 +283,21 @@ fn idle_connections_neither_pile_up_nor_keep_a_probe_out() {
     let _idle = Vec::from_iter((0..200).map(connect));
     broker.get("/livez");
     wait::until("the oldest are closed", || broker.descriptors() < before + 140);
+}
+
+#[test]
+fn files_that_failed_their_check_are_named_and_counted() {
+    let broker = launch().start();
+    broker.connect().create("t", 2, &[]);
+    broker.connect().accepted("t", 1, batch::of(&["a"]));
+    assert_eq!(broker.gauge("file_mismatches"), 0);
+    let launch = broker.stop().1;
+    let path = launch.place().join("t-1/partition.metadata");
+    let mut bytes = fs::read(&path).expect("it is there");
+    bytes[30] = if bytes[30] == b'B' { b'C' } else { b'B' };
+    fs::write(path, bytes).expect("it is ours");
+    let broker = launch.start();
+    assert_eq!(broker.connect().end("t", 1), 1);
+    assert_eq!(broker.gauge("file_mismatches"), 1);
+    assert_eq!(problems(&broker, "t-1: partition.metadata had a wrong byte").len(), 1);
 }

@@ -23,6 +23,7 @@ use super::clean::{
 };
 use super::complete::Completed;
 use super::config::LogConfig;
+use super::index_check::IndexTrust;
 use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
 use super::segment::{Extras, SealedSegment, u32_of};
 use crate::disk::plan::{Parts, Steps};
@@ -84,6 +85,13 @@ impl Cleaning {
             round.give_up(RoundEnd::Aborted);
         }
     }
+
+    /// The same for an error.
+    pub fn fail(&mut self, error: CleanError) {
+        if let Some(round) = &mut self.round {
+            round.give_up(RoundEnd::Failed(error));
+        }
+    }
 }
 
 impl PartitionLog {
@@ -122,6 +130,7 @@ impl PartitionLog {
     pub fn begin_cleaning(&mut self, cleanable: &Cleanable, options: RoundOptions, now: Timestamp) {
         assert!(!self.cleaning.is_in_flight(), "one round at a time");
         let Cleanable { first_dirty, first_uncleanable, .. } = *cleanable;
+        self.confirm_dirty(first_dirty);
         let is_dirty =
             |it: &&SealedSegment| first_dirty < it.next_base && it.base < first_uncleanable;
         let dirty = self.sealed.iter().filter(is_dirty).map(SealedSegment::source).collect();
@@ -547,6 +556,7 @@ impl SealedSegment {
             next_base,
             size: output.size,
             largest: output.largest,
+            trust: IndexTrust::confirmed(),
             first_timestamp: Some(output.first_timestamp.unwrap_or(Timestamp::NONE)),
             modified_ms,
             index_bytes: u32_of(output.index.offsets.len()),

@@ -3,6 +3,7 @@
 
 use smallvec::SmallVec;
 
+use super::housekeeping::Retained;
 use super::journaled::InRecord;
 use super::partition::{Cause, LogState, PartitionLog, Target};
 use super::segment::SealedSegment;
@@ -27,6 +28,10 @@ pub struct Completed {
     pub swapped: Option<(Offset, Offset)>,
     /// Why a load failed; the read that waited for it fails.
     pub load_failed: Option<DiskError>,
+    /// Whether the check of a segment's indexes is over.
+    pub has_checked: bool,
+    /// What the retention pass did that had waited for it.
+    pub retained: Option<Retained>,
 }
 
 impl PartitionLog {

@@ -76,6 +76,8 @@ enum Job {
     Close,
     /// Reads the first header of the sealed segment with this base.
     Peek(Offset),
+    /// A part of the check or the rebuilding of a segment's indexes.
+    IndexCheck,
     /// A slice of a cleaning round.
     Clean(Slice),
 }
@@ -161,7 +163,11 @@ impl PartitionLog {
     /// A retention pass: decides which of the oldest segments go and takes them off the log. Their
     /// files follow with [`PartitionLog::housekeeping`]. Producers that were silent for too
     /// long are forgotten, too.
+    ///
+    /// A segment whose age only its time index tells stays until the lane has confirmed that. The
+    /// pass is then repeated, and [`Completed::retained`] says what it did.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
+        self.renew_index_checks();
         self.retain_by(now, retention::expired)
     }
 
@@ -186,7 +192,7 @@ impl PartitionLog {
         let segments: Vec<SegmentInfo> = self.segments().collect();
         let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
         let view = RetentionView { segments: &segments, high_watermark, log_start };
-        let expired = rule(view, &self.config, now);
+        let expired = self.only_confirmed(rule(view, &self.config, now));
         let is_serving = self.state == LogState::Serving;
         let asks_active = self.config.cleanup_policy.delete && self.config.retention_ms.is_some();
         if is_serving && asks_active && expired.count() + 1 >= segments.len() {
@@ -281,6 +287,7 @@ impl PartitionLog {
             || housekeeping.wants_segment_sync
             || housekeeping.wants_write_out
             || !housekeeping.to_close.is_empty()
+            || self.index_checks.is_due()
             || self.unflushed().any(SealedSegment::wants_flush)
             || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
         let at_once = has_work.then_some(housekeeping.not_before.unwrap_or(Timestamp(0)));
@@ -330,6 +337,9 @@ impl PartitionLog {
                 Job::Close,
                 files.into_iter().map(|file| Step::Close { file }).collect(),
             ));
+        }
+        if let Some(steps) = self.index_check_steps() {
+            return Some((Job::IndexCheck, steps));
         }
         if self.housekeeping.has_new_epochs {
             return Some(self.epochs_job());
@@ -468,6 +478,7 @@ impl PartitionLog {
             (Job::Clean(slice), result) => {
                 return self.complete_slice(slice, (plan, result), now);
             }
+            (Job::IndexCheck, result) => return self.complete_index_check((plan, result), now),
             (Job::Peek(base), result) => self.peeked(base, (plan, result)),
             (Job::WriteOut { .. }, Err(failure)) => {
                 let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
@@ -578,6 +589,7 @@ impl Housekeeping {
             | Job::Unlink
             | Job::Close
             | Job::Peek(_)
+            | Job::IndexCheck
             | Job::Clean(_) => {
                 return false;
             }

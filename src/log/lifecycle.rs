@@ -10,6 +10,7 @@ use super::cleaning::Cleaning;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::{Housekeeping, place_of_directory};
+use super::index_check::IndexChecks;
 use super::journaled::{self, Journaled};
 use super::locate::Notes;
 use super::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target};
@@ -264,6 +265,7 @@ impl PartitionLog {
             epochs: parts.epochs,
             housekeeping: Housekeeping::default(),
             cleaning: Cleaning::default(),
+            index_checks: IndexChecks::default(),
             notes: Notes::default(),
             corrupt_ranges: Vec::new(),
             mismatches: Vec::new(),

@@ -9,7 +9,7 @@ use super::segment::{Loaded, SealedSegment, place, relative};
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
 use crate::format::index;
-use crate::format::names::FileKind;
+use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, usize_of};
 use bytes::BytesMut;
 
@@ -140,7 +140,7 @@ impl PartitionLog {
         }
     }
 
-    pub(super) fn check_readable(&self) -> Result<(), ReadError> {
+    pub(crate) fn check_readable(&self) -> Result<(), ReadError> {
         match self.state {
             LogState::Serving | LogState::ReadOnly(_) => Ok(()),
             LogState::Offline(cause) => Err(ReadError::Offline(cause)),
@@ -225,7 +225,9 @@ impl PartitionLog {
     }
 
     /// An offset that no record before `to` in a segment reaches: that of the first index entry
-    /// from there on, or where the segment ends (`LocalLog#addAbortedTransactions`).
+    /// from there on, or where the segment ends (`LocalLog#addAbortedTransactions`). In a sealed
+    /// segment it is that of the second. The entries are in order, so this holds if either is
+    /// wrong, and too low a bound would show aborted records.
     pub fn offset_bound(&self, (segment, file): (Offset, FileId), to: Position) -> Offset {
         if self.open_log(segment) != Some(file) {
             // The file is from before a cleaning: too high a bound does no harm.
@@ -242,7 +244,11 @@ impl PartitionLog {
             }
         };
         let position = u32::try_from(to.0).unwrap_or(u32::MAX);
-        let entry = offsets.and_then(|offsets| index::upper_position(offsets, position));
+        let upper = |position| offsets.and_then(|it| index::upper_position(it, position));
+        let entry = match segment == self.active.base {
+            true => upper(position),
+            false => upper(position).and_then(|first| upper(first.position + 1)),
+        };
         entry.map_or(end, |entry| entry.offset(segment))
     }
 
@@ -331,26 +337,33 @@ impl PartitionLog {
         let base = Offset(plan.tag.number);
         let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
         let number = self.sealed.binary_search_by_key(&base, |segment| segment.base);
-        let (Ok(number), Ok(())) = (number, result) else {
-            // It failed, or retention was faster: what it opened is of no use.
+        let number = number.ok().filter(|it| !self.sealed[*it].drops_load());
+        let (Some(number), Ok(())) = (number, result) else {
+            // It failed, or retention or a rebuild was faster: what it opened is of no use.
             self.housekeeping.close_later(opened(&plan.steps[..done]));
-            let failure = result.err().zip(number.ok());
+            let failure = result.err().zip(number);
             return failure.map_or_else(Completed::default, |(failure, number)| {
-                self.load_failed(number, &plan.steps[failure.step], failure.error)
+                self.load_failed(number, &plan.steps[..=failure.step], failure.error)
             });
         };
         self.sealed[number].take_load(plan);
         Completed::default()
     }
 
-    /// An index that is gone or short is left out from now on; everything else fails the read.
-    fn load_failed(&mut self, number: usize, step: &Step, error: DiskError) -> Completed {
+    /// An index that is gone or short is left out until it is rebuilt; everything else fails the
+    /// read. The last of the steps has failed.
+    fn load_failed(&mut self, number: usize, steps: &[Step], error: DiskError) -> Completed {
         let segment = &mut self.sealed[number];
         segment.is_loading = false;
-        let is_log = |name: &str| name.ends_with(FileKind::Log.extension());
-        let is_index = !matches!(step, Step::Open { place, .. } if is_log(&place.name));
-        if is_index && matches!(error, DiskError::NotFound | DiskError::UnexpectedEnd) {
+        let file = steps.iter().rev().find_map(|step| match step {
+            Step::Open { place, .. } => SegmentFile::parse(&place.name),
+            _ => None,
+        });
+        if let Some(index) = file.filter(|it| it.kind != FileKind::Log)
+            && matches!(error, DiskError::NotFound | DiskError::UnexpectedEnd)
+        {
             (segment.index_bytes, segment.time_index_bytes) = (0, 0);
+            self.rebuild_indexes(index.base, &[index.kind]);
             return Completed::default();
         }
         Completed { load_failed: Some(error), ..Completed::default() }
@@ -375,6 +388,13 @@ impl SealedSegment {
     /// The open `.log` and the indexes, when both are there.
     pub(super) fn readable(&self) -> Option<(FileId, &Loaded)> {
         self.log.zip(self.loaded.as_deref())
+    }
+
+    /// Ends a load that has read indexes which were replaced meanwhile. Its readers load again.
+    fn drops_load(&mut self) -> bool {
+        let is_stale = std::mem::take(&mut self.trust.is_load_stale);
+        self.is_loading &= !is_stale;
+        is_stale
     }
 
     fn loaded(&mut self, log: Option<FileId>, loaded: Loaded) {

@@ -50,6 +50,8 @@ mod stored;
 
 mod mismatches;
 
+mod index_check;
+
 pub mod search;
 
 pub mod housekeeping;
@@ -73,6 +75,7 @@ pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use cursors::Cursors;
 pub use error::AppendError;
 pub use housekeeping::{AdvanceError, Retained};
+pub use index_check::IndexComparison;
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, Slice};
 pub use log_manager::{CacheStats, Logs, SyncPolicy};

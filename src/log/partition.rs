@@ -15,6 +15,7 @@ use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::error::AppendError;
 use super::housekeeping::Housekeeping;
+use super::index_check::IndexChecks;
 use super::journaled::{InRecord, Journaled};
 use super::locate::Notes;
 use super::mismatches::Mismatch;
@@ -180,6 +181,7 @@ pub struct PartitionLog {
     pub(super) epochs: LeaderEpochs,
     pub(super) housekeeping: Housekeeping,
     pub(super) cleaning: Cleaning,
+    pub(super) index_checks: IndexChecks,
     pub(super) notes: Notes,
     /// By segment and position.
     pub(super) corrupt_ranges: Vec<CorruptRange>,

@@ -5,6 +5,7 @@
 //! oldest segment that is left and stops at the first that stays, so that only a prefix ever goes.
 
 use std::fmt;
+use std::ops::Range;
 
 use super::config::LogConfig;
 use crate::units::{ByteCount, Offset, Timestamp};
@@ -84,6 +85,8 @@ pub struct Expired {
     by_log_start: usize,
     by_size: usize,
     by_time: usize,
+    /// How many segments the rule of `retention.ms` has looked at, the first that stays included.
+    judged: usize,
     /// What stopped the rule of `retention.ms`, to be warned of at every pass.
     pub blocked_by: Option<FutureTimestamp>,
 }
@@ -107,6 +110,18 @@ impl Expired {
             None
         }
     }
+
+    /// The numbers of the segments whose timestamps have decided it.
+    pub(super) fn judged_by_time(&self) -> Range<usize> {
+        let first = self.by_log_start + self.by_size;
+        first..first + self.judged
+    }
+
+    /// The same decision without one of those segments and all later ones.
+    pub(super) fn before(self, number: usize) -> Expired {
+        let by_time = self.by_time.min(number - self.judged_by_time().start);
+        Expired { by_time, blocked_by: None, ..self }
+    }
 }
 
 /// Decides which segments go now.
@@ -125,6 +140,7 @@ pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> E
         let passed = left.count_deletable(|it| it.size == ByteCount(0) || rule.is_expired(it));
         let last = left.segments[..passed].iter().rposition(|it| rule.is_expired(it));
         expired.by_time = last.map_or(0, |last| last + 1);
+        expired.judged = passed + 1;
         let stopped_at = left.segments.get(expired.by_time);
         expired.blocked_by = stopped_at.and_then(|segment| rule.future(segment));
     }

@@ -78,6 +78,19 @@ impl PartitionLog {
         Some(self.sealed[number].info())
     }
 
+    /// The time entry that the start of a range in a sealed segment rests on, and a position before
+    /// the first batch with its timestamp. That position comes from the entry before. The entries
+    /// are in order, so it holds if either of them is wrong.
+    pub(crate) fn time_entry_of(&self, range: &Scan) -> Option<(Timestamp, Offset, Position)> {
+        let number = self.sealed.binary_search_by_key(&range.segment, |it| it.base).ok()?;
+        let (base, (_, loaded)) = (range.segment, self.sealed[number].readable()?);
+        let entry = index::floor_by_timestamp(&loaded.times, range.timestamp.0)?;
+        let before = index::floor_by_timestamp(&loaded.times, entry.timestamp - 1);
+        let from = floor_position(&loaded.offsets, base, before.map_or(base, |it| it.offset(base)));
+        let offset = entry.offset(base);
+        (range.offset_min < offset).then_some((Timestamp(entry.timestamp), offset, from))
+    }
+
     /// Where to look for the first record with the newest timestamp of what may be read: a newer
     /// one that isn't readable yet doesn't hide it.
     ///

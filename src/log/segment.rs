@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::cache::{Location, LogCache};
 use super::config::LogConfig;
+use super::index_check::IndexTrust;
 use super::producers::Ended;
 use crate::disk::plan::Parts;
 use crate::disk::{FileId, Place, Step};
@@ -358,6 +359,11 @@ impl ActiveSegment {
         self.are_entries_due() || (self.entries == Entries::Planned && is_plan_in_flight)
     }
 
+    /// The entries of `.index` and of `.timeindex` that plans have taken.
+    pub fn written_entries(&self) -> [&[u8]; 2] {
+        [&self.index.offsets[..self.offsets_written], &self.index.times[..self.times_written]]
+    }
+
     /// Length of the batches that no plan and no journal record has taken.
     pub fn staged_bytes(&self) -> ByteCount {
         Position(self.size.0) - self.staged_at
@@ -520,6 +526,7 @@ impl ActiveSegment {
             next_base,
             size: self.size,
             largest: self.largest,
+            trust: IndexTrust::confirmed(),
             first_timestamp: Some(self.first_timestamp.unwrap_or(Timestamp::NONE)),
             modified_ms: self.modified_ms,
             index_bytes: u32_of(self.index.offsets.len()),
@@ -595,6 +602,7 @@ pub(super) struct SealedSegment {
     pub next_base: Offset,
     pub size: ByteCount,
     pub largest: Largest,
+    pub trust: IndexTrust,
     /// Of the first batch, -1 without one; `None` while nobody has read it.
     pub first_timestamp: Option<Timestamp>,
     pub modified_ms: i64,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::disk::{Disk, DiskError};
-use crate::log::{Completed, OpenError};
+use crate::log::{Completed, OpenError, Retained};
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
@@ -51,7 +51,7 @@ pub async fn run(core: Rc<Core>) {
         if last_look < before {
             core.cells().iter().for_each(|cell| cell.log_mut().clock_set_back(last_look));
         }
-        if retention.is_over(Instant::now()) {
+        if core.background.is_retention_due.take() || retention.is_over(Instant::now()) {
             retention = Interval::new(core.options.retention_check_ms);
             core.retain(now());
         }
@@ -100,6 +100,8 @@ pub struct BackgroundTasks {
     begun: Notify,
     /// Whether there has been a retention pass.
     pub has_retained: Cell<bool>,
+    /// Whether a pass that a log repeated by itself found it read-only. Only the shard resumes it.
+    is_retention_due: Cell<bool>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
     pub is_opening: Cell<bool>,
     /// Until when retention and compaction pause.
@@ -186,6 +188,10 @@ impl Core {
             self.resume_one(cell, now);
             retained = retain();
         }
+        self.note_retained(cell, retained, now);
+    }
+
+    fn note_retained(&self, cell: &PartitionCell, retained: Retained, now: Timestamp) {
         self.stats.segments_deleted.add(u64_of(retained.segments));
         if let Some(first) = cell.log().segments().next()
             && 0 < retained.segments
@@ -225,6 +231,13 @@ impl Core {
     /// A housekeeping plan is over, and may have sealed or replaced segments.
     pub fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
         self.queue_housekeeping(cell);
+        if completed.has_checked {
+            cell.loaded.notify_waiters();
+        }
+        if let Some(retained) = completed.retained {
+            self.note_retained(cell, retained, now());
+            self.background.is_retention_due.update(|it| it || retained.is_held_up);
+        }
         if let Some(range) = completed.swapped {
             self.sealed.borrow_mut().forget_range(cell.number, range);
         }

@@ -15,6 +15,7 @@ mod format_golden;
 #[cfg(feature = "server")]
 mod golden;
 mod histories;
+mod index_checks;
 mod journal_segment_syncs;
 mod partition_log;
 mod programs;

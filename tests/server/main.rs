@@ -23,6 +23,7 @@ mod group_offsets;
 mod groups;
 mod holes;
 mod in_place;
+mod indexes;
 mod journal;
 mod journal_files;
 mod kept_files;

@@ -5,14 +5,15 @@ use bytes::Bytes;
 use super::directory::Seen;
 use super::report::OpenError;
 use super::segments::Examination;
-use super::walk::{Walked, Window};
+use super::walk::{Walk, Walked, Window};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::log::mismatches::Mismatch;
 use crate::log::segment::{Extras, Found, IndexBytes};
-use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
+use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 impl Examination<'_, '_> {
     /// After a kill also the indexes of segments that aren't walked are looked at, which is little
@@ -83,6 +84,37 @@ impl Examination<'_, '_> {
         let offsets = offsets[..index::offset_index_used(&offsets)].to_vec();
         let times = times[..index::time_index_used(&times)].to_vec();
         Ok(IndexBytes { offsets, times })
+    }
+
+    /// Walks a segment and judges its indexes. `is_flushed` says that they were durable and
+    /// complete, as they also are after a clean stop.
+    pub(super) fn walk_and_compare(
+        &mut self,
+        walk: Walk<'_>,
+        window: &mut Window,
+        (segment, is_flushed): (Seen, bool),
+    ) -> Result<Walked, OpenError> {
+        let is_closed =
+            (self.clean || is_flushed) && walk.from.is_none() && has_whole_entries(segment);
+        let (base, closing) = (walk.base, walk.existing.last_time(walk.base));
+        // An entry for the time 0 at the base offset looks like none.
+        let is_cut =
+            |it: &Walked| is_closed && closing.timestamp.max(Timestamp(0)) < it.largest.timestamp;
+        let mut walked = walk.run(self.files, window, self.rebuilt)?;
+        // The fault may be in a header's timestamp, which only the batch's checksum shows.
+        let disagrees =
+            is_cut(&walked) || (!walked.are_times_right && closing.offset < walked.next);
+        if disagrees && walk.from.is_none() && Position(0) < walk.checked_from {
+            let checking = Walk { checked_from: Position(0), ..walk };
+            walked = checking.run(self.files, window, self.rebuilt)?;
+        }
+        walked.are_times_right &= !is_cut(&walked);
+        walked.is_existing_right &= walked.are_times_right;
+        if is_closed && !walked.is_existing_right && walked.end == window.length {
+            let kind = if walked.are_times_right { FileKind::Index } else { FileKind::TimeIndex };
+            self.rebuilt.mismatches.push(Mismatch::rebuilt_index(base, kind));
+        }
+        Ok(walked)
     }
 
     /// The indexes to go on with: the existing ones when Kafka would not recover the segment and

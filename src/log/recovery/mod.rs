@@ -60,7 +60,7 @@ use std::sync::Arc;
 pub use losses::Evidence;
 pub(crate) use repair::QUARANTINE_SUFFIX;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
-pub use scrub::Scrub;
+pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
 
 use super::config::Durability;
@@ -251,6 +251,7 @@ impl PartitionLog {
         self.inherit_record(&before);
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_corrupt_ranges(&before);
+        self.inherit_index_trust(&before);
         self.inherit_mismatches(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;
@@ -301,7 +302,7 @@ impl Recovery<'_> {
         let directory = Directory::tidy(files, &listed, &mut report)?;
         let on_disk = read_epochs(files, &directory)?;
         report.epochs_rebuilt = on_disk.is_none();
-        let mut rebuilt = Rebuilt { epochs: on_disk.clone().unwrap_or_default() };
+        let mut rebuilt = Rebuilt::new(on_disk.clone().unwrap_or_default());
         let (snapshots, aborted_bytes) = (directory.snapshots.clone(), directory.txn_indexes());
         let proven = self.prove(files, &directory, on_disk.as_ref())?;
         self.raise_synced(files, &directory)?;
@@ -358,6 +359,7 @@ impl Recovery<'_> {
         };
         let mut log = self.assemble(parts, (proven, deferred), &report);
         log.housekeeping.has_new_epochs = has_new_epochs;
+        rebuilt.mismatches.into_iter().for_each(|it| log.note_mismatch(it));
         Ok((log, report))
     }
 

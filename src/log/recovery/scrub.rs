@@ -25,7 +25,12 @@ pub struct Scrub<'a> {
     pub reached: Boundary,
     /// Whether offsets were missing between good batches, as compaction leaves them.
     pub has_gaps: bool,
+    /// Is shown each good batch that is passed.
+    pub observer: Option<Observer<'a>>,
 }
+
+/// Takes the position and the header of a batch.
+pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader);
 
 /// What a header says.
 struct Claim {
@@ -40,7 +45,15 @@ impl<'a> Scrub<'a> {
     pub fn new(disk: &'a mut dyn Disk, from: Boundary, end: Boundary) -> Scrub<'a> {
         let mut files = Files::new(disk, Path::new("").into(), 0);
         let window = Window::new(files.new_file(), ByteCount(end.at.0));
-        Scrub { files, window, base: from.offset, end, reached: from, has_gaps: false }
+        Scrub {
+            files,
+            window,
+            base: from.offset,
+            end,
+            reached: from,
+            has_gaps: false,
+            observer: None,
+        }
     }
 
     /// Goes on while batches are good; `true` when they are up to the end.
@@ -69,6 +82,9 @@ impl<'a> Scrub<'a> {
                     break;
                 }
                 self.has_gaps = true;
+            }
+            if let Some(observer) = &mut self.observer {
+                observer(self.reached.at, &batch.header);
             }
             self.reached = batch.end;
         }

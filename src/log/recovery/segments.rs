@@ -16,6 +16,7 @@ use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::LogConfig;
+use crate::log::index_check::IndexTrust;
 use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
@@ -255,6 +256,7 @@ impl Examination<'_, '_> {
         Ok(Some(SealedSegment {
             index_bytes: segment.index_bytes.map_or(0, u32_of),
             time_index_bytes: u32_of(ByteCount(length)),
+            trust: IndexTrust::default(),
             ..sealed(base, next_base, segment, &found)
         }))
     }
@@ -301,7 +303,7 @@ impl Examination<'_, '_> {
             existing: &existing,
         };
         window.writes_back = is_deferred;
-        let walked = walk.run(self.files, &mut window, self.rebuilt);
+        let walked = self.walk_and_compare(walk, &mut window, (segment, is_flushed));
         window.writes_back = false;
         if is_deferred {
             self.files.date(&name, segment.modified_ms)?;
@@ -418,6 +420,7 @@ fn sealed(base: Offset, next_base: Offset, segment: Seen, found: &Found) -> Seal
         next_base,
         size: found.size,
         largest: found.largest,
+        trust: IndexTrust::confirmed(),
         first_timestamp: found.first_timestamp,
         modified_ms: segment.modified_ms,
         index_bytes: length(&found.index.offsets),

@@ -119,8 +119,12 @@ pub(super) fn has(listed: &[Listed], name: &str) -> bool {
 
 /// Whether the log was writing it when it was cut short.
 pub(super) fn is_temporary(name: &str) -> bool {
-    let written = name.strip_suffix(TEMPORARY_SUFFIX);
-    written.is_some_and(|it| SMALL_FILES.contains(&it) || ["room", COPY_NAME].contains(&it))
+    let is_index = |it: SegmentFile| matches!(it.kind, FileKind::Index | FileKind::TimeIndex);
+    name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| {
+        SMALL_FILES.contains(&it)
+            || ["room", COPY_NAME].contains(&it)
+            || SegmentFile::parse(it).is_some_and(is_index)
+    })
 }
 
 /// What recovery sets aside, and what Kafka keeps beside its metadata log.

@@ -19,6 +19,7 @@ use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan};
 use crate::format::{control, legacy};
 use crate::log::epochs::LeaderEpochs;
+use crate::log::mismatches::Mismatch;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{IndexBytes, Largest, relative};
 use crate::units::{
@@ -31,7 +32,7 @@ pub(super) const WINDOW_BYTES: u64 = 256 << 10;
 const HEADER_WINDOW_BYTES: u64 = 4 << 10;
 
 /// The checksum covers everything behind itself: attributes onward.
-const CHECKSUMMED_FROM: u64 = 21;
+pub(in crate::log) const CHECKSUMMED_FROM: u64 = 21;
 
 /// A file that is read piece by piece.
 pub(in crate::log) struct Window {
@@ -236,6 +237,8 @@ pub(super) struct Walk<'a> {
 #[derive(Default)]
 pub(super) struct Rebuilt {
     pub epochs: LeaderEpochs,
+    /// Indexes that were wrong although no crash explains it.
+    pub mismatches: Vec<Mismatch>,
 }
 
 /// What a walk found.
@@ -249,6 +252,8 @@ pub(super) struct Walked {
     pub index: IndexBytes,
     /// Whether every entry of the existing indexes belongs to a batch.
     pub is_existing_right: bool,
+    /// The same of the time index alone.
+    pub are_times_right: bool,
     pub largest: Largest,
     pub first_timestamp: Option<Timestamp>,
     pub last_batch: Option<BatchMark>,
@@ -388,6 +393,10 @@ fn marker_of(
 }
 
 impl Rebuilt {
+    pub fn new(epochs: LeaderEpochs) -> Rebuilt {
+        Rebuilt { epochs, mismatches: Vec::new() }
+    }
+
     fn take(&mut self, header: &BatchHeader) {
         let latest = self.epochs.latest().map_or(LeaderEpoch::NONE, |it| it.epoch);
         if header.leader_epoch > latest {
@@ -417,6 +426,7 @@ impl<'a> State<'a> {
                 next: base,
                 index: IndexBytes::default(),
                 is_existing_right: true,
+                are_times_right: true,
                 largest: Largest::none(base),
                 first_timestamp: None,
                 last_batch: None,
@@ -475,8 +485,9 @@ impl<'a> State<'a> {
 
     /// Entries that no batch has met are wrong.
     fn finish(mut self) -> Walked {
-        let is_used_up = self.offsets.next().is_none() && self.times.next().is_none();
-        self.walked.is_existing_right &= is_used_up;
+        self.walked.are_times_right = self.times.next().is_none();
+        self.walked.is_existing_right &=
+            self.walked.are_times_right && self.offsets.next().is_none();
         self.walked
     }
 }

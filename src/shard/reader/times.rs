@@ -26,8 +26,10 @@ impl Partition {
 
     async fn first_from(&self, target: Timestamp) -> Result<Option<FoundRecord>, ReadError> {
         let mut from = Offset(0);
-        while let Some(range) = self.searched(|log| log.timestamp_search_from(target, from)).await?
-        {
+        loop {
+            self.confirm_before(Some(target), from).await?;
+            let range = self.searched(|log| log.timestamp_search_from(target, from)).await?;
+            let Some(range) = range else { return Ok(None) };
             let sealed = self.cell.log().sealed_of(&range);
             match (self.served(range).await?.first(false).await?, sealed) {
                 // The segment's newest records are lost or deleted.
@@ -35,7 +37,6 @@ impl Partition {
                 (found, _) => return Ok(found),
             }
         }
-        Ok(None)
     }
 
     /// The first record with the partition's largest timestamp.
@@ -47,6 +48,7 @@ impl Partition {
     }
 
     async fn first_of_largest(&self) -> Result<Option<FoundRecord>, ReadError> {
+        self.confirm_before(None, Offset(0)).await?;
         let Some(range) = self.searched(PartitionLog::max_timestamp_search).await? else {
             return Ok(None);
         };
@@ -100,7 +102,8 @@ impl Partition {
     async fn served(&self, range: TimestampScan) -> Result<Served<'_>, ReadError> {
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
         let _pin = FilePin::new(self, range.segment, range.file);
-        let from = self.cell.log().position_past_corruption(range.segment, range.from);
+        let from = self.search_start(&range).await?;
+        let from = self.cell.log().position_past_corruption(range.segment, from);
         let known = self.cell.log().sound_from(range.segment, from).at;
         let walk = self.walk((range.segment, range.file), from..range.to, known).await?;
         Ok(Served { partition: self, range, checked_to: walk.at, walk, _pin })

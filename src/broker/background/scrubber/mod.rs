@@ -5,6 +5,7 @@
 //! hears of what is found.
 
 mod bookmark;
+mod indexes;
 mod segment;
 
 use std::cell::Cell;
@@ -80,11 +81,11 @@ impl Scrubber {
                 let end = self.end_of(id)?;
                 while let Some(target) = self.next(id, from)?.filter(|it| it.segment.base < end) {
                     bookmark.set(Some((key.clone(), from)));
-                    let admit = |bytes| self.admit(bytes);
-                    segment::check(&target, &admit, &mut |it| _ = self.tell(id, &target, it));
+                    self.check(id, &target);
                     self.pause(Duration::ZERO)?;
                     from = target.segment.next_base;
                 }
+                self.check_active_indexes(id);
             }
         }
         bookmark.set(None);
@@ -93,6 +94,20 @@ impl Scrubber {
         // Nothing says how long ago the part before a bookmark was read.
         let interval_ms = if first.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
         self.pause(Duration::from_millis(interval_ms).saturating_sub(began.elapsed()))
+    }
+
+    /// A segment's batches, and its indexes against them.
+    fn check(&self, id: Id, target: &Target) {
+        let (admit, mut indexes) = (|bytes| self.admit(bytes), self.read_indexes(id, target));
+        segment::check(
+            target,
+            &admit,
+            &mut |at, header| indexes.iter_mut().for_each(|it| it.take(at, header)),
+            &mut |it| _ = self.tell(id, target, it),
+        );
+        if let Some(indexes) = indexes {
+            self.judge_indexes(id, target, &indexes);
+        }
     }
 
     /// Where a partition ends, once somebody else has opened it.

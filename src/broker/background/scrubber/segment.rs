@@ -6,7 +6,7 @@ use crate::disk::uncached::Uncached;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
-use crate::log::recovery::Scrub;
+use crate::log::recovery::{Observer, Scrub};
 use crate::log::{OpenError, SegmentInfo};
 use crate::shard::damage::Finding;
 use crate::shard::losses::is_whole;
@@ -16,7 +16,12 @@ use crate::units::{ByteCount, Position};
 const SKIP_BYTES: u64 = 256 << 10;
 
 /// Reads the segment and tells of each finding at once. A passing error ends the check.
-pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn FnMut(Finding)) {
+pub fn check(
+    target: &Target,
+    admit: &dyn Fn(ByteCount) -> bool,
+    observer: Observer<'_>,
+    tell: &mut dyn FnMut(Finding),
+) {
     let SegmentInfo { base: segment, size, next_base, .. } = target.segment;
     let start = Boundary { at: Position(0), offset: segment };
     let end = Boundary { at: Position(size.0), offset: next_base };
@@ -37,6 +42,7 @@ pub fn check(target: &Target, admit: &dyn Fn(ByteCount) -> bool, tell: &mut dyn 
     };
     let file_end = Position(length.min(size).0);
     let mut scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
+    scrub.observer = Some(observer);
     for count in 1..=CORRUPT_RANGES_MAX {
         let passed = scrub.pass_good();
         let from = scrub.reached;
@@ -112,7 +118,7 @@ mod tests {
             active: None,
         };
         let mut found = Vec::new();
-        check(&target, &|_| true, &mut |Finding { corrupt_range, loss }| {
+        check(&target, &|_| true, &mut |_, _| (), &mut |Finding { corrupt_range, loss }| {
             found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));
         });
         found

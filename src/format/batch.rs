@@ -353,6 +353,13 @@ pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
     }
 }
 
+/// Gives the header that `bytes` begin with this size and the magic, which no CRC covers.
+pub(crate) fn set_framing(bytes: &mut [u8], size: ByteCount) {
+    let length = i32::try_from(size.0 - u64_of(LENGTH_OVERHEAD_BYTES)).unwrap_or(i32::MAX);
+    bytes[LENGTH_AT..LEADER_EPOCH_AT].copy_from_slice(&length.to_be_bytes());
+    bytes[MAGIC_AT..CRC_AT].copy_from_slice(&MAGIC_V2.to_be_bytes());
+}
+
 /// Writes a header for `payload` in front of it, length and CRC included.
 pub fn encode(header: &BatchHeader, payload: &[u8]) -> BytesMut {
     let size = HEADER_BYTES + payload.len();

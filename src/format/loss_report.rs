@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::format::flipped_bit;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, Timestamp};
 
 /// Its name in a partition's directory; for a journal, in the data directory.
 pub const FILE_NAME: &str = "lost.jsonl";
@@ -46,7 +46,11 @@ pub enum LossKind {
     Journal,
     /// A sync failed while these were acknowledged and only in the page cache. They may survive.
     Unsynced,
+    /// This producer's transaction has lost its marker, and nothing says how it ended.
+    InDoubt(ProducerId),
 }
+
+const IN_DOUBT: &str = "in_doubt";
 
 const KINDS: [(LossKind, &str); 8] = [
     (LossKind::Damaged, "damaged"),
@@ -101,7 +105,18 @@ pub struct Entry {
 
 impl LossKind {
     fn name(self) -> &'static str {
-        KINDS.iter().find(|(kind, _)| *kind == self).expect("each has a name").1
+        KINDS.iter().find(|(kind, _)| *kind == self).map_or(IN_DOUBT, |it| it.1)
+    }
+
+    fn producer_id(self) -> Option<ProducerId> {
+        if let LossKind::InDoubt(id) = self { Some(id) } else { None }
+    }
+
+    fn parse(object: &Value) -> Option<LossKind> {
+        if object["kind"] == IN_DOUBT {
+            return Some(LossKind::InDoubt(ProducerId(object["producer_id"].as_i64()?)));
+        }
+        Some(KINDS.iter().find(|(_, name)| object["kind"] == *name)?.0)
     }
 }
 
@@ -120,6 +135,7 @@ impl Entry {
             ("version", json!(VERSION)),
             ("time_ms", json!(self.time.0)),
             ("kind", json!(kind.name())),
+            ("producer_id", json!(kind.producer_id().map(|it| it.0))),
             ("from_offset", json!(from.map(|it| it.0))),
             ("to_offset", json!(to.map(|it| it.0))),
             ("segment", json!(extent.map(|it| it.segment.0))),
@@ -148,7 +164,7 @@ impl Entry {
             Some(Extent { segment: Offset(number("segment")?), at, bytes })
         };
         let loss = Loss {
-            kind: KINDS.iter().find(|(_, name)| object["kind"] == *name)?.0,
+            kind: LossKind::parse(&object)?,
             from: number("from_offset").map(Offset),
             to: number("to_offset").map(Offset),
             extent: extent(),
@@ -186,6 +202,7 @@ fn has_right_crc(line: &str) -> bool {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind.name())?;
+        self.kind.producer_id().iter().try_for_each(|id| write!(f, ", producer {id}"))?;
         match (self.from, self.to) {
             (Some(from), Some(to)) => write!(f, ", offsets {from} to before {to}")?,
             (Some(from), None) => write!(f, ", from offset {from}")?,

@@ -146,7 +146,7 @@ impl PartitionLog {
 
 /// The batch of one control record that ends a transaction (`MemoryRecords`,
 /// `EndTransactionMarker`).
-fn marker_batch(marker: &Marker, now: Timestamp) -> RecordBatch {
+pub(super) fn marker_batch(marker: &Marker, now: Timestamp) -> RecordBatch {
     let (key, value) = control::marker(marker.commits, marker.coordinator_epoch);
     let record = NewRecord { key: Some(&key), ..NewRecord::value(now, &value) };
     let mut batch = BatchBuilder::new(Codec::None)

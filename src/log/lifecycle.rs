@@ -19,6 +19,7 @@ use super::roll;
 use super::segment::{
     ActiveSegment, Beginning, EndSnapshot, Planner, SealedSegment, SegmentFiles, snapshot_steps,
 };
+use super::txn_indexes::TxnIndexes;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Lane, Place, Plan, Step};
 use crate::format::names::{FileKind, SegmentFile};
@@ -260,6 +261,7 @@ impl PartitionLog {
             retry: None,
             producers: parts.producers,
             aborted: parts.aborted,
+            txn_indexes: TxnIndexes::new(end.segment),
             last_snapshot: parts.snapshot.unwrap_or(parts.cursors.log_start),
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,

@@ -52,6 +52,8 @@ mod mismatches;
 
 mod index_check;
 
+mod txn_indexes;
+
 pub mod search;
 
 pub mod housekeeping;

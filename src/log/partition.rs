@@ -23,6 +23,7 @@ use super::producers::{Ended, Producers};
 use super::retention::SegmentInfo;
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
+use super::txn_indexes::TxnIndexes;
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Plan, Step};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
@@ -175,6 +176,7 @@ pub struct PartitionLog {
     pub(super) producers: Producers,
     /// Aborted transactions, by their markers' offsets.
     pub(super) aborted: Vec<Ended>,
+    pub(super) txn_indexes: TxnIndexes,
     /// Offset of the newest `.snapshot`; where the log began when it was opened, if there is none.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::log::LogState;
-use crate::log::clean::{Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
+use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
 use crate::shard::engine::Core;
 use crate::shard::journals::nonce;
-use crate::shard::partition::PartitionCell;
-use crate::units::{ByteCount, Timestamp, u64_of};
+use crate::shard::partition::{Partition, PartitionCell};
+use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// Slices are no longer, whatever `log.cleaner.io.buffer.size` says: appends wait for what is made
 /// of one.
@@ -114,7 +114,7 @@ struct InFlight {
 
 impl Core {
     /// Goes on with cleaning: takes in a round that is over, begins the next one.
-    pub fn keep_clean(&self, now: Timestamp) {
+    pub fn keep_clean(self: &Rc<Self>, now: Timestamp) {
         if !self.options.cleaner.is_enabled || self.is_stopped() || self.is_cleaning() {
             return;
         }
@@ -132,6 +132,10 @@ impl Core {
             return;
         }
         match self.filthiest(now) {
+            // A round removes records and markers on the word of the transaction indexes.
+            Some((cell, _)) if cell.log().first_unconfirmed(Offset(0)).is_some() => {
+                Partition::new(self.clone(), cell).confirm_for_cleaning();
+            }
             Some((cell, cleanable)) => self.begin_cleaning(&cell, &cleanable, now),
             None => {
                 self.retain_compacted(now);
@@ -252,19 +256,24 @@ impl Core {
                 }
             }
             RoundEnd::Aborted => self.stats.cleaner_aborted.add(1),
-            RoundEnd::Failed(error) if error.is_passing() => {
-                self.stats.cleaner_aborted.add(1);
-                self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
-                tracing::warn!(%partition, %error, "not cleaned; to be tried again");
-            }
-            RoundEnd::Failed(error) => {
-                self.stats.cleaner_failed.add(1);
-                cell.is_uncleanable.set(true);
-                tracing::error!(
-                    %partition, %error,
-                    "this partition can't be cleaned and is left alone until the next start"
-                );
-            }
+            RoundEnd::Failed(error) => self.not_cleaned(cell, &error),
+        }
+    }
+
+    /// Says and counts why a log was not cleaned.
+    pub(super) fn not_cleaned(&self, cell: &PartitionCell, error: &CleanError) {
+        let partition = cell.directory.display();
+        if error.is_passing() {
+            self.stats.cleaner_aborted.add(1);
+            self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
+            tracing::warn!(%partition, %error, "not cleaned; to be tried again");
+        } else {
+            self.stats.cleaner_failed.add(1);
+            cell.is_uncleanable.set(true);
+            tracing::error!(
+                %partition, %error,
+                "this partition can't be cleaned and is left alone until the next start"
+            );
         }
     }
 
@@ -284,7 +293,7 @@ impl Core {
     }
 
     /// A round may be over: then the next need not wait for the next look.
-    pub fn continue_cleaning(&self, now: Timestamp) {
+    pub fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
         let round = self.cleaner.round.borrow();
         let is_over = round.as_ref().is_some_and(|it| !it.cell.log().is_cleaning());
         drop(round);

@@ -157,6 +157,8 @@ pub(crate) struct Core {
     pub is_journal_frozen: Cell<bool>,
     pub background: crate::shard::background_tasks::BackgroundTasks,
     pub cleaner: Cleaner,
+    /// The threads that confirm transaction indexes.
+    pub(super) confirmers: Workers,
     #[cfg(feature = "server")]
     pub workers: Workers,
     /// One thread, so that a second try at a loss report comes after the first.
@@ -209,6 +211,7 @@ impl Engine {
             is_journal_frozen: Cell::new(false),
             background: crate::shard::background_tasks::BackgroundTasks::default(),
             cleaner: Cleaner::default(),
+            confirmers: Workers::new("txn-indexes", super::txn_indexes::CONFIRMATIONS_MAX),
             // Two more for the files of the root.
             #[cfg(feature = "server")]
             workers: Workers::new("opening", super::OPENINGS_MAX + 2),
@@ -458,9 +461,9 @@ impl Core {
 
     /// The engine has the partition from here on.
     pub fn add(&self, number: u32, log: PartitionLog, directory: Arc<Path>) -> Rc<PartitionCell> {
-        let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
-        cell.trust.borrow_mut().begin_at(log.written_end());
         self.in_turn(|logs| logs.insert(log));
+        let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
+        cell.trust.borrow_mut().begin_at(cell.log().written_end());
         self.partitions.borrow_mut().insert(number, cell.clone());
         cell
     }

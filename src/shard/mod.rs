@@ -8,6 +8,8 @@
 mod background_tasks;
 mod channel;
 mod cleaner;
+#[cfg(feature = "server")]
+pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
 mod embed;
@@ -32,6 +34,7 @@ mod stats;
 mod storage;
 mod thread;
 mod turn;
+mod txn_indexes;
 mod waiting;
 pub mod write_behind;
 

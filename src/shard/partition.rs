@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Mutex, Notify, oneshot};
 
 use crate::disk::{DiskError, FileId, Place};
 use crate::format::batch::RecordBatch;
@@ -66,6 +66,8 @@ pub(crate) struct PartitionCell {
     pub(super) trust: RefCell<Trust>,
     /// Told when a load of a sealed segment's index is over.
     pub loaded: Notify,
+    /// Held while a transaction index is being confirmed.
+    pub confirming: Arc<Mutex<()>>,
     /// The time of serving that is not over yet.
     term: RefCell<Term>,
     /// Told when no plan of the append lane is in flight and nothing is staged.
@@ -93,6 +95,7 @@ impl PartitionCell {
             unsynced: OnceCell::new(),
             trust: RefCell::default(),
             loaded: Notify::new(),
+            confirming: Arc::default(),
             term: RefCell::default(),
             idle: Notify::new(),
             pins: RefCell::default(),

@@ -86,12 +86,8 @@ impl Partition {
         self.past_damage(|| self.locate_once((offset, None), (bytes_max, at_least_one))).await
     }
 
-    /// The same for a reader of committed records: no batch from `stable` on, which is a last
-    /// stable offset of this partition.
-    ///
-    /// # Errors
-    /// As [`Partition::locate`].
-    pub async fn locate_stable(
+    /// The same with no batch from `stable` on.
+    pub(super) async fn locate_before(
         &self,
         (offset, stable): (Offset, Offset),
         bytes_max: ByteCount,
@@ -130,7 +126,8 @@ impl Partition {
         let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
         let end = log.offset_bound((pin.segment, pin.file), slice.at + slice.length);
         // A transaction whose marker is passed over would hide its producer's later ones.
-        log.aborted(log.offset_past_corruption(offset), end).copied().collect()
+        let from = log.offset_past_corruption(offset.max(pin.segment));
+        log.confirmed_aborted(pin.segment, from, end)
     }
 
     /// What of a segment's readable range, from `start` on, is within the limits.

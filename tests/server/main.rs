@@ -53,6 +53,7 @@ mod starts;
 mod support;
 mod times;
 mod topic_ids;
+mod transaction_damage;
 mod transactions;
 mod watching;
 mod wire;

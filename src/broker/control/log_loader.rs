@@ -11,10 +11,10 @@ use crate::broker::state::Shared;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::format::journal::PartitionName;
-use crate::log::recovery::Evidence;
+use crate::log::recovery::{CoordinatorLog, Evidence};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::{LossReport, Tally};
-use crate::shard::{EngineError, Interruptible, now};
+use crate::shard::{EngineError, Interruptible, coordinator_log, now};
 use crate::units::{LeaderEpoch, Offset};
 
 /// A partition that is wanted.
@@ -119,11 +119,13 @@ impl LogLoader {
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let points = if is_own { startup_state.points.found(name) } else { Vec::new() };
+        let coordinator = coordinator_log::beside(&spec.directory);
+        let coordinator: Option<&CoordinatorLog> = Some(&coordinator);
         let (mut log, report) = match arrival {
             // A folder of an old topic has only lost its topic id, and its producers are ours.
             Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
-            Arrival::Adopt => PartitionLog::salvage(disk, spec, now()),
-            _ => PartitionLog::open_at(disk, spec, (opening, &points), now()),
+            Arrival::Adopt => PartitionLog::salvage(disk, spec, coordinator, now()),
+            _ => PartitionLog::open_coordinated(disk, spec, (opening, &points, coordinator), now()),
         }?;
         tell(key, &report);
         log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
@@ -199,6 +201,8 @@ pub(crate) fn tell(key: &PartitionKey, report: &RecoveryReport) {
     }
     if report.is_lossy() {
         tracing::error!("{topic}-{partition}: {report}");
+    } else if !report.lost_markers.is_empty() {
+        tracing::warn!("{topic}-{partition}: {report}");
     } else if report.is_uneventful() {
         tracing::debug!("{topic}-{partition}: {report}");
     } else {

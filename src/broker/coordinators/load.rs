@@ -43,6 +43,21 @@ pub async fn load<C: Coordinator>(
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }
+    let coordinator = replay(partition, settings).await?;
+    let is_unconfirmed = partition.cell.log().first_unconfirmed(Offset(0)).is_some();
+    if !is_unconfirmed || !partition.cell.log().has_corrupt_ranges() {
+        return Ok(coordinator);
+    }
+    // The transaction indexes have stood in for markers that the damage may have taken.
+    drop(coordinator);
+    partition.confirm_all().await?;
+    replay(partition, settings).await
+}
+
+async fn replay<C: Coordinator>(
+    partition: &Partition,
+    settings: &C::Settings,
+) -> Result<C, LoadError> {
     let mut loading =
         Loading { coordinator: C::new(settings), unreadable: 0, markers: LostMarkers::default() };
     let start = partition.cursors().log_start;

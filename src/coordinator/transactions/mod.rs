@@ -42,6 +42,8 @@ mod view;
 
 mod machine;
 
+mod history;
+
 #[cfg(test)]
 mod crash;
 
@@ -53,6 +55,7 @@ use std::sync::Arc;
 
 pub use change::{Change, MarkersDue};
 pub use end::{End, Ended};
+pub use history::Inquiry;
 pub use init::Init;
 pub use machine::{Answer, Effect, Request};
 pub use partitions::Added;

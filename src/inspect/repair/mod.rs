@@ -30,8 +30,9 @@ use crate::inspect::log_file::read_whole;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::packed_segments;
+use crate::log::recovery::{CoordinatorLog, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
+use crate::shard::coordinator_log;
 use crate::shard::losses::LossReport;
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
@@ -161,8 +162,9 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
         // The next start must look for itself: partitions may have been left as they are.
         remove(&target.join(clean_shutdown::FILE_NAME))?;
     }
+    let known = (options, &reached, if is_single { &*root } else { &*target });
     for folder in &folders {
-        repaired.extend(repair(folder, (options, &reached), &mut outcome, &mut report)?);
+        repaired.extend(repair(folder, known, &mut outcome, &mut report)?);
     }
     // Beside what was saved, or beside what was made.
     let backups = backup_of(&folders[0]);
@@ -218,7 +220,7 @@ fn prepare_in_place(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, R
 /// One partition.
 fn repair(
     folder: &Path,
-    (options, reached): (&RepairOptions, &Reached),
+    (options, reached, root): (&RepairOptions, &Reached, &Path),
     outcome: &mut Outcome,
     out: &mut dyn Write,
 ) -> Result<Option<Repaired>, RepairError> {
@@ -226,7 +228,8 @@ fn repair(
     if options.to.is_none() {
         writeln!(out, "{name}: copied to {} first", backup_of(folder).display())?;
     }
-    match open_and_close(folder, reached, Timestamp(options.now)) {
+    let coordinator = coordinator_log::of(root, &named(folder));
+    match open_and_close(folder, (reached, &coordinator), Timestamp(options.now)) {
         Ok((report, former_end)) => {
             outcome.lossy += usize::from(report.is_lossy() || former_end.is_some());
             writeln!(out, "{name}: {report}")?;
@@ -251,7 +254,7 @@ fn repair(
 /// A start that trusts nothing, and a clean stop. Also says where the log had ended, if later.
 fn open_and_close(
     folder: &Path,
-    reached: &Reached,
+    (reached, coordinator): (&Reached, &CoordinatorLog),
     now: Timestamp,
 ) -> Result<(RecoveryReport, Option<Offset>), OpenError> {
     let server = ServerConfig::defaults();
@@ -273,7 +276,7 @@ fn open_and_close(
     // Recovery forgets an epoch that has no records.
     let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
-    let (mut log, report) = PartitionLog::salvage(&mut disk, spec, now)?;
+    let (mut log, report) = PartitionLog::salvage(&mut disk, spec, Some(coordinator), now)?;
     let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
     let losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
     let former_end = losses.added().find(|it| it.kind == LossKind::Truncated).and_then(|it| it.to);

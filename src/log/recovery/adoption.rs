@@ -24,7 +24,7 @@ impl PartitionLog {
         spec: LogSpec,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let (mut log, report) = PartitionLog::salvage(disk, spec.clone(), now)?;
+        let (mut log, report) = PartitionLog::salvage(disk, spec.clone(), None, now)?;
         if log.producers.is_empty() {
             return Ok((log, report));
         }

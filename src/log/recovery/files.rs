@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::report::OpenError;
+use super::transactions::CoordinatorLog;
 use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, PlanTag, Step};
@@ -23,6 +24,8 @@ pub(in crate::log) struct Files<'a> {
     pub open: Vec<FileId>,
     /// Whether a sync has failed: what the page cache holds may never reach the device.
     pub has_failed_sync: bool,
+    /// Who else knows how the partition's transactions ended.
+    pub coordinator: Option<&'a CoordinatorLog>,
     /// How many plans of [`Files::start`] are in flight, and those that are over.
     started: (usize, Vec<Finished>),
 }
@@ -38,6 +41,7 @@ impl<'a> Files<'a> {
             count: 0,
             open,
             has_failed_sync: false,
+            coordinator: None,
             started: (0, Vec::new()),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::report::{Damage, Gap, RecoveryReport, Truncated};
+use super::transactions::LostMarker;
 use crate::format::loss_report::{Entry, Extent, Loss, LossKind};
 use crate::units::Offset;
 
@@ -31,6 +32,7 @@ impl RecoveryReport {
             .map(|&Gap { from, to }| Loss { from: Some(from), to: Some(to), ..Loss::default() });
         losses.extend(gaps);
         losses.extend(self.of_tail(evidence, reached));
+        losses.extend(self.lost_markers.iter().filter_map(LostMarker::loss));
         // Also what a recovery has set aside that was killed before it could report.
         for name in self.kept.iter().chain(&self.quarantines) {
             let names_it = |it: &Loss| it.kept_in.as_ref() == Some(name);

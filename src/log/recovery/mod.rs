@@ -14,6 +14,7 @@
 //!   `NNNNNNNNNNNNNNNNNNNN.log.quarantine` (named by the first offset that is lost; Kafka ignores
 //!   such files), and the batches behind it become a segment of their own. Kafka would cut off all
 //!   of it and every later segment.
+//! - Transaction markers that damage has taken are written again.
 //! - The exception: in the device tier, a hole in the last segment that was never synced. What
 //!   stands behind it was never acknowledged, so the log ends at the hole, and its bytes are kept
 //!   aside.
@@ -54,6 +55,8 @@ mod losses;
 
 mod scrub;
 
+mod transactions;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -62,6 +65,10 @@ pub(crate) use repair::QUARANTINE_SUFFIX;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
+pub use transactions::{
+    Basis, Confirmation, CoordinatorLog, Decision, LostMarker, OpenTransactions, Question, Tracker,
+    TxnIndexCheck,
+};
 
 use super::config::Durability;
 use super::cursors::Cursors;
@@ -150,9 +157,13 @@ impl PartitionLog {
     pub(crate) fn salvage(
         disk: &mut dyn Disk,
         spec: LogSpec,
+        coordinator: Option<&CoordinatorLog>,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        PartitionLog::open_synced(disk, spec, (Opening::UNKNOWN, Offset::MAX), now)
+        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        files.coordinator = coordinator;
+        let start = Start { synced: Offset::MAX, ..Start::PLAIN };
+        Recovery { spec, how: Opening::UNKNOWN, now, start, points: &[] }.run(&mut files)
     }
 
     /// The same for a log that was once on the device up to `synced`.
@@ -178,8 +189,19 @@ impl PartitionLog {
         (how, points): (Opening, &[Arc<RecoveryCheckpoint>]),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        PartitionLog::open_coordinated(disk, spec, (how, points, None), now)
+    }
+
+    /// The same where a coordinator's log may know the transaction markers that are lost.
+    pub(crate) fn open_coordinated(
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        (how, points, coordinator): (Opening, &[Arc<RecoveryCheckpoint>], Option<&CoordinatorLog>),
+        now: Timestamp,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        files.coordinator = coordinator;
         let mut open = |may_defer| {
             let start = Start { files: files.count, may_defer, ..Start::PLAIN };
             let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
@@ -330,7 +352,7 @@ impl Recovery<'_> {
             now: self.now,
             expiration_ms: self.spec.config.producer_expiration_ms,
         };
-        let known = rebuild.run(snapshots, &aborted_bytes)?;
+        let known = rebuild.run_confirmed(snapshots, &aborted_bytes, rebuilt.has_transactions)?;
         examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };
@@ -380,6 +402,7 @@ impl Recovery<'_> {
             let finding = "had a wrong byte, and is written anew".to_owned();
             log.note_mismatch(Mismatch { file: partition_metadata::FILE_NAME.to_owned(), finding });
         }
+        report.txn_indexes_rebuilt.iter().for_each(|base| log.note_txn_index(*base, Ok(())));
         if self.how.leader_epoch_bump && report.is_lossy() {
             log.leader_epoch = LeaderEpoch(log.leader_epoch.0 + 1);
         }

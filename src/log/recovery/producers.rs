@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::checkpoint_validation::Proven;
 use super::files::Files;
 use super::report::{OpenError, RecoveryReport};
+use super::transactions::confirm_active;
 use super::walk::{Replay, Window};
 use crate::disk::Step;
 use crate::format::aborted::{self, AbortedTransaction};
@@ -24,7 +25,7 @@ use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 /// A longer file is no snapshot: it has room for sixteen times as many producers as are remembered.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 27;
 /// Longest `.txnindex`: what an index has at most in Kafka.
-const TXN_INDEX_BYTES_MAX: u64 = 1 << 31;
+pub(super) const TXN_INDEX_BYTES_MAX: u64 = 1 << 31;
 
 /// A segment as far as its producers go.
 #[derive(Clone, Copy, Debug)]
@@ -96,11 +97,28 @@ impl RebuiltProducers {
 }
 
 impl Rebuild<'_, '_> {
+    /// [`Rebuild::run`]. After a clean stop the active segment is not replayed, so its `.txnindex`
+    /// is confirmed here unless a durable point has its checksum.
+    pub fn run_confirmed(
+        mut self,
+        listed: BTreeMap<Offset, ByteCount>,
+        txn_indexes: &BTreeMap<Offset, ByteCount>,
+        has_transactions: bool,
+    ) -> Result<RebuiltProducers, OpenError> {
+        let mut known = self.run(listed, txn_indexes)?;
+        let is_unproven = self.proven.is_none() && self.recovered.recovery_point.is_none();
+        let has_any = |it: &&Span| has_transactions || txn_indexes.contains_key(&it.base);
+        if let Some(active) = self.spans.last().filter(has_any).filter(|_| is_unproven) {
+            confirm_active(self.files, *active, &mut known, self.report)?;
+        }
+        Ok(known)
+    }
+
     /// Reads the newest snapshot, replays what follows, and writes the snapshots that Kafka would.
     /// Segments that are recovered are replayed as a whole, each from what a start would find that
     /// reads the snapshot at its base.
-    pub fn run(
-        mut self,
+    fn run(
+        &mut self,
         listed: BTreeMap<Offset, ByteCount>,
         txn_indexes: &BTreeMap<Offset, ByteCount>,
     ) -> Result<RebuiltProducers, OpenError> {
@@ -132,16 +150,16 @@ impl Rebuild<'_, '_> {
             let mut ended = Vec::new();
             if at < span.end {
                 let from = if is_recovered { span.base } else { at.max(span.base) };
-                ended = replay(&mut self, *span, from, &mut producers)?;
+                ended = replay(self, *span, from, &mut producers)?;
                 at = span.end;
             } else if is_recovered && span.base < span.end {
                 // It lies before the log start: its producers are forgotten.
-                ended = replay(&mut self, *span, span.base, &mut Producers::default())?;
+                ended = replay(self, *span, span.base, &mut Producers::default())?;
             }
             if let Some((from, producers)) = older.as_mut().filter(|it| it.0 < span.end) {
                 is_whole |= *from <= span.base;
                 let from = std::mem::replace(from, span.end).max(span.base);
-                ended = replay(&mut self, *span, from, producers)?;
+                ended = replay(self, *span, from, producers)?;
             }
             if let Some((_, all)) = unflushed.take_if(|(base, _)| *base == span.base) {
                 (is_whole, ended) = (true, all);
@@ -232,6 +250,7 @@ impl Rebuild<'_, '_> {
             }
             if span.base < at {
                 first.get_or_insert(span.base);
+                self.report.txn_indexes_rebuilt.push(span.base);
             }
         }
         Ok(first)
@@ -353,7 +372,8 @@ impl Rebuild<'_, '_> {
         let before = |base: Offset| self.spans.iter().map(|it| it.base).rfind(|it| *it < base);
         let split = self.report.split.iter().map(|base| before(*base).unwrap_or(*base));
         let changed = self.report.damages.iter().map(|it| it.segment).chain(split);
-        let changed = changed.chain(unsound).min();
+        let marked = self.report.lost_markers.iter().filter_map(|it| before(it.offset + 1));
+        let changed = changed.chain(marked).chain(unsound).min();
         let Some(from) = changed else { return Ok(None) };
         if at <= from {
             return Ok(None);
@@ -421,7 +441,7 @@ fn replay(
     Ok(aborted)
 }
 
-fn entries_of(ended: &[Ended]) -> Vec<u8> {
+pub(super) fn entries_of(ended: &[Ended]) -> Vec<u8> {
     ended.iter().flat_map(|it| it.entry().encode()).collect()
 }
 

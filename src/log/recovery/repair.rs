@@ -44,6 +44,9 @@ impl Examination<'_, '_> {
     ) -> Result<Left, OpenError> {
         let Broken { base, limit, segment, walked, .. } = *broken;
         let (from, end) = (walked.end, Position(segment.log_bytes.0));
+        if self.mend_markers(broken, window, seen)? {
+            return Ok(Left::Replaced);
+        }
         if from == end {
             return Ok(Left::Batches(()));
         }
@@ -150,6 +153,9 @@ impl Examination<'_, '_> {
         behind: &Behind,
         seen: &mut BTreeMap<Offset, Seen>,
     ) -> Result<Left, OpenError> {
+        if self.restore_markers(broken, window, behind.batch, seen)? {
+            return Ok(Left::Replaced);
+        }
         let walked = broken.walked;
         let (from, end) = (walked.end, window.length);
         if (behind.batch, broken.next_base) == (None, None)

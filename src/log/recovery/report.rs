@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::transactions::LostMarker;
 use crate::disk::DiskError;
 use crate::format::partition_metadata::PartitionMetadataError;
 use crate::units::{ByteCount, Offset, Position, TopicId};
@@ -119,6 +120,10 @@ pub struct RecoveryReport {
     pub split: Vec<Offset>,
     /// Base offsets of segments whose indexes were missing or wrong.
     pub indexes_rebuilt: Vec<Offset>,
+    /// Base offsets of segments whose `.txnindex` was wrong, and not for a crash.
+    pub txn_indexes_rebuilt: Vec<Offset>,
+    /// Transaction markers that were damaged or gone.
+    pub lost_markers: Vec<LostMarker>,
     /// Names of leftovers that were removed.
     pub removed: Vec<String>,
     /// Whether the leader epochs were taken from the batches.
@@ -135,11 +140,14 @@ impl RecoveryReport {
     /// Whether anything that was once written can't be read any more.
     pub fn is_lossy(&self) -> bool {
         !(self.truncated.is_empty() && self.damages.is_empty() && self.gaps.is_empty())
+            || self.lost_markers.iter().any(|it| it.loss().is_some())
     }
 
     /// Whether the files were just as a clean stop leaves them.
     pub fn is_uneventful(&self) -> bool {
         let is_whole = self.indexes_rebuilt.is_empty() && self.removed.is_empty();
+        let is_whole =
+            is_whole && self.txn_indexes_rebuilt.is_empty() && self.lost_markers.is_empty();
         !self.is_lossy() && is_whole && self.split.is_empty() && !self.epochs_rebuilt
     }
 }
@@ -166,6 +174,9 @@ impl fmt::Display for RecoveryReport {
         }
         for Gap { from, to } in &self.gaps {
             write!(f, "; offsets {from} to before {to} are missing")?;
+        }
+        for marker in &self.lost_markers {
+            write!(f, "; {marker}")?;
         }
         for segment in &self.split {
             write!(f, "; segment {segment} split off: the one before spanned 2^31 offsets")?;

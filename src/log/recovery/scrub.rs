@@ -5,6 +5,7 @@ use std::path::Path;
 use super::files::Files;
 use super::report::OpenError;
 use super::search::Search;
+use super::transactions::commits;
 use super::walk::{WINDOW_BYTES, Window};
 use crate::disk::Disk;
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
@@ -25,12 +26,14 @@ pub struct Scrub<'a> {
     pub reached: Boundary,
     /// Whether offsets were missing between good batches, as compaction leaves them.
     pub has_gaps: bool,
+    /// Whether a good batch belonged to a transaction.
+    pub has_transactions: bool,
     /// Is shown each good batch that is passed.
     pub observer: Option<Observer<'a>>,
 }
 
-/// Takes the position and the header of a batch.
-pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader);
+/// Takes the position and the header of a batch and, if it is a marker, whether it commits.
+pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader, Option<bool>);
 
 /// What a header says.
 struct Claim {
@@ -52,6 +55,7 @@ impl<'a> Scrub<'a> {
             end,
             reached: from,
             has_gaps: false,
+            has_transactions: false,
             observer: None,
         }
     }
@@ -83,8 +87,10 @@ impl<'a> Scrub<'a> {
                 }
                 self.has_gaps = true;
             }
+            self.has_transactions |= batch.header.is_transactional();
             if let Some(observer) = &mut self.observer {
-                observer(self.reached.at, &batch.header);
+                let (at, header) = (self.reached.at, &batch.header);
+                observer(at, header, commits(&mut self.files, &mut self.window, at, header)?);
             }
             self.reached = batch.end;
         }

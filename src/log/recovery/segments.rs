@@ -162,6 +162,7 @@ impl Examination<'_, '_> {
         let Some(from) = end.filter(|end| *end < base) else { return };
         let is_new = !self.clean && base >= self.recovery_point;
         let is_known = self.report.split.contains(&base)
+            || self.report.gaps.iter().any(|gap| gap.to == base)
             || self.report.damages.iter().any(|damage| damage.lost_to == base)
             || self.quarantines.contains(&quarantine_name(from));
         if is_new && !is_known && !self.config.cleanup_policy.compact {

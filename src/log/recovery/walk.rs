@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use super::checkpoint_validation::Proven;
 use super::files::Files;
 use super::report::OpenError;
+use super::transactions::is_marker_like;
 use crate::disk::FileId;
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::durable_points::BatchMark;
@@ -29,7 +30,7 @@ use crate::units::{
 /// What one read brings in.
 pub(super) const WINDOW_BYTES: u64 = 256 << 10;
 /// What one read brings in while batches are so large that only their headers are wanted.
-const HEADER_WINDOW_BYTES: u64 = 4 << 10;
+pub(super) const HEADER_WINDOW_BYTES: u64 = 4 << 10;
 
 /// The checksum covers everything behind itself: attributes onward.
 pub(in crate::log) const CHECKSUMMED_FROM: u64 = 21;
@@ -239,6 +240,7 @@ pub(super) struct Rebuilt {
     pub epochs: LeaderEpochs,
     /// Indexes that were wrong although no crash explains it.
     pub mismatches: Vec<Mismatch>,
+    pub has_transactions: bool,
 }
 
 /// What a walk found.
@@ -277,8 +279,10 @@ impl Walk<'_> {
         while let Some(header) = self.header_at(files, window, &state.walked, ahead)? {
             let at = state.walked.end;
             let is_unsynced = header.last_offset() >= Some(self.unsynced_from);
+            // A `.txnindex` is rebuilt on the word of the markers.
+            let is_needed = is_unsynced || is_marker_like(&header);
             // A damaged magic must not make a batch pass for an old message.
-            if at >= self.checked_from || is_unsynced || window.is_legacy(files, at)? {
+            if at >= self.checked_from || is_needed || window.is_legacy(files, at)? {
                 if !window.is_crc_right(files, at, &header)? {
                     break;
                 }
@@ -376,7 +380,7 @@ impl Replay<'_> {
 }
 
 /// The type of the marker that a control batch holds, and its coordinator's epoch.
-fn marker_of(
+pub(super) fn marker_of(
     files: &mut Files<'_>,
     window: &mut Window,
     at: Position,
@@ -394,10 +398,11 @@ fn marker_of(
 
 impl Rebuilt {
     pub fn new(epochs: LeaderEpochs) -> Rebuilt {
-        Rebuilt { epochs, mismatches: Vec::new() }
+        Rebuilt { epochs, mismatches: Vec::new(), has_transactions: false }
     }
 
     fn take(&mut self, header: &BatchHeader) {
+        self.has_transactions |= header.is_transactional();
         let latest = self.epochs.latest().map_or(LeaderEpoch::NONE, |it| it.epoch);
         if header.leader_epoch > latest {
             let base = header.base().expect("checked by the walk");

@@ -58,7 +58,8 @@ struct Check {
 }
 
 enum Found {
-    Good(Range<Boundary>),
+    /// And whether a batch there belongs to a transaction.
+    Good(Range<Boundary>, bool),
     Bad(CorruptRange),
 }
 
@@ -151,7 +152,9 @@ impl Partition {
             return Ok(Verdict::Sound);
         }
         match found {
-            Ok(Found::Good(range)) => self.cell.trust.borrow_mut().note_checked(log.1, range),
+            Ok(Found::Good(range, has_transactions)) => {
+                self.cell.trust.borrow_mut().note_checked(log.1, range, has_transactions);
+            }
             Ok(Found::Bad(corrupt_range)) => {
                 let segment_bytes = self.cell.log().final_size(log.0);
                 let finding = Finding::new(LossKind::Damaged, corrupt_range, segment_bytes);
@@ -212,7 +215,7 @@ impl Check {
         scrub.pass_good_before(self.until)?;
         let good = scrub.reached;
         if self.until <= good.at {
-            return Ok(Found::Good(first..good));
+            return Ok(Found::Good(first..good, scrub.has_transactions));
         }
         scrub.pass_bad()?;
         let is_rest = self.is_last || scrub.reached.at == file_end;

@@ -44,6 +44,7 @@ struct Checked {
     file: FileId,
     from: Position,
     to: Boundary,
+    has_transactions: bool,
 }
 
 /// Two places at which readers have reached the end of the log, a [`PERIOD`] or more apart.
@@ -77,11 +78,28 @@ impl Trust {
         self.checked.iter().find(has_it).map(|it| it.to)
     }
 
-    pub(super) fn note_checked(&mut self, file: FileId, range: Range<Boundary>) {
-        let mut joined = Checked { file, from: range.start.at, to: range.end };
+    /// Whether a range was checked, and no batch in it belongs to a transaction.
+    pub(in crate::shard) fn lacks_transactions(
+        &self,
+        file: FileId,
+        range: Range<Position>,
+    ) -> bool {
+        let has_it =
+            |it: &Checked| it.file == file && it.from <= range.start && range.end <= it.to.at;
+        self.checked.iter().any(|it| has_it(it) && !it.has_transactions)
+    }
+
+    pub(super) fn note_checked(
+        &mut self,
+        file: FileId,
+        range: Range<Boundary>,
+        has_transactions: bool,
+    ) {
+        let mut joined = Checked { file, from: range.start.at, to: range.end, has_transactions };
         self.checked.retain(|it| {
             let touches = it.file == file && it.from <= range.end.at && range.start.at <= it.to.at;
             if touches {
+                joined.has_transactions |= it.has_transactions;
                 joined.from = joined.from.min(it.from);
                 joined.to = std::cmp::max_by_key(joined.to, it.to, |it| it.at);
             }

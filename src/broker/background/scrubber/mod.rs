@@ -7,6 +7,7 @@
 mod bookmark;
 mod indexes;
 mod segment;
+mod transactions;
 
 use std::cell::Cell;
 use std::path::Path;
@@ -99,14 +100,21 @@ impl Scrubber {
     /// A segment's batches, and its indexes against them.
     fn check(&self, id: Id, target: &Target) {
         let (admit, mut indexes) = (|bytes| self.admit(bytes), self.read_indexes(id, target));
+        let mut tracker = transactions::tracker(target);
         segment::check(
             target,
             &admit,
-            &mut |at, header| indexes.iter_mut().for_each(|it| it.take(at, header)),
+            &mut |at, header, commits| {
+                indexes.iter_mut().for_each(|it| it.take(at, header));
+                tracker.iter_mut().for_each(|it| it.take(header, commits));
+            },
             &mut |it| _ = self.tell(id, target, it),
         );
         if let Some(indexes) = indexes {
             self.judge_indexes(id, target, &indexes);
+        }
+        if let Some(tracker) = tracker {
+            self.judge_txn_index(id, target, tracker);
         }
     }
 

@@ -118,7 +118,7 @@ mod tests {
             active: None,
         };
         let mut found = Vec::new();
-        check(&target, &|_| true, &mut |_, _| (), &mut |Finding { corrupt_range, loss }| {
+        check(&target, &|_| true, &mut |_, _, _| (), &mut |Finding { corrupt_range, loss }| {
             found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));
         });
         found

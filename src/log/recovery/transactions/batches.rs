@@ -1,0 +1,120 @@
+//! Reads the batch headers and markers of a segment, and goes on after damage.
+
+use crate::format::batch::{BatchHeader, HEADER_BYTES};
+use crate::format::control;
+use crate::format::names::{FileKind, SegmentFile};
+use crate::format::scan::{self, Scan};
+use crate::log::corrupt_ranges::{Boundary, CorruptRange};
+use crate::log::recovery::files::Files;
+use crate::log::recovery::producers::Span;
+use crate::log::recovery::report::OpenError;
+use crate::log::recovery::search::Search;
+use crate::log::recovery::walk::{HEADER_WINDOW_BYTES, WINDOW_BYTES, Window, marker_of};
+use crate::units::{ByteCount, Position, ProducerId, Sequence, u64_of};
+
+/// What comes next in a segment.
+pub(super) enum Item {
+    /// A batch and, if it is a marker, whether it commits.
+    Batch(BatchHeader, Option<bool>),
+    Damage(CorruptRange),
+}
+
+/// Whose checksums are computed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checksums {
+    Markers,
+    All,
+}
+
+/// Hands out the items of a segment from a boundary on, as long as `take` returns `true`.
+pub(super) fn read(
+    files: &mut Files<'_>,
+    (span, mut reached): (Span, Boundary),
+    checksums: Checksums,
+    mut take: impl FnMut(&mut Files<'_>, Item) -> Result<bool, OpenError>,
+) -> Result<(), OpenError> {
+    let file = files.open(&SegmentFile::new(span.base, FileKind::Log).to_string())?;
+    let (mut window, mut ahead) = (Window::new(file, span.bytes), WINDOW_BYTES);
+    while reached.at < window.length {
+        let from = reached;
+        let item = match good_batch(files, &mut window, (span, from), (checksums, ahead))? {
+            Some((header, end)) => {
+                let is_large = WINDOW_BYTES / 16 < header.size.0 && checksums != Checksums::All;
+                ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
+                reached = end;
+                Item::Batch(header, commits(files, &mut window, from.at, &header)?)
+            }
+            None => {
+                reached = end_of_damage(files, &mut window, span, from)?;
+                Item::Damage(CorruptRange { segment: span.base, from, to: reached })
+            }
+        };
+        if !take(files, item)? {
+            break;
+        }
+    }
+    files.close(file)
+}
+
+/// Where a segment begins.
+pub(super) fn start_of(span: Span) -> (Span, Boundary) {
+    (span, Boundary { at: Position(0), offset: span.base })
+}
+
+/// Whether the marker at a position commits; `None` if the batch holds no marker.
+pub(in crate::log::recovery) fn commits(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    at: Position,
+    header: &BatchHeader,
+) -> Result<Option<bool>, OpenError> {
+    if !header.is_control() {
+        return Ok(None);
+    }
+    Ok(match marker_of(files, window, at, header)? {
+        Some((control::COMMIT, _)) => Some(true),
+        Some((control::ABORT, _)) => Some(false),
+        _ => None,
+    })
+}
+
+/// Whether a header is a marker's, even if one of its fields is damaged.
+pub(in crate::log::recovery) fn is_marker_like(header: &BatchHeader) -> bool {
+    let has_no_sequence =
+        ProducerId::NONE < header.producer_id && header.base_sequence == Sequence(-1);
+    has_no_sequence || (header.is_control() && header.is_transactional())
+}
+
+fn good_batch(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    (span, Boundary { at, offset }): (Span, Boundary),
+    (checksums, ahead): (Checksums, u64),
+) -> Result<Option<(BatchHeader, Boundary)>, OpenError> {
+    let end = window.length;
+    let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
+    let Scan::Batch { header, next, .. } = scan::header_at(scan::Window { bytes, at }, at, end)
+    else {
+        return Ok(None);
+    };
+    let Some((first, last)) = header.base().zip(header.last_offset()) else { return Ok(None) };
+    let is_checked = checksums == Checksums::All || is_marker_like(&header);
+    let is_good = [offset, first, last].is_sorted()
+        && last < span.end
+        && (!is_checked || window.is_crc_right(files, at, &header)?)
+        && !window.is_displaced(files, (at, &header), offset)?;
+    Ok(is_good.then_some((header, Boundary { at: next, offset: last + 1 })))
+}
+
+fn end_of_damage(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    span: Span,
+    Boundary { at, offset }: Boundary,
+) -> Result<Boundary, OpenError> {
+    // Messages of old formats have no transactions, so none needs to be unpacked.
+    let (from, unpacked_max) = (at + ByteCount(1), ByteCount(0));
+    let search = Search { base: span.base, next: offset, limit: span.end, from, unpacked_max };
+    let (at, offset) = search.run(files, window)?.batch.unwrap_or((window.length, span.end));
+    Ok(Boundary { at, offset })
+}

@@ -1,0 +1,368 @@
+//! Which transactions ended in a range of a segment that is lost, and how.
+//!
+//! | witness | knows |
+//! |---|---|
+//! | the marker's checksum | all of a marker with one flipped bit |
+//! | `.txnindex` | an abort; a commit only if it is right up to there and goes on after it |
+//! | the coordinator's log | both, as far back as compaction has left it |
+//! | a later snapshot or epoch | whether the transaction had ended, but not how |
+
+use std::fmt;
+
+use super::folder::{self, Folder};
+use super::neighbours::{self, Neighbours};
+use super::remains::{self, Remains};
+use super::tracker::{self, Begun, Tracker};
+use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
+use crate::format::control::{self, MARKER_BATCH_BYTES};
+use crate::format::loss_report::{Loss, LossKind};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::format::record::RecordsIter;
+use crate::log::append::marker_batch;
+use crate::log::corrupt_ranges::CorruptRange;
+use crate::log::producers::Marker;
+use crate::log::recovery::files::Files;
+use crate::log::recovery::report::OpenError;
+use crate::log::recovery::walk::Window;
+use crate::units::{
+    ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, usize_of,
+};
+
+/// Asks `__transaction_state` about transactions of one partition; one decision for each question.
+pub type CoordinatorLog = dyn Fn(&[Question]) -> Vec<Decision>;
+
+/// A transaction that was open where a partition's log has a hole.
+#[derive(Clone, Copy, Debug)]
+pub struct Question {
+    /// Whose it is.
+    pub producer_id: ProducerId,
+    /// The epoch of its records.
+    pub epoch: ProducerEpoch,
+    /// When the producer's last marker before it was written.
+    pub previous_marker: Option<Timestamp>,
+    /// Whether no other transaction of the producer can be missing between the two.
+    pub is_adjacent: bool,
+    /// Whether it is known to have ended in the hole.
+    pub has_ended: bool,
+    /// Epoch and time of the producer's first marker after the hole.
+    pub next_marker: Option<(ProducerEpoch, Timestamp)>,
+}
+
+/// What the coordinator's log says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Decision {
+    /// The marker was written, and is not the next one.
+    Ended {
+        /// Whether the records count.
+        commits: bool,
+        /// When that was decided.
+        time: Timestamp,
+    },
+    /// The next marker ends it, or the coordinator will.
+    Continues,
+    /// Compaction or damage has taken the answer.
+    Unknown,
+}
+
+/// Who knew how a transaction ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Basis {
+    /// The marker's checksum showed which bit had flipped.
+    Checksum,
+    /// The `.txnindex`.
+    Index,
+    /// `__transaction_state`.
+    Coordinator,
+    /// Nobody, so it counts as aborted.
+    Doubt,
+    /// Nobody, and other transactions in doubt have taken the offsets that a marker could have.
+    NoRoom,
+}
+
+/// The end of a transaction whose marker is damaged or gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LostMarker {
+    /// Whose transaction it was.
+    pub producer_id: ProducerId,
+    /// The epoch of its records.
+    pub epoch: ProducerEpoch,
+    /// Its first record, if that was looked for; else the marker.
+    pub first_offset: Offset,
+    /// Where the marker stood, or else where the lost offsets begin.
+    pub offset: Offset,
+    /// When it ended, if the coordinator's log says so.
+    pub time: Timestamp,
+    /// Whether the records count.
+    pub commits: bool,
+    /// Who says so.
+    pub basis: Basis,
+    /// `false` if the producer's next marker aborts it anyway.
+    pub needs_marker: bool,
+}
+
+/// Bytes or offsets of a segment that are lost.
+#[derive(Clone, Copy)]
+pub(super) struct Hole {
+    /// At the log's end it has no last offset.
+    pub range: CorruptRange,
+    /// How many markers it can have held.
+    pub room: u64,
+    /// Whether acknowledged batches are known to be lost with it.
+    pub is_loss: bool,
+}
+
+/// What is known of one open transaction.
+struct Case {
+    producer_id: ProducerId,
+    begun: Begun,
+    neighbours: Neighbours,
+    /// The last offset of its entry in a `.txnindex`.
+    aborted_at: Option<Offset>,
+    /// Whether it ended in the hole, if anything but the coordinator's log tells.
+    has_ended: Option<bool>,
+}
+
+impl Hole {
+    /// A range of a `.log` of this length.
+    pub fn new(range: CorruptRange, length: ByteCount, is_loss: bool) -> Hole {
+        let (offsets, bytes) = (range.to.offset - range.from.offset, range.to.at - range.from.at);
+        let fitting = bytes.0 / MARKER_BATCH_BYTES.0;
+        let is_full = fitting == offsets && bytes.0.is_multiple_of(MARKER_BATCH_BYTES.0);
+        // The file may have lost its end. Elsewhere, bytes that are left over had an offset too.
+        let is_open_ended = length.0 <= range.to.at.0;
+        let room =
+            if is_full || is_open_ended { offsets } else { fitting.min(offsets.saturating_sub(1)) };
+        Hole { range, room, is_loss }
+    }
+}
+
+impl LostMarker {
+    /// What the loss report says of a transaction in doubt.
+    pub fn loss(&self) -> Option<Loss> {
+        matches!(self.basis, Basis::Doubt | Basis::NoRoom).then(|| Loss {
+            kind: LossKind::InDoubt(self.producer_id),
+            from: Some(self.first_offset),
+            to: Some(self.offset),
+            ..Loss::default()
+        })
+    }
+
+    /// The marker to stand in its place. Its epochs are the lowest possible, which fence nobody.
+    pub fn batch(&self, leader_epoch: LeaderEpoch) -> RecordBatch {
+        let LostMarker { producer_id, epoch, commits, .. } = *self;
+        let marker =
+            Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 0, commits };
+        let mut batch = marker_batch(&marker, self.time);
+        batch.assign(self.offset, leader_epoch);
+        batch
+    }
+
+    /// Of a batch that was corrected by its checksum; `None` if it is no marker.
+    pub(super) fn corrected(header: &BatchHeader, bytes: &[u8], offset: Offset) -> Option<Self> {
+        let is_marker = header.is_control() && header.is_transactional();
+        let record = RecordsIter::new(header, &bytes[HEADER_BYTES..]).next()?.ok()?;
+        let kind = control::kind(record.key).ok().filter(|_| is_marker)?;
+        [control::ABORT, control::COMMIT].contains(&kind).then_some(LostMarker {
+            producer_id: header.producer_id,
+            epoch: header.producer_epoch,
+            first_offset: offset,
+            offset,
+            time: header.max_timestamp,
+            commits: kind == control::COMMIT,
+            basis: Basis::Checksum,
+            needs_marker: true,
+        })
+    }
+}
+
+/// The markers that a hole held, the most certain first. `tracker` has taken the batches before it.
+pub(super) fn markers_in(
+    files: &mut Files<'_>,
+    hole: Hole,
+    tracker: &Tracker,
+) -> Result<Vec<LostMarker>, OpenError> {
+    let CorruptRange { segment, from, to } = hole.range;
+    if hole.room == 0 || tracker.open.by_producer.is_empty() {
+        return Ok(Vec::new());
+    }
+    let file = files.open(&SegmentFile::new(segment, FileKind::Log).to_string())?;
+    let mut window = Window::new(file, ByteCount(to.at.0));
+    let remains = remains::examine(files, &mut window, hole.range)?;
+    let corrected = remains::correct(files, &mut window, from.at)?;
+    files.close(file)?;
+    let corrected = corrected.and_then(|it| LostMarker::corrected(&it.0, &it.1, from.offset));
+    match (remains, corrected) {
+        (Remains::NoMarker, _) => Ok(Vec::new()),
+        (Remains::MarkerSized(_), Some(marker)) => Ok(vec![marker]),
+        _ => {
+            let cases = cases(files, (hole, remains), tracker)?;
+            Ok(judge_all(files.coordinator, &cases, (hole, remains), tracker))
+        }
+    }
+}
+
+fn judge_all(
+    coordinator: Option<&CoordinatorLog>,
+    cases: &[Case],
+    (hole, remains): (Hole, Remains),
+    tracker: &Tracker,
+) -> Vec<LostMarker> {
+    let is_sole = remains != Remains::Unknown && cases.len() == 1;
+    let questions = Vec::from_iter(cases.iter().map(|it| it.question(is_sole)));
+    let mut decisions = coordinator.map(|ask| ask(&questions)).unwrap_or_default();
+    decisions.resize(cases.len(), Decision::Unknown);
+    let is_index_right = tracker.is_right_across(hole.range.from.offset, hole.range.to.offset);
+    let judged = cases.iter().zip(decisions).filter_map(|(case, decision)| {
+        // With more damage ahead, the coordinator can't tell which hole had the marker.
+        let is_here = !case.neighbours.has_more_damage || case.has_ended.unwrap_or(is_sole);
+        let is_of_use = is_here || decision == Decision::Continues;
+        let decision = if is_of_use { decision } else { Decision::Unknown };
+        let marker = case.judge(hole, decision, is_index_right)?;
+        Some((marker, marker.basis != Basis::Doubt || case.has_ended == Some(true)))
+    });
+    let mut judged: Vec<(LostMarker, bool)> = judged.collect();
+    judged.sort_by_key(|(it, is_certain)| (!is_certain, !it.needs_marker, it.offset));
+    // Where the certain markers fill the hole, the other transactions went on after it.
+    let room = usize_of(hole.room);
+    if room <= judged.iter().filter(|(_, is_certain)| *is_certain).count() {
+        judged.truncate(room);
+    }
+    judged.into_iter().map(|(marker, _)| marker).collect()
+}
+
+fn cases(
+    files: &mut Files<'_>,
+    (hole, remains): (Hole, Remains),
+    tracker: &Tracker,
+) -> Result<Vec<Case>, OpenError> {
+    let (folder, open) = (Folder::list(files)?, &tracker.open);
+    let named = match remains {
+        Remains::MarkerSized(id) if open.by_producer.contains_key(&id) => Some(id),
+        _ => None,
+    };
+    let mut cases = Vec::new();
+    for (producer_id, neighbours) in neighbours::find(files, &folder, hole.range, open)? {
+        let begun = open.by_producer[&producer_id];
+        let mut case = Case { producer_id, begun, neighbours, aborted_at: None, has_ended: None };
+        let by_index = case.ask_indexes(files, hole.range, tracker)?;
+        let by_snapshot = case.ask_snapshot(files, &folder, hole.range)?;
+        // Zeros pass for producer 0.
+        let by_name = named.filter(|it| it.0 != 0).map(|it| it == producer_id);
+        let before_next =
+            by_index.or(by_snapshot).filter(|it| !(*it && neighbours.has_more_damage));
+        case.has_ended = case.ask_epochs().or(before_next).or(by_name);
+        cases.push(case);
+    }
+    Ok(cases)
+}
+
+impl Case {
+    /// `is_sole`: the hole has the size of a marker, and no other transaction is open.
+    fn question(&self, is_sole: bool) -> Question {
+        let Neighbours { previous_marker, is_adjacent, next_marker, .. } = self.neighbours;
+        let (producer_id, epoch) = (self.producer_id, self.begun.epoch);
+        let next_marker = next_marker.map(|it| (it.epoch, it.time));
+        let has_ended = self.has_ended.unwrap_or(is_sole);
+        Question { producer_id, epoch, previous_marker, is_adjacent, has_ended, next_marker }
+    }
+
+    /// A transaction's records have one epoch, and its marker that or the next. A commit raises the
+    /// epoch only where each transaction has its own.
+    fn ask_epochs(&self) -> Option<bool> {
+        let Neighbours { next_epoch, next_marker, has_more_damage, .. } = self.neighbours;
+        let rise = |epoch: ProducerEpoch| i32::from(epoch.0) - i32::from(self.begun.epoch.0);
+        match (next_epoch.map(rise), next_marker.map(|it| (rise(it.epoch), it.commits))) {
+            (Some(1..), _) | (None, Some((2.., _))) => Some(true),
+            (Some(0), Some((1, true))) if !has_more_damage => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Looks for its entry. The entry of the producer's next marker tells whether that ends it.
+    fn ask_indexes(
+        &mut self,
+        files: &mut Files<'_>,
+        CorruptRange { segment, from, to }: CorruptRange,
+        tracker: &Tracker,
+    ) -> Result<Option<bool>, OpenError> {
+        let next = self.neighbours.next_marker;
+        let mut listed = Vec::from_iter(tracker.listed().copied());
+        if let Some(next) = next.filter(|it| it.segment != segment) {
+            let index = folder::read_whole(files, next.segment, FileKind::TxnIndex)?;
+            listed.extend(tracker::entries(&index));
+        }
+        listed.retain(|it| it.producer_id == self.producer_id);
+        let its = listed.iter().find(|it| it.first_offset < from.offset);
+        self.aborted_at = its.map(|it| it.last_offset);
+        if self.neighbours.has_more_damage && Some(to.offset) <= self.aborted_at {
+            return Ok(Some(false));
+        }
+        let of_next = listed.iter().find(|it| Some(it.last_offset) == next.map(|it| it.offset));
+        Ok(of_next.map(|it| from.offset <= it.first_offset))
+    }
+
+    /// The first snapshot after the hole tells, unless the producer's next marker comes before it.
+    fn ask_snapshot(
+        &self,
+        files: &mut Files<'_>,
+        folder: &Folder,
+        CorruptRange { from, to, .. }: CorruptRange,
+    ) -> Result<Option<bool>, OpenError> {
+        let least = if to.offset == Offset::MAX { from.offset + 1 } else { to.offset };
+        let most = self.neighbours.next_marker.map_or(Offset::MAX, |it| it.offset);
+        let at = folder.snapshots.range(least..).next().filter(|it| **it <= most);
+        let Some(at) = at else { return Ok(None) };
+        Ok(folder::snapshot(files, *at)?.map(|open| {
+            open.by_producer.get(&self.producer_id).is_none_or(|it| from.offset <= it.first)
+        }))
+    }
+
+    /// `None` if the transaction goes on after the hole.
+    fn judge(&self, hole: Hole, decision: Decision, is_index_right: bool) -> Option<LostMarker> {
+        let lost = hole.range.from.offset..hole.range.to.offset;
+        let listed_at = self.aborted_at.filter(|it| lost.contains(it));
+        let next_commits = self.neighbours.next_marker.map(|it| it.commits);
+        let is_unlisted = is_index_right && self.aborted_at.is_none();
+        let (commits, basis) = match (self.has_ended, decision) {
+            _ if listed_at.is_some() => (false, Basis::Index),
+            (Some(false), _) | (None, Decision::Continues) => return None,
+            (_, Decision::Ended { commits, .. }) => (commits, Basis::Coordinator),
+            (Some(true), _) if is_unlisted => (true, Basis::Index),
+            // Whichever marker is its own, it was committed.
+            (None, _) if is_unlisted && next_commits == Some(true) => return None,
+            (None, _) if !hole.is_loss => return None,
+            (Some(true) | None, _) => (false, Basis::Doubt),
+        };
+        Some(LostMarker {
+            producer_id: self.producer_id,
+            epoch: self.begun.epoch,
+            first_offset: self.begun.first,
+            offset: listed_at.unwrap_or(lost.start),
+            time: if let Decision::Ended { time, .. } = decision { time } else { Timestamp::NONE },
+            commits,
+            basis,
+            needs_marker: basis != Basis::Doubt
+                || self.has_ended == Some(true)
+                || next_commits != Some(false),
+        })
+    }
+}
+
+impl fmt::Display for LostMarker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LostMarker { producer_id, first_offset, offset, .. } = self;
+        let outcome = match self.basis {
+            Basis::Checksum => "is restored by its checksum",
+            Basis::Index => "is restored from the transaction index",
+            Basis::Coordinator => "is restored from the coordinator's log",
+            Basis::Doubt => "counts as aborted",
+            Basis::NoRoom => "ends with the producer's next marker: no offset is left for its own",
+        };
+        if self.loss().is_some() {
+            write!(f, "the transaction of producer {producer_id} at offsets {first_offset} to ")?;
+            return write!(f, "before {offset} is in doubt and {outcome}");
+        }
+        let kind = if self.commits { "commit" } else { "abort" };
+        write!(f, "the {kind} marker of producer {producer_id} at offset {offset} {outcome}")
+    }
+}

@@ -1,0 +1,134 @@
+//! What the producers whose transactions are open at a corrupt range wrote before and after it.
+
+use std::collections::BTreeMap;
+
+use super::batches::{self, Checksums, Item, start_of};
+use super::folder::Folder;
+use super::tracker::OpenTransactions;
+use crate::format::batch::BatchHeader;
+use crate::log::corrupt_ranges::CorruptRange;
+use crate::log::recovery::files::Files;
+use crate::log::recovery::report::OpenError;
+use crate::units::{Offset, ProducerEpoch, ProducerId, Timestamp};
+
+/// A marker that is intact.
+#[derive(Clone, Copy)]
+pub(super) struct NextMarker {
+    pub segment: Offset,
+    pub offset: Offset,
+    pub epoch: ProducerEpoch,
+    pub time: Timestamp,
+    pub commits: bool,
+}
+
+/// Of one producer.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Neighbours {
+    /// The time of its last marker before the transaction.
+    pub previous_marker: Option<Timestamp>,
+    /// Whether no offset is missing between that marker and the transaction.
+    pub is_adjacent: bool,
+    /// The epoch of its first records after the range, if they come before its next marker.
+    pub next_epoch: Option<ProducerEpoch>,
+    pub next_marker: Option<NextMarker>,
+    /// Whether there is more damage before that marker, which may have ended the transaction too.
+    pub has_more_damage: bool,
+}
+
+type ByProducer = BTreeMap<ProducerId, Neighbours>;
+
+/// Reads the log in both directions, as far as a marker of each producer.
+pub(super) fn find(
+    files: &mut Files<'_>,
+    folder: &Folder,
+    range: CorruptRange,
+    open: &OpenTransactions,
+) -> Result<ByProducer, OpenError> {
+    let mut found = open.by_producer.keys().map(|it| (*it, Neighbours::default())).collect();
+    find_next(files, folder, range, &mut found)?;
+    find_previous(files, folder, open, &mut found)?;
+    Ok(found)
+}
+
+fn find_next(
+    files: &mut Files<'_>,
+    folder: &Folder,
+    range: CorruptRange,
+    found: &mut ByProducer,
+) -> Result<(), OpenError> {
+    let (mut left, mut has_more_damage) = (found.len(), false);
+    for span in folder.spans.iter().filter(|it| range.segment <= it.base) {
+        if left == 0 {
+            break;
+        }
+        let from = if span.base == range.segment { (*span, range.to) } else { start_of(*span) };
+        batches::read(files, from, Checksums::Markers, |_, item| {
+            match item {
+                Item::Damage(_) => has_more_damage = true,
+                Item::Batch(header, commits) => {
+                    let its = found.get_mut(&header.producer_id);
+                    if let Some(its) = its.filter(|it| it.next_marker.is_none()) {
+                        its.take_next(span.base, &header, commits);
+                        its.has_more_damage = has_more_damage;
+                        left -= usize::from(its.next_marker.is_some());
+                    }
+                }
+            }
+            Ok(0 < left)
+        })?;
+    }
+    let unended = found.values_mut().filter(|it| it.next_marker.is_none());
+    unended.for_each(|it| it.has_more_damage = has_more_damage && it.next_epoch.is_some());
+    Ok(())
+}
+
+fn find_previous(
+    files: &mut Files<'_>,
+    folder: &Folder,
+    open: &OpenTransactions,
+    found: &mut ByProducer,
+) -> Result<(), OpenError> {
+    let Some(last) = open.by_producer.values().map(|it| it.first).max() else { return Ok(()) };
+    let (mut markers, mut gaps) = (BTreeMap::new(), Vec::new());
+    for span in folder.spans.iter().rev().filter(|it| it.base < last) {
+        if markers.len() == found.len() {
+            break;
+        }
+        let mut next = span.base;
+        batches::read(files, start_of(*span), Checksums::Markers, |_, item| {
+            let Item::Batch(header, commits) = item else { return Ok(true) };
+            let Some((first, end)) = header.base().zip(header.last_offset()) else {
+                return Ok(true);
+            };
+            gaps.extend((next < first).then_some(next));
+            next = end + 1;
+            let its = open.by_producer.get(&header.producer_id);
+            if commits.is_some() && its.is_some_and(|it| first < it.first) {
+                let marker = (first, header.max_timestamp);
+                let newest = markers.entry(header.producer_id).or_insert(marker);
+                *newest = marker.max(*newest);
+            }
+            Ok(next < last)
+        })?;
+        gaps.extend((next < span.end.min(last)).then_some(next));
+    }
+    for (producer, (offset, time)) in markers {
+        let between = offset..open.by_producer[&producer].first;
+        let its = found.get_mut(&producer).expect("each open transaction has an entry");
+        its.previous_marker = Some(time);
+        its.is_adjacent = !gaps.iter().any(|gap| between.contains(gap));
+    }
+    Ok(())
+}
+
+impl Neighbours {
+    fn take_next(&mut self, segment: Offset, header: &BatchHeader, commits: Option<bool>) {
+        let (epoch, time) = (header.producer_epoch, header.max_timestamp);
+        match commits.zip(header.base()) {
+            Some((commits, offset)) => {
+                self.next_marker = Some(NextMarker { segment, offset, epoch, time, commits });
+            }
+            None => self.next_epoch = self.next_epoch.or(Some(epoch)),
+        }
+    }
+}

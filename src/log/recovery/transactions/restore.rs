@@ -1,0 +1,185 @@
+//! Writes lost markers again, over the damage at which a walk has stopped. That comes before the
+//! segment is cut and its `.txnindex` rebuilt, so a crash in between destroys no witness.
+
+use std::collections::BTreeMap;
+
+use super::confirm::{open_at, track};
+use super::folder;
+use super::lost::{self, Basis, Hole, LostMarker};
+use super::remains;
+use super::tracker::Tracker;
+use crate::disk::Step;
+use crate::format::control::MARKER_BATCH_BYTES;
+use crate::format::names::{FileKind, SegmentFile};
+use crate::log::config::Durability;
+use crate::log::corrupt_ranges::{Boundary, CorruptRange};
+use crate::log::recovery::directory::Seen;
+use crate::log::recovery::producers::Span;
+use crate::log::recovery::repair::{Broken, quarantine_name};
+use crate::log::recovery::report::OpenError;
+use crate::log::recovery::search::is_lost_write;
+use crate::log::recovery::segments::Examination;
+use crate::log::recovery::walk::{Walked, Window};
+use crate::log::segment::relative;
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
+
+type Segments = BTreeMap<Offset, Seen>;
+
+impl Examination<'_, '_> {
+    /// Mends a marker with a flipped bit, or adds those that are gone with the end of the file.
+    /// Returns `true` if the segment is to be walked anew.
+    pub(in crate::log::recovery) fn mend_markers(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        seen: &mut Segments,
+    ) -> Result<bool, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        if at == window.length {
+            return Ok(
+                self.may_lack_end(broken) && self.restore_markers(broken, window, None, seen)?
+            );
+        }
+        let Some((header, mut bytes)) = remains::correct(self.files, window, at)? else {
+            return Ok(false);
+        };
+        let stored = Offset(header.base_offset.cast_unsigned());
+        let offset = if window.get(self.files, at, MARKER_BATCH_BYTES.0, 0)?.starts_with(&bytes) {
+            // Only its offset can be wrong, which the batch after it has to bear out.
+            let after = window.whole_batch(self.files, at + MARKER_BATCH_BYTES)?.map(|it| it.0);
+            let is_flipped = (stored.0 ^ next.0).count_ones() == 1;
+            let fits = after.or(broken.next_base).is_none_or(|it| it == next + 1);
+            Some(next).filter(|_| is_flipped && fits)
+        } else {
+            Some(stored).filter(|it| next <= *it)
+        };
+        let offset = offset.filter(|it| *it < broken.limit && relative(broken.base, *it).is_some());
+        let marker = offset.and_then(|it| LostMarker::corrected(&header, &bytes, it));
+        let Some(marker) = marker else { return Ok(false) };
+        if !self.is_writable(broken)? {
+            return Ok(false);
+        }
+        bytes[..size_of::<u64>()].copy_from_slice(&marker.offset.0.to_be_bytes());
+        self.report.lost_markers.push(marker);
+        self.overwrite(broken, window, bytes, seen).map(|()| true)
+    }
+
+    /// Writes the markers that stood between the walk's end and the next valid batch, if there is
+    /// one in the file. Returns `true` if the segment is to be walked anew.
+    pub(in crate::log::recovery) fn restore_markers(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        next_batch: Option<(Position, Offset)>,
+        seen: &mut Segments,
+    ) -> Result<bool, OpenError> {
+        let Some(hole) = self.hole(broken, window, next_batch)? else { return Ok(false) };
+        let from = hole.range.from;
+        let span = Span { base: broken.base, end: from.offset, bytes: ByteCount(from.at.0) };
+        let index = folder::read_whole(self.files, span.base, FileKind::TxnIndex)?;
+        let mut tracker = Tracker::new(span.base, open_at(self.files, span.base, None)?, &index);
+        track(self.files, span, &mut tracker)?;
+        // Gaps elsewhere show a topic that was compacted once.
+        if from.at == window.length && tracker.has_gaps {
+            return Ok(false);
+        }
+        let mut lost = lost::markers_in(self.files, hole, &tracker)?;
+        if lost.is_empty() || !self.is_writable(broken)? {
+            return Ok(false);
+        }
+        let (bytes, next) = self.encode(&mut lost, hole);
+        let known = &mut self.report.lost_markers;
+        let key = |it: &LostMarker| (it.producer_id, it.first_offset);
+        lost.retain(|it| it.needs_marker || !known.iter().any(|other| key(other) == key(it)));
+        known.append(&mut lost);
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        if from.at < window.length {
+            let to = window.length.min(from.at + byte_count(bytes.len()));
+            self.quarantine(broken, window, to, Some(next))?;
+        }
+        self.overwrite(broken, window, bytes, seen).map(|()| true)
+    }
+
+    /// Whether a segment that ends with a whole batch may have had more.
+    fn may_lack_end(&self, broken: &Broken<'_>) -> bool {
+        let next = broken.walked.next;
+        let is_salvage = !self.clean && self.synced == Offset::MAX;
+        let ends_early = match broken.next_base {
+            Some(base) => next < base && !self.config.cleanup_policy.compact,
+            None => next < self.recovery_point || (is_salvage && self.rebuilt.has_transactions),
+        };
+        ends_early
+            && self.files.coordinator.is_some()
+            && !self.quarantines.contains(&quarantine_name(next))
+    }
+
+    /// `None` for what a crash tears as a matter of course: the coordinator has not heard that
+    /// those markers were written, and writes them again by itself.
+    fn hole(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+        next_batch: Option<(Position, Offset)>,
+    ) -> Result<Option<Hole>, OpenError> {
+        let Walked { end: at, next, .. } = *broken.walked;
+        let (to_at, to_offset) = next_batch.unwrap_or((window.length, broken.limit));
+        let is_tail = next_batch.is_none() && broken.next_base.is_none();
+        let is_marker_sized =
+            to_at - at == MARKER_BATCH_BYTES && !window.is_empty_from(self.files, at)?;
+        let was_synced = next < self.synced;
+        let is_device_tier = self.config.durability() == Durability::Device;
+        let is_torn = !was_synced
+            && (self.files.coordinator.is_none()
+                || (is_tail && !is_marker_sized)
+                || (is_device_tier && is_lost_write(self.files, window, at, to_at)?));
+        if is_torn || to_offset <= next || relative(broken.base, next).is_none() {
+            return Ok(None);
+        }
+        let is_loss = match is_tail {
+            true => next < self.recovery_point || (was_synced && is_marker_sized),
+            false => at < to_at,
+        };
+        let (from, to) = (Boundary { at, offset: next }, Boundary { at: to_at, offset: to_offset });
+        let range = CorruptRange { segment: broken.base, from, to };
+        Ok(Some(Hole::new(range, ByteCount(window.length.0), is_loss)))
+    }
+
+    /// Gives the markers the first offsets of the hole; returns their batches and the next offset.
+    fn encode(&self, lost: &mut [LostMarker], hole: Hole) -> (Vec<u8>, Offset) {
+        let (mut bytes, first) = (Vec::new(), hole.range.from.offset);
+        let (mut next, epoch) = (first, self.rebuilt.epochs.epoch_of(first));
+        for lost in lost.iter_mut().filter(|it| it.needs_marker) {
+            if next - first == hole.room {
+                lost.basis = Basis::NoRoom;
+                continue;
+            }
+            (lost.offset, next) = (next, next + 1);
+            bytes.extend_from_slice(lost.batch(epoch.unwrap_or(LeaderEpoch::NONE)).as_bytes());
+        }
+        (bytes, next)
+    }
+
+    fn is_writable(&mut self, broken: &Broken<'_>) -> Result<bool, OpenError> {
+        self.files.are_writable(&[SegmentFile::new(broken.base, FileKind::Log).to_string()])
+    }
+
+    fn overwrite(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &Window,
+        bytes: Vec<u8>,
+        seen: &mut Segments,
+    ) -> Result<(), OpenError> {
+        let at = broken.walked.end;
+        let log_bytes = ByteCount(window.length.max(at + byte_count(bytes.len())).0);
+        self.files.write(window.file, at, bytes.into())?;
+        self.files.step(Step::Sync { file: window.file })?;
+        // Retention goes by this time where records have none.
+        let name = SegmentFile::new(broken.base, FileKind::Log).to_string();
+        self.files.date(&name, broken.segment.modified_ms)?;
+        seen.insert(broken.base, Seen { log_bytes, ..broken.segment });
+        Ok(())
+    }
+}

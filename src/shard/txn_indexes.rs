@@ -1,0 +1,168 @@
+//! Confirms transaction indexes before their first use.
+//!
+//! Another thread reads the segment. Only the reader or the cleaner that needs it waits.
+
+use tokio::sync::{OwnedMutexGuard, oneshot};
+
+use crate::disk::errors;
+use crate::disk::plain::PlainDisk;
+use crate::format::loss_report::Loss;
+use crate::log::clean::CleanError;
+use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
+use crate::log::{OpenError, PartitionLog};
+use crate::shard::engine::on;
+use crate::shard::losses::LossReport;
+use crate::shard::partition::Partition;
+use crate::shard::reader::ReadError;
+use crate::shard::runtime;
+use crate::shard::slice::ReadSlice;
+use crate::units::{ByteCount, Offset};
+
+/// Segments of one shard that are confirmed at a time.
+pub(super) const CONFIRMATIONS_MAX: usize = 2;
+
+/// Files that one confirmation has open.
+const FILES_MAX: usize = 4;
+
+impl Partition {
+    /// [`Partition::locate`] for a reader of committed records: no batch from `stable` on, which is
+    /// a last stable offset of this partition. [`Partition::aborted_in`] is right about the slice.
+    ///
+    /// # Errors
+    /// As [`Partition::locate`].
+    pub async fn locate_stable(
+        &self,
+        offsets: (Offset, Offset),
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        loop {
+            let slice = self.locate_before(offsets, bytes_max, at_least_one).await?;
+            let Some(segment) = slice.as_ref().and_then(|it| self.unconfirmed_in(it)) else {
+                return Ok(slice);
+            };
+            drop(slice);
+            let guard = self.cell.confirming.clone().lock_owned().await;
+            let confirmed = self.confirm(guard, move |log| log.unconfirmed_for(segment));
+            confirmed.await.expect("the task lives as long as its runtime")?;
+        }
+    }
+
+    /// Begins to confirm all segments, unless a confirmation is under way.
+    pub(super) fn confirm_for_cleaning(&self) {
+        let Ok(guard) = self.cell.confirming.clone().try_lock_owned() else { return };
+        let confirmed = self.confirm(guard, |log| log.first_unconfirmed(Offset(0)));
+        let partition = self.clone();
+        runtime::spawn(async move {
+            if let Ok(Err(ReadError::Disk(error))) = confirmed.await {
+                partition.core.not_cleaned(&partition.cell, &CleanError::Disk(error));
+            }
+        });
+    }
+
+    /// Confirms all segments.
+    #[cfg(feature = "server")]
+    pub(crate) async fn confirm_all(&self) -> Result<(), ReadError> {
+        let guard = self.cell.confirming.clone().lock_owned().await;
+        let confirmed = self.confirm(guard, |log| log.first_unconfirmed(Offset(0)));
+        confirmed.await.expect("the task lives as long as its runtime")
+    }
+
+    /// Checks the index of a segment again, which the scrubber has found wrong.
+    #[cfg(feature = "server")]
+    pub(crate) fn confirm_again(&self, segment: Offset) {
+        let partition = self.clone();
+        runtime::spawn(async move {
+            let _guard = partition.cell.confirming.lock().await;
+            if let Err(error) = partition.confirm_one(segment).await {
+                let directory = partition.directory().display();
+                tracing::warn!(
+                    "{directory}: the .txnindex of segment {segment} may be wrong: {error}"
+                );
+            }
+        });
+    }
+
+    /// The slice's segment, if the slice depends on an index that is not confirmed. The check before
+    /// it was served has seen its batches, so a partition without transactions pays nothing.
+    fn unconfirmed_in(&self, slice: &ReadSlice) -> Option<Offset> {
+        let pin = slice.pin()?;
+        self.cell.log().unconfirmed_for(pin.segment)?;
+        let range = slice.at..slice.at + slice.length;
+        (!self.cell.trust.borrow().lacks_transactions(pin.file, range)).then_some(pin.segment)
+    }
+
+    /// Confirms segments as long as `next` names one. In a task of its own, so that the work is not
+    /// lost if the reader gives up.
+    fn confirm(
+        &self,
+        guard: OwnedMutexGuard<()>,
+        next: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
+    ) -> oneshot::Receiver<Result<(), ReadError>> {
+        let ((outcome, confirmed), partition) = (oneshot::channel(), self.clone());
+        runtime::spawn(async move {
+            let (wanted, mut result) = (|| next(&partition.cell.log()), Ok(()));
+            while let Some(segment) = wanted().filter(|_| result.is_ok()) {
+                result = partition.confirm_one(segment).await;
+            }
+            drop(guard);
+            // Whoever waited may have given up.
+            let _ = outcome.send(result);
+        });
+        confirmed
+    }
+
+    async fn confirm_one(&self, segment: Offset) -> Result<(), ReadError> {
+        let Some(check) = self.cell.log().txn_index_check(segment) else {
+            return Ok(self.cell.log().check_readable()?);
+        };
+        let found = self.run_index_check(check.clone()).await;
+        // Retention or the cleaner may have been at the segment meanwhile.
+        if self.cell.log().txn_index_check(segment).is_none_or(|it| it.end != check.end) {
+            return Ok(());
+        }
+        let found = found?;
+        if !found.is_index_right && !self.core.is_stopped() {
+            // The shard waits for this rare write, so that no deletion or swap can come between.
+            let owner = self.core.next_number();
+            let rewritten = self.core.blocking(owner, |disk| check.rewrite((disk, owner), &found));
+            self.cell.log_mut().note_txn_index(segment, rewritten);
+        }
+        self.cell.log_mut().confirm_txn_index(segment, found);
+        Ok(())
+    }
+
+    /// Does the work on another thread, and reports the transactions that it finds in doubt.
+    async fn run_index_check(&self, check: TxnIndexCheck) -> Result<Confirmation, ReadError> {
+        let found = match on(&self.core.confirmers, move || run(&check)).await {
+            Ok(found) => found,
+            Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
+            Err(_) => return Err(ReadError::Disk(errors::input_output())),
+        };
+        let mut doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
+        if !doubts.is_empty() {
+            // The cleaner would remove records that a restored segment may yet show as committed.
+            self.cell.is_uncleanable.set(true);
+            let directory = self.cell.directory.clone();
+            let add = move || {
+                let mut report = LossReport::load(&directory);
+                doubts.retain(|doubt| !report.losses().any(|it| it == doubt));
+                report.add(doubts, None);
+                report.tally()
+            };
+            on(&self.core.reporter, add).await.count(&self.core.stats);
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(feature = "server")]
+fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
+    let coordinator = super::coordinator_log::beside(&check.directory);
+    check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&coordinator))
+}
+
+#[cfg(not(feature = "server"))]
+fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
+    check.run(&mut PlainDisk::new(FILES_MAX, None), None)
+}

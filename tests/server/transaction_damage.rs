@@ -1,0 +1,454 @@
+//! Damaged transaction indexes and markers: what readers of committed records get, what the cleaner
+//! removes, and what the operator is told.
+
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use uringlog::disk::plain::PlainDisk;
+use uringlog::format::batch::{BatchHeader, Codec};
+use uringlog::format::record::{BatchBuilder, NewRecord};
+use uringlog::log::corrupt_ranges::Boundary;
+use uringlog::log::recovery::TxnIndexCheck;
+use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
+
+use crate::losses::{await_pass, folder, reported, scrubbing};
+use crate::support::client::{FETCH, fetch_request};
+use crate::support::process::{Broker, Launch, directory};
+use crate::support::{batch, files, wait};
+use crate::transactions::client::{Cluster, Producer};
+
+const REBUILT: &str = ".txnindex disagreed with the transaction markers in the log, and is rebuilt";
+
+/// What [`five`] commits.
+const ODD: [&str; 3] = ["commit-1", "commit-3", "commit-5"];
+
+/// What [`interleaved`] commits.
+const COMMITTED: [&str; 5] = ["commit-1", "commit-3", "commit-5", "commit-7", "commit-9"];
+
+/// A transactional producer of partition 0 of "topic".
+struct Writer<'a> {
+    cluster: &'a Cluster,
+    name: &'static str,
+    producer: Producer,
+    sequence: i32,
+    /// Whether it speaks transaction version 2.
+    raises_epoch: bool,
+}
+
+impl<'a> Writer<'a> {
+    fn new(cluster: &'a Cluster, name: &'static str, raises_epoch: bool) -> Writer<'a> {
+        Writer { cluster, name, producer: cluster.init(name, 600_000), sequence: 0, raises_epoch }
+    }
+
+    fn write(&mut self, word: &str) {
+        if !self.raises_epoch {
+            assert_eq!(self.cluster.add(self.name, self.producer, ("topic", &[0])), [0]);
+        }
+        let (id, epoch) = (ProducerId(self.producer.0), ProducerEpoch(self.producer.1));
+        let builder = BatchBuilder::new(Codec::None);
+        let mut builder = builder.with_producer(id, epoch, Sequence(self.sequence)).transactional();
+        let value = format!("{word:150}");
+        let record = NewRecord::value(batch::now(), value.as_bytes());
+        builder.push(&NewRecord { key: Some(word.as_bytes()), ..record });
+        let (version, bytes) = (11 + i16::from(self.raises_epoch), builder.build());
+        let sent =
+            self.cluster.produce((self.name, version), ("topic", 0), bytes.as_bytes().into());
+        assert_eq!(sent, 0);
+        self.sequence += 1;
+    }
+
+    fn end(&mut self, commits: bool) {
+        let version = 4 + i16::from(self.raises_epoch);
+        let ended =
+            self.cluster.end((self.name, version), self.producer, commits).expect("it ends");
+        if self.raises_epoch {
+            (self.producer, self.sequence) = (ended, 0);
+        }
+        let state = || self.cluster.describe(self.name).transaction_state;
+        wait::until("its markers are written", || state().starts_with("Complete"));
+        // Decisions are told apart by their milliseconds.
+        let ended_at = batch::now();
+        wait::until("the clock moves", || ended_at < batch::now());
+    }
+
+    /// Odd numbers commit.
+    fn transact(&mut self, numbers: Range<u32>) {
+        for number in numbers {
+            let commits = number % 2 == 1;
+            self.write(&format!("{}-{number}", if commits { "commit" } else { "abort" }));
+            self.end(commits);
+        }
+    }
+}
+
+/// The files of a stopped server, to be damaged again and again.
+struct Original {
+    files: Vec<(PathBuf, Vec<u8>)>,
+}
+
+impl Original {
+    fn written(configs: &[(&str, &str)], write: impl FnOnce(&Cluster)) -> Original {
+        let within = directory();
+        let cluster = Cluster::new(launch(within.path()).start());
+        cluster.broker.connect().create("topic", 1, configs);
+        write(&cluster);
+        let (_, launch) = cluster.broker.stop();
+        let (mut files, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+        while let Some(folder) = folders.pop() {
+            for name in files::names(&launch.place().join(&folder), |_| true) {
+                match fs::read(launch.place().join(&folder).join(&name)) {
+                    Ok(bytes) => files.push((folder.join(name), bytes)),
+                    Err(_) => folders.push(folder.join(name)),
+                }
+            }
+        }
+        Original { files }
+    }
+
+    fn copy(&self, within: &Path) -> Launch {
+        let launch = launch(within);
+        for (name, bytes) in &self.files {
+            let path = launch.place().join(name);
+            fs::create_dir_all(path.parent().expect("it is inside")).expect("there is room");
+            fs::write(path, bytes).expect("there is room");
+        }
+        launch
+    }
+}
+
+fn launch(within: &Path) -> Launch {
+    let launch = Launch::new("auto").shards(1).journal(false).in_directory(&within.join("data"));
+    launch.set("transaction.state.log.num.partitions=2").set("offsets.topic.num.partitions=1")
+}
+
+/// One segment, with the marker of transaction N at offset 2 N - 1.
+fn five(raises_epoch: bool) -> Original {
+    Original::written(&[], |cluster| Writer::new(cluster, "one", raises_epoch).transact(1..6))
+}
+
+/// Four segments, each with an abort. One transaction begins in the first and ends in the second.
+fn interleaved(policy: &str) -> Original {
+    let configs = [
+        ("internal.segment.bytes", "1024"),
+        ("cleanup.policy", policy),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    Original::written(&configs, |cluster| {
+        let (mut one, mut long) =
+            (Writer::new(cluster, "one", false), Writer::new(cluster, "long", true));
+        one.transact(1..3);
+        long.write("abort-long");
+        one.transact(3..5);
+        long.end(false);
+        one.transact(5..11);
+    })
+}
+
+/// What a consumer gets from an offset on. As in Kafka's client, only an abort marker ends an
+/// aborted transaction.
+fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
+    let (mut client, mut words) = (broker.connect(), Vec::new());
+    loop {
+        let request = fetch_request("topic", 0, offset, 1 << 20).with_isolation_level(1);
+        let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
+        assert_eq!((answer.error_code, answer.last_stable_offset), (0, answer.high_watermark));
+        if offset == answer.high_watermark {
+            return words;
+        }
+        let (mut ahead, mut aborted) =
+            (answer.aborted_transactions.unwrap_or_default(), Vec::new());
+        let bytes = answer.records.unwrap_or_default();
+        assert!(!bytes.is_empty(), "a consumer waits at {offset}");
+        for (header, range) in batches(&bytes) {
+            offset = header.base_offset + i64::from(header.last_offset_delta) + 1;
+            let begun = ahead.extract_if(.., |it| it.first_offset < offset);
+            aborted.extend(begun.map(|it| it.producer_id.0));
+            if header.is_control() && bytes[range.clone()].get(69) == Some(&0) {
+                aborted.retain(|it| *it != header.producer_id.0);
+            } else if !header.is_control() && !aborted.contains(&header.producer_id.0) {
+                let values = batch::records(&bytes[range]).into_iter();
+                words.extend(values.map(|it| String::from_utf8_lossy(&it.1).trim().to_owned()));
+            }
+        }
+    }
+}
+
+fn batches(bytes: &[u8]) -> Vec<(BatchHeader, Range<usize>)> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while let Ok(header) = BatchHeader::decode(&bytes[at..]) {
+        found.push((header, at..at + usize_of(header.size.0)));
+        at += usize_of(header.size.0);
+    }
+    found
+}
+
+fn paths(launch: &Launch, extension: &str) -> Vec<PathBuf> {
+    let names = files::names(&folder(launch), |it| it.ends_with(extension));
+    names.into_iter().map(|it| folder(launch).join(it)).collect()
+}
+
+/// Returns what the file had.
+fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let original = fs::read(path).expect("it is there");
+    let mut bytes = original.clone();
+    change(&mut bytes);
+    fs::write(path, bytes).expect("it is ours");
+    original
+}
+
+/// Changes the bytes of the batches with these offsets, which lie in one segment.
+fn damage(launch: &Launch, offsets: Range<i64>, change: impl Fn(&mut [u8])) {
+    for path in paths(launch, ".log") {
+        edit(&path, |bytes| {
+            let mut hit = batches(bytes);
+            hit.retain(|it| offsets.contains(&it.0.base_offset));
+            if let Some((first, last)) = hit.first().zip(hit.last()) {
+                change(&mut bytes[first.1.start..last.1.end]);
+            }
+        });
+    }
+}
+
+fn remove_indexes(launch: &Launch) {
+    paths(launch, ".txnindex").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+}
+
+fn remove_coordinator(launch: &Launch) {
+    for name in files::names(launch.place(), |it| it.starts_with("__transaction_state")) {
+        fs::remove_dir_all(launch.place().join(name)).expect("it is ours");
+    }
+}
+
+fn repair(launch: &Launch) -> String {
+    let done = launch.command(&["repair", "--in-place"]).arg(launch.place()).output();
+    String::from_utf8(done.expect("it runs").stdout).expect("text")
+}
+
+#[test]
+fn every_flipped_bit_of_an_index_is_noticed_and_changes_no_entry() {
+    let within = directory();
+    let launch = interleaved("delete").copy(within.path());
+    let logs = paths(&launch, ".log");
+    let base = |path: &Path| {
+        Offset(path.file_stem().and_then(|it| it.to_str()?.parse().ok()).expect("a segment"))
+    };
+    assert_eq!((logs.len(), paths(&launch, ".txnindex").len()), (4, 4));
+    for pair in logs.windows(2) {
+        let at = Position(fs::metadata(&pair[0]).expect("it is there").len());
+        let check = TxnIndexCheck {
+            directory: folder(&launch).into(),
+            segment: base(&pair[0]),
+            end: Boundary { at, offset: base(&pair[1]) },
+            open: None,
+            is_compacted: false,
+        };
+        let run = || check.run(&mut PlainDisk::new(4, None), None).expect("it can be read");
+        let (right, path) = (run(), pair[0].with_extension("txnindex"));
+        let entries: Vec<u8> = right.aborted.iter().flat_map(|it| it.entry().encode()).collect();
+        assert!(right.is_index_right && fs::read(&path).is_ok_and(|it| it == entries));
+        for bit in 0..8 * entries.len() {
+            edit(&path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+            let found = run();
+            assert!(!found.is_index_right && found.aborted == right.aborted, "bit {bit}");
+            fs::write(&path, &entries).expect("it is ours");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_index_is_rebuilt_before_a_consumer_depends_on_it() {
+    let original = interleaved("delete");
+    // A producer, a first offset, a last stable offset, the last entry, and all of it.
+    let faults: [fn(&mut Vec<u8>); 5] = [
+        |it| it[9] ^= 4,
+        |it| it[17] = 0,
+        |it| it[33] ^= 64,
+        |it| it.truncate(it.len() - 34),
+        Vec::clear,
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let within = directory();
+        let launch = original.copy(within.path());
+        let indexes = paths(&launch, ".txnindex");
+        let right: Vec<Vec<u8>> = indexes.iter().map(|it| edit(it, fault)).collect();
+        if number == faults.len() - 1 {
+            remove_indexes(&launch);
+        }
+        let broker = launch.start();
+        assert_eq!(committed(&broker, 0), COMMITTED, "fault {number}");
+        assert_eq!(Vec::from_iter(indexes.iter().flat_map(fs::read)), right, "fault {number}");
+        wait::until("each is told", || broker.output().matches(REBUILT).count() == right.len());
+    }
+}
+
+#[test]
+fn a_fetch_trusts_no_later_index_and_confirms_only_those_that_it_needs() {
+    let within = directory();
+    let launch = interleaved("delete").copy(within.path());
+    let indexes = paths(&launch, ".txnindex");
+    // The abort that ends the long transaction is gone, and a later one claims all records.
+    fs::remove_file(&indexes[1]).expect("it is ours");
+    let right = edit(&indexes[2], |it| it[17] = 0);
+    let cluster = Cluster::new(launch.start());
+    assert_eq!(cluster.committed("topic", 0), ["commit-1"].map(|it| format!("{it:150}")));
+    assert!(indexes[1].exists() && fs::read(&indexes[2]).is_ok_and(|it| it != right));
+}
+
+#[test]
+fn the_cleaner_removes_nothing_on_the_word_of_a_damaged_index() {
+    let original = interleaved("compact");
+    for is_missing in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path()).set("log.cleaner.backoff.ms=50");
+        match is_missing {
+            true => remove_indexes(&launch),
+            false => drop(edit(&paths(&launch, ".txnindex")[0], |it| it[17] = 0)),
+        }
+        let broker = launch.start();
+        wait::until("a round is done", || 0 < broker.count("cleaner_rounds"));
+        assert_eq!(committed(&broker, 0), COMMITTED);
+        broker.stop();
+        // What the cleaner has written raises no alarm.
+        let broker = scrubbing(&launch).start();
+        assert_eq!(committed(&broker, 0), COMMITTED);
+        await_pass(&broker);
+        assert!(!broker.output().contains(".txnindex"), "{}", broker.output());
+    }
+}
+
+#[test]
+fn the_scrubber_rebuilds_an_index_that_nobody_reads() {
+    let within = directory();
+    let launch = interleaved("delete").copy(within.path());
+    let broker = scrubbing(&launch).start();
+    assert_eq!(committed(&broker, 0), COMMITTED);
+    await_pass(&broker);
+    assert!(!broker.output().contains(".txnindex"), "{}", broker.output());
+    let path = &paths(&launch, ".txnindex")[1];
+    let right = edit(path, |it| it[9] ^= 4);
+    wait::until("it is told", || broker.output().contains(REBUILT));
+    assert_eq!(fs::read(path).expect("it is there"), right);
+}
+
+#[test]
+fn a_marker_with_a_flipped_bit_is_restored_as_it_was_without_another_witness() {
+    let within = directory();
+    let launch = five(false).copy(within.path());
+    let log = &paths(&launch, ".log")[0];
+    let right = fs::read(log).expect("it is there");
+    // Its offset, its type, its length, its producer, and the checksum of the log's last batch.
+    for (offset, byte) in [(9, 18), (7, 50), (3, 69), (5, 11), (1, 7)] {
+        let marker = batches(&right).swap_remove(offset).1;
+        edit(log, |bytes| bytes[marker.start + byte] ^= 1);
+    }
+    remove_indexes(&launch);
+    remove_coordinator(&launch);
+    let said = repair(&launch);
+    assert_eq!(said.matches("is restored by its checksum").count(), 5, "{said}");
+    assert_eq!(fs::read(log).expect("it is there"), right);
+    assert_eq!(committed(&launch.start(), 0), ODD);
+    assert_eq!(reported(&folder(&launch)), [""; 0]);
+}
+
+#[test]
+fn a_destroyed_marker_is_restored_from_the_index_or_the_coordinators_log() {
+    let (by_index, by_coordinator) = ("the transaction index", "the coordinator's log");
+    for raises_epoch in [false, true] {
+        let original = five(raises_epoch);
+        for (offsets, witness, expected) in [
+            (3..4, by_index, &ODD[..]),
+            (5..6, by_index, &ODD),
+            (1..2, by_coordinator, &ODD),
+            (3..4, by_coordinator, &ODD),
+            (9..10, by_coordinator, &ODD),
+            (3..7, by_coordinator, &["commit-1", "commit-5"]),
+        ] {
+            let within = directory();
+            let launch = original.copy(within.path());
+            damage(&launch, offsets.clone(), |it| it.fill(0xee));
+            let remove = if witness == by_index { remove_coordinator } else { remove_indexes };
+            remove(&launch);
+            let said = repair(&launch);
+            let line = format!("at offset {} is restored from {witness}", offsets.start);
+            assert!(said.contains(&line) && !said.contains("doubt"), "{offsets:?}: {said}");
+            assert_eq!(committed(&launch.start(), 0), expected, "{offsets:?}: {said}");
+        }
+    }
+}
+
+#[test]
+fn without_a_witness_a_transaction_counts_as_aborted_and_is_named() {
+    let original = five(false);
+    for (offset, expected) in [(3, &ODD[..]), (5, &["commit-1", "commit-5"]), (9, &ODD[..2])] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        let log = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
+        let (producer, first) = (batches(&log)[0].0.producer_id, offset - 1);
+        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        remove_indexes(&launch);
+        remove_coordinator(&launch);
+        let said = repair(&launch);
+        let line = format!("producer {producer} at offsets {first} to before {offset} is in doubt");
+        assert!(said.contains(&line), "{said}");
+        assert!(reported(&folder(&launch)).contains(&format!("in_doubt {first} {offset}")));
+        assert_eq!(committed(&launch.start(), 0), expected);
+    }
+}
+
+#[test]
+fn damaged_records_end_no_transaction() {
+    let original = Original::written(&[], |cluster| {
+        let mut writer = Writer::new(cluster, "one", false);
+        ["first", "second", "third"].into_iter().for_each(|word| writer.write(word));
+        writer.end(true);
+    });
+    for is_destroyed in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        damage(&launch, 1..2, |it| if is_destroyed { it.fill(0) } else { it[10] ^= 4 });
+        if !is_destroyed {
+            remove_coordinator(&launch);
+        }
+        let said = repair(&launch);
+        assert!(!said.contains("of producer"), "{said}");
+        assert_eq!(committed(&launch.start(), 0), ["first", "third"]);
+    }
+}
+
+#[test]
+fn a_start_restores_the_markers_that_it_misses() {
+    let original = five(false);
+    for is_cut in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        if is_cut {
+            edit(&paths(&launch, ".log")[0], |it| it.truncate(it.len() - 78));
+        } else {
+            damage(&launch, 3..4, |it| it[69] ^= 1);
+            for name in [".kafka_cleanshutdown", "durable-points"] {
+                fs::remove_file(launch.place().join(name)).expect("it is ours");
+            }
+        }
+        assert_eq!(committed(&launch.start(), 0), ODD);
+    }
+}
+
+#[test]
+fn a_hidden_marker_changes_the_end_of_no_transaction() {
+    let original = interleaved("delete");
+    // The markers of commit-1 and abort-2.
+    for (offset, has_index) in [(1, true), (3, true), (3, false)] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        if !has_index {
+            remove_indexes(&launch);
+        }
+        let broker = scrubbing(&launch).start();
+        let hidden = [format!("damaged {offset} {}", offset + 1)];
+        wait::until("it is found", || reported(&folder(&launch)) == hidden);
+        assert_eq!(committed(&broker, 0), COMMITTED);
+        assert_eq!(reported(&folder(&launch)), hidden);
+    }
+}

@@ -19,6 +19,18 @@ pub fn classify(errno: i32) -> DiskError {
     }
 }
 
+/// The same for an error of the standard library, if it has an errno or wraps a [`DiskError`].
+pub fn of_io(error: &std::io::Error) -> Option<DiskError> {
+    error.raw_os_error().map(classify).or_else(|| error.get_ref()?.downcast_ref().copied())
+}
+
+impl DiskError {
+    /// Whether space or descriptors have run out, which passes without a repair.
+    pub fn is_shortage(self) -> bool {
+        matches!(self, DiskError::NoSpace | DiskError::TooManyFiles(_))
+    }
+}
+
 /// What an errno without a meaning of its own stands for: not each is a failure of the device.
 pub(super) fn words(errno: i32) -> String {
     if errno == Errno::IO.raw_os_error() {
@@ -65,10 +77,14 @@ pub fn is_retried(step: &Step, done: u64, error: DiskError, retries: u32) -> boo
 }
 
 /// Whether this failure leaves unknown what is durable. A sync that found no descriptor for its
-/// file or directory has not begun.
+/// file or directory has not begun. A directory's sync that found no space has dropped nothing:
+/// unlike a file's pages, its entries are not marked as clean.
 pub fn is_failed_sync(step: &Step, error: DiskError) -> bool {
-    matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. })
-        && !matches!(error, DiskError::TooManyFiles(_))
+    match step {
+        Step::Sync { .. } => !matches!(error, DiskError::TooManyFiles(_)),
+        Step::SyncDirectory { .. } => !error.is_shortage(),
+        _ => false,
+    }
 }
 
 fn syncs(step: &Step) -> bool {

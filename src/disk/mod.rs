@@ -19,6 +19,7 @@
 //!   times ([`errors::is_retried`]).
 //! - A failed sync is never retried: Linux may have dropped the dirty pages, so a second attempt
 //!   could succeed without the data. The same holds for [`Step::WriteDurable`], which includes one.
+//!   [`errors::is_failed_sync`] tells the failures after which a planner may sync again.
 //! - A step on a file that is not open fails with `EBADF`.
 
 pub mod plan;
@@ -50,6 +51,8 @@ pub mod uncached;
 pub mod sim;
 
 pub mod lock;
+
+pub mod reserve;
 
 pub use aligned::{Aligned, BLOCK_BYTES};
 pub use listed::Listed;

@@ -12,6 +12,8 @@
 //!
 //! Until the plan is over nobody may open one of the segments by its name. Readers that have the
 //! old files open read on: these are unlinked with the delay of every deletion.
+//!
+//! A swap that runs out of space or descriptors is *interrupted*: its other steps run later.
 
 use std::collections::VecDeque;
 
@@ -55,6 +57,8 @@ pub(super) struct Cleaning {
     /// First offset that no round has cleaned, if one has cleaned any.
     first_dirty: Option<Offset>,
     over: Option<RoundReport>,
+    /// The steps that an interrupted swap has left.
+    swap_rest: Option<Vec<Step>>,
 }
 
 impl Cleaning {
@@ -70,6 +74,11 @@ impl Cleaning {
     /// Files that the round has open.
     pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
         self.round.iter().flat_map(|round| round.open.iter().copied())
+    }
+
+    /// The steps that end an interrupted swap, even of a round that was given up since.
+    pub fn take_swap_rest(&mut self) -> Option<Steps> {
+        self.swap_rest.take().map(Steps::from_vec)
     }
 
     /// The round goes on at once, whatever its rate.
@@ -159,6 +168,11 @@ impl PartitionLog {
         records.filter(|record| is_waiting && self.journaled.is_needed(*record)).max()
     }
 
+    /// Whether a swap waits for space or descriptors, with some of its names changed.
+    pub fn is_swap_interrupted(&self) -> bool {
+        self.cleaning.swap_rest.is_some()
+    }
+
     /// Whether a plan is giving this segment another's place.
     pub(super) fn is_swapping(&self, segment: Offset) -> bool {
         self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
@@ -166,6 +180,9 @@ impl PartitionLog {
 
     /// The next plan of the round, unless it has to wait.
     pub(super) fn cleaning_job(&mut self, now: Timestamp) -> Option<(Slice, Steps)> {
+        if let Some(rest) = self.cleaning.take_swap_rest() {
+            return Some((Slice::Swap, rest));
+        }
         let mut round = self.cleaning.round.take()?;
         if round.is_paused(now) {
             self.cleaning.round = Some(round);
@@ -400,7 +417,8 @@ impl PartitionLog {
     pub(super) fn drop_round(&mut self) -> Steps {
         let Some(mut round) = self.cleaning.round.take() else { return Steps::new() };
         round.give_up(RoundEnd::Aborted);
-        let steps = self.undo(&round).unwrap_or_default();
+        let mut steps = self.cleaning.take_swap_rest().unwrap_or_default();
+        steps.extend(self.undo(&round).unwrap_or_default());
         self.end_round(&round);
         steps
     }
@@ -430,6 +448,10 @@ impl PartitionLog {
                 return completed;
             }
             (Slice::Swap, Ok(())) => completed.swapped = Some(self.swapped(&mut round, now)),
+            (Slice::Swap, Err(failure)) if failure.error.is_shortage() => {
+                let rest = plan.steps.into_iter().skip(failure.step);
+                self.cleaning.swap_rest = Some(rest.map(without_longer_name).collect());
+            }
             (Slice::Swap, Err(failure)) => {
                 round.give_up(RoundEnd::Failed(CleanError::Disk(failure.error)));
                 // What is there under which name tells recovery what to do: nothing is undone.
@@ -524,6 +546,16 @@ impl PartitionLog {
             it.first_timestamp.is_none() && 0 < it.size.0 && dirty < it.next_base
         };
         self.sealed.iter().find(is_unknown)
+    }
+}
+
+/// A `.deleted` name may need a block of the directory, and an unlink needs none.
+fn without_longer_name(step: Step) -> Step {
+    match step {
+        Step::Rename { from, to } if to.name.ends_with(Suffix::Deleted.as_str()) => {
+            Step::Remove { place: from }
+        }
+        other => other,
     }
 }
 

@@ -26,6 +26,8 @@ pub struct Completed {
     pub sealed: SmallVec<[Offset; 1]>,
     /// Compaction has replaced the segments in this range of offsets with one.
     pub swapped: Option<(Offset, Offset)>,
+    /// Whether files were removed, so that there may be more free space.
+    pub has_freed: bool,
     /// Why a load failed; the read that waited for it fails.
     pub load_failed: Option<DiskError>,
     /// Whether the check of a segment's indexes is over.

@@ -14,6 +14,7 @@ use super::locate::opened;
 use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
 use super::retention::{self, Expired, FutureTimestamp, RetentionView, SegmentInfo};
 use super::segment::{Extras, SealedSegment, SegmentFiles};
+use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step, StepFailure};
 use crate::format::batch::HEADER_BYTES;
@@ -36,7 +37,8 @@ pub struct Retained {
     pub segments: usize,
     /// Whether the active segment had expired, too, and was sealed first: a plan is due.
     pub rolled: bool,
-    /// Whether expired segments stay because the log is read-only: it has to resume first.
+    /// Whether all records have expired, and stay because the log is read-only and cannot roll; see
+    /// [`PartitionLog::delete_all`].
     pub is_held_up: bool,
     /// A record from the future that holds up `retention.ms`.
     pub blocked_by: Option<FutureTimestamp>,
@@ -71,7 +73,7 @@ enum Job {
     /// Renames the files of a deleted segment.
     Rename(PendingDelete),
     /// Unlinks them.
-    Unlink,
+    Unlink(PendingDelete),
     /// Closes files that nobody needs.
     Close,
     /// Reads the first header of the sealed segment with this base.
@@ -89,6 +91,8 @@ struct PendingDelete {
     extras: Extras,
     open: Vec<FileId>,
     unlink_at: Timestamp,
+    /// Whether its rename found no room, so that some files still have their own names.
+    has_own_names: bool,
 }
 
 /// The state of the lane.
@@ -101,6 +105,8 @@ pub(super) struct Housekeeping {
     /// Off the log, their files not yet renamed. Oldest first.
     pub deleted: VecDeque<SealedSegment>,
     renamed: VecDeque<PendingDelete>,
+    /// Whether those are unlinked without their delay, because the disk is full.
+    skips_delay: bool,
     to_close: Vec<FileId>,
     not_before: Option<Timestamp>,
     /// Whether the journal wants its space back.
@@ -138,7 +144,28 @@ impl Housekeeping {
 
     /// Whether a start would still find segments that are off the log.
     pub fn is_renaming(&self) -> bool {
-        !self.deleted.is_empty() || matches!(self.job, Some(Job::Rename(_)))
+        let is_in_flight = matches!(
+            self.job,
+            Some(Job::Rename(_) | Job::Unlink(PendingDelete { has_own_names: true, .. }))
+        );
+        !self.deleted.is_empty() || is_in_flight || self.has_failed_rename()
+    }
+
+    /// That segment is unlinked before a later one is renamed, or a crash would leave a gap.
+    fn has_failed_rename(&self) -> bool {
+        self.renamed.front().is_some_and(|it| it.has_own_names)
+    }
+
+    fn next_unlink(&self) -> Option<Timestamp> {
+        self.renamed.front().map(|it| if self.skips_delay { Timestamp(0) } else { it.unlink_at })
+    }
+
+    /// Has the files of segments closed that are unlinked already. Unlike those of
+    /// [`Housekeeping::close_later`], they stay open for answers that are under way.
+    pub fn close_deleted(&mut self, base: Offset, open: Vec<FileId>) {
+        let (extras, unlink_at) = (Extras::default(), Timestamp(0));
+        let pending_delete = PendingDelete { base, extras, open, unlink_at, has_own_names: false };
+        self.renamed.push_back(pending_delete);
     }
 
     /// Files of deleted segments that are still open.
@@ -189,7 +216,8 @@ impl PartitionLog {
         if self.is_cleaning() {
             return Retained::default();
         }
-        let segments: Vec<SegmentInfo> = self.segments().collect();
+        let segments: Vec<SegmentInfo> =
+            self.segments().map(|it| self.without_refused(it)).collect();
         let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
         let view = RetentionView { segments: &segments, high_watermark, log_start };
         let expired = self.only_confirmed(rule(view, &self.config, now));
@@ -211,13 +239,21 @@ impl PartitionLog {
             let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
             self.raise_log_start(first);
         }
-        let is_held_up = count < expired.count();
+        let is_held_up = segments[count..expired.count()]
+            .iter()
+            .any(|it| 0 < it.size.0 && it.next_base == self.end.next);
         Retained { segments: count, rolled, is_held_up, blocked_by: expired.blocked_by }
     }
 
     /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.config.producer_expiration_ms);
+    }
+
+    /// Whether the files of deleted segments are unlinked without `file.delete.delay.ms`. Readers
+    /// that have one open read on either way.
+    pub fn skip_delete_delay(&mut self, skips: bool) {
+        self.housekeeping.skips_delay = skips;
     }
 
     /// The clock was set back: no delay lasts longer than if it began now.
@@ -243,7 +279,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn raise_log_start(&mut self, to: Offset) {
+    pub(super) fn raise_log_start(&mut self, to: Offset) {
         if to <= self.cursors.log_start {
             return;
         }
@@ -269,10 +305,30 @@ impl PartitionLog {
             _ if self.housekeeping.not_before.is_some_and(|it| now < it) => return None,
             LogState::Serving | LogState::ReadOnly(_) => self.next_job(now)?,
         };
+        Some(self.start_job(job, steps))
+    }
+
+    /// Whether [`PartitionLog::continue_swap`] may be called.
+    pub fn can_continue_swap(&self) -> bool {
+        let is_offline = matches!(self.state, LogState::Offline(_));
+        self.is_swap_interrupted() && !is_offline && !self.housekeeping.is_in_flight()
+    }
+
+    /// The rest of an interrupted swap, ahead of all other housekeeping.
+    ///
+    /// # Panics
+    /// Unless [`PartitionLog::can_continue_swap`].
+    pub fn continue_swap(&mut self) -> Plan {
+        assert!(self.can_continue_swap());
+        let steps = self.cleaning.take_swap_rest().expect("it was interrupted");
+        self.start_job(Job::Clean(Slice::Swap), steps)
+    }
+
+    fn start_job(&mut self, job: Job, steps: Steps) -> Plan {
         self.housekeeping.job = Some(job);
         let is_write_out = self.housekeeping.is_writing_out();
         let lane = if is_write_out { Lane::WriteOut } else { Lane::Housekeeping };
-        Some(Plan { tag: self.tag(lane, 0), steps })
+        Plan { tag: self.tag(lane, 0), steps }
     }
 
     /// When [`PartitionLog::housekeeping`], or [`PartitionLog::plan`] for a sync, wants to be
@@ -291,7 +347,7 @@ impl PartitionLog {
             || self.unflushed().any(SealedSegment::wants_flush)
             || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
         let at_once = has_work.then_some(housekeeping.not_before.unwrap_or(Timestamp(0)));
-        let unlink = housekeeping.renamed.front().map(|pending_delete| pending_delete.unlink_at);
+        let unlink = housekeeping.next_unlink();
         let is_unsynced = self.cursors.next > self.secured();
         let flush_ms = i64::try_from(self.config.flush_ms).ok().filter(|_| is_unsynced);
         let sync = flush_ms.and_then(|ms| self.last_sync.0.checked_add(ms)).map(Timestamp);
@@ -316,20 +372,18 @@ impl PartitionLog {
         if let Some((next, steps)) = self.index_sync() {
             return Some((Job::Indexes(next), steps));
         }
-        if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete) {
+        if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete)
+            && !self.housekeeping.has_failed_rename()
+        {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
             let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
             let steps = self.rename_steps(&pending_delete);
             return Some((Job::Rename(pending_delete), steps));
         }
-        if self
-            .housekeeping
-            .renamed
-            .front()
-            .is_some_and(|pending_delete| pending_delete.unlink_at <= now)
-        {
+        if self.housekeeping.next_unlink().is_some_and(|due| due <= now) {
             let pending_delete = self.housekeeping.renamed.pop_front().expect("it was just seen");
-            return Some((Job::Unlink, self.unlink_steps(&pending_delete)));
+            let steps = self.unlink_steps(&pending_delete);
+            return Some((Job::Unlink(pending_delete), steps));
         }
         if !self.housekeeping.to_close.is_empty() {
             let files = std::mem::take(&mut self.housekeeping.to_close);
@@ -341,7 +395,8 @@ impl PartitionLog {
         if let Some(steps) = self.index_check_steps() {
             return Some((Job::IndexCheck, steps));
         }
-        if self.housekeeping.has_new_epochs {
+        // On a full disk the epochs would fail again and again, and hold up an interrupted swap.
+        if self.housekeeping.has_new_epochs && !self.is_swap_interrupted() {
             return Some(self.epochs_job());
         }
         if let Some(base) = self.unknown_first().map(|segment| segment.base) {
@@ -446,19 +501,25 @@ impl PartitionLog {
 
     fn rename_steps(&self, pending_delete: &PendingDelete) -> Steps {
         let renames = self.deleted_steps(pending_delete.base, pending_delete.extras);
-        // The name of the segment that stays comes before those that go: a power cut between them
-        // would otherwise leave no segment, and nothing that says where the log goes on.
-        let directory = self.directory.clone();
-        let first = self.has_unsynced_name.then_some(Step::SyncDirectory { directory });
-        first.into_iter().chain(renames).collect()
+        self.name_sync().into_iter().chain(renames).collect()
+    }
+
+    /// The name of the segment that stays comes before those that go: a power cut between them
+    /// would otherwise leave no segment, and nothing that says where the log goes on.
+    fn name_sync(&self) -> Option<Step> {
+        self.has_unsynced_name.then(|| Step::SyncDirectory { directory: self.directory.clone() })
     }
 
     fn unlink_steps(&self, pending_delete: &PendingDelete) -> Steps {
         let close = pending_delete.open.iter().map(|file| Step::Close { file: *file });
-        let remove = pending_delete
-            .files()
-            .map(|file| Step::Remove { place: self.place_of(file.with(Suffix::Deleted)) });
-        close.chain(remove).collect()
+        let remove = |file| Step::Remove { place: self.place_of(file) };
+        let mut steps: Steps = close.collect();
+        if pending_delete.has_own_names {
+            steps.extend(self.name_sync());
+            steps.extend(pending_delete.files().map(remove));
+        }
+        steps.extend(pending_delete.files().map(|file| remove(file.with(Suffix::Deleted))));
+        steps
     }
 
     pub(super) fn place_of(&self, file: SegmentFile) -> Place {
@@ -476,7 +537,11 @@ impl PartitionLog {
         let mut completed = Completed::default();
         match (job, result) {
             (Job::Clean(slice), result) => {
-                return self.complete_slice(slice, (plan, result), now);
+                completed = self.complete_slice(slice, (plan, result), now);
+                let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
+                if self.is_swap_interrupted() {
+                    self.housekeeping.not_before = Some(retry_at);
+                }
             }
             (Job::IndexCheck, result) => return self.complete_index_check((plan, result), now),
             (Job::Peek(base), result) => self.peeked(base, (plan, result)),
@@ -492,18 +557,7 @@ impl PartitionLog {
                 }
             }
             (job, Err(failure)) if failure.error == DiskError::NoSpace => {
-                self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
-                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
-                let step = &plan.steps[failure.step];
-                let is_sync = matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
-                if is_sync || !self.housekeeping.again(job) {
-                    let (file, error) = (FileName::Other, failure.error);
-                    let cause = match is_sync {
-                        true => Cause::Sync { file, error },
-                        false => Cause::Write { file, error },
-                    };
-                    completed.stopped = Some(self.stop(LogState::Offline(cause)));
-                }
+                completed.stopped = self.found_no_room(job, (&plan, failure), now);
             }
             (_, Err(failure)) => {
                 // A read-only log would try again, and say so, without a pause.
@@ -527,9 +581,31 @@ impl PartitionLog {
             (Job::Rename(pending_delete), Ok(())) => {
                 self.housekeeping.renamed.push_back(pending_delete)
             }
-            (Job::Epochs | Job::Unlink | Job::Close, Ok(())) => {}
+            (Job::Unlink(_), Ok(())) => completed.has_freed = true,
+            (Job::Epochs | Job::Close, Ok(())) => {}
         }
         completed
+    }
+
+    /// Has the job repeated, or done in a way that needs no space. Returns the log's new state if
+    /// neither is possible.
+    fn found_no_room(
+        &mut self,
+        job: Job,
+        (plan, failure): (&Plan, StepFailure),
+        now: Timestamp,
+    ) -> Option<LogState> {
+        if !matches!(job, Job::Rename(_)) {
+            self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
+        }
+        self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+        let (file, error) = (FileName::Other, failure.error);
+        // The epochs are written anew as a whole, so their failed sync hides nothing.
+        if is_failed_sync(&plan.steps[failure.step], error) && !matches!(job, Job::Epochs) {
+            return Some(self.stop(LogState::Offline(Cause::Sync { file, error })));
+        }
+        let is_repeated = self.housekeeping.again(job);
+        (!is_repeated).then(|| self.stop(LogState::ReadOnly(Cause::Write { file, error })))
     }
 
     /// A write-out or a sync of the `.log` files, if one is wanted and may start.
@@ -584,13 +660,14 @@ impl Housekeeping {
             Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
             Job::Flush(_) | Job::Indexes(_) => {}
             Job::SyncSegments(_) => self.wants_segment_sync = true,
-            Job::WriteOut { .. }
-            | Job::Rename(_)
-            | Job::Unlink
-            | Job::Close
-            | Job::Peek(_)
-            | Job::IndexCheck
-            | Job::Clean(_) => {
+            // A new name may need a block, and an unlink needs none.
+            Job::Rename(it) => {
+                let (unlink_at, has_own_names) = (Timestamp(0), true);
+                self.renamed.push_front(PendingDelete { unlink_at, has_own_names, ..it });
+            }
+            // Its files were closed first.
+            Job::Unlink(it) => self.renamed.push_front(PendingDelete { open: Vec::new(), ..it }),
+            Job::WriteOut { .. } | Job::Close | Job::Peek(_) | Job::IndexCheck | Job::Clean(_) => {
                 return false;
             }
         }
@@ -613,6 +690,7 @@ impl PendingDelete {
             extras: segment.extras,
             open: open.collect(),
             unlink_at,
+            has_own_names: false,
         }
     }
 

@@ -4,17 +4,19 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use crate::disk::reserve::Reserve;
 use crate::disk::{Disk, DiskError};
 use crate::log::{Completed, OpenError, Retained};
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
 use crate::shard::runtime;
-use crate::units::{ByteCount, Offset, Timestamp, u64_of};
+use crate::units::{Offset, Timestamp, u64_of};
 
 /// How often the shard looks. Delays of deletion and flushing are exact to this.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -51,13 +53,14 @@ pub async fn run(core: Rc<Core>) {
         if last_look < before {
             core.cells().iter().for_each(|cell| cell.log_mut().clock_set_back(last_look));
         }
-        if core.background.is_retention_due.take() || retention.is_over(Instant::now()) {
+        if retention.is_over(Instant::now()) {
             retention = Interval::new(core.options.retention_check_ms);
             core.retain(now());
         }
         if resumption.is_over(Instant::now()) {
             resumption.since = Instant::now();
             core.resume(now());
+            core.relieve_full_disk(now());
         }
         core.keep_clean(now());
         start_in_groups(&core).await;
@@ -100,14 +103,12 @@ pub struct BackgroundTasks {
     begun: Notify,
     /// Whether there has been a retention pass.
     pub has_retained: Cell<bool>,
-    /// Whether a pass that a log repeated by itself found it read-only. Only the shard resumes it.
-    is_retention_due: Cell<bool>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
     pub is_opening: Cell<bool>,
     /// Until when retention and compaction pause.
     pub keep_all_until: Cell<Option<Timestamp>>,
-    /// Frees disk space that was set aside for so many unwritten bytes.
-    pub spend_reserve: OnceCell<Box<dyn Fn(ByteCount)>>,
+    /// The space that a server holds for a full disk.
+    pub reserve: OnceCell<Arc<Reserve>>,
 }
 
 impl BackgroundTasks {
@@ -166,38 +167,7 @@ impl Core {
 
     /// One log's old segments go.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        let retain = || {
-            self.change(cell, |log| {
-                if self.background.keeps_all(now) {
-                    log.retain_readable(now)
-                } else {
-                    log.retain(now)
-                }
-            })
-        };
-        let mut retained = retain();
-        // The active segment may be what fills the disk. Cutting its failed write off leaves too
-        // little room for producers, but as a rule enough for the roll that lets it go.
-        let is_stuck = retained.is_held_up && retained.segments == 0;
-        if is_stuck && self.in_turn(|logs| logs.may_resume(cell.number)) {
-            // Acknowledged records cannot be cut off, and have to be written first.
-            let unwritten = Some(cell.log().unwritten_bytes()).filter(|it| 0 < it.0);
-            if let Some((spend, bytes)) = self.background.spend_reserve.get().zip(unwritten) {
-                spend(bytes);
-            }
-            self.resume_one(cell, now);
-            retained = retain();
-        }
-        self.note_retained(cell, retained, now);
-    }
-
-    fn note_retained(&self, cell: &PartitionCell, retained: Retained, now: Timestamp) {
-        self.stats.segments_deleted.add(u64_of(retained.segments));
-        if let Some(first) = cell.log().segments().next()
-            && 0 < retained.segments
-        {
-            self.sealed.borrow_mut().forget_before(cell.number, first.base);
-        }
+        let retained = self.delete_expired(cell, false, now);
         if let Some(future) = retained.blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0)
         {
             self.stats.retention_blocked.add(1);
@@ -207,6 +177,37 @@ impl Core {
                 timestamp = future.timestamp.0,
                 "a record from the future keeps this segment and all later ones from expiring"
             );
+        }
+    }
+
+    /// Takes a log's expired segments off it; with `keeps_readable`, only those before its start.
+    pub(super) fn delete_expired(
+        &self,
+        cell: &Rc<PartitionCell>,
+        keeps_readable: bool,
+        now: Timestamp,
+    ) -> Retained {
+        let retained = self.change(cell, |log| {
+            if keeps_readable || self.background.keeps_all(now) {
+                log.retain_readable(now)
+            } else {
+                log.retain(now)
+            }
+        });
+        self.note_retained(cell, retained);
+        // The active segment may be what fills the disk.
+        if retained.is_held_up || cell.log().has_only_deleted_records() {
+            self.delete_all(cell, now);
+        }
+        retained
+    }
+
+    fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
+        self.stats.segments_deleted.add(u64_of(retained.segments));
+        if let Some(first) = cell.log().segments().next()
+            && 0 < retained.segments
+        {
+            self.sealed.borrow_mut().forget_before(cell.number, first.base);
         }
     }
 
@@ -230,13 +231,15 @@ impl Core {
 
     /// A housekeeping plan is over, and may have sealed or replaced segments.
     pub fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
+        if completed.has_freed {
+            self.take_back_reserve();
+        }
         self.queue_housekeeping(cell);
         if completed.has_checked {
             cell.loaded.notify_waiters();
         }
         if let Some(retained) = completed.retained {
-            self.note_retained(cell, retained, now());
-            self.background.is_retention_due.update(|it| it || retained.is_held_up);
+            self.note_retained(cell, retained);
         }
         if let Some(range) = completed.swapped {
             self.sealed.borrow_mut().forget_range(cell.number, range);
@@ -295,11 +298,15 @@ impl Core {
     /// Partitions that are read-only for want of space recover to their log end and serve again,
     /// when there is space. All of a shard's lie on one file system.
     pub fn resume(&self, now: Timestamp) {
+        // The reserve comes before the producers.
+        if !self.take_back_reserve() {
+            return;
+        }
         for cell in self.cells() {
             let is_early = cell.resume_not_before.get().is_some_and(|it| Instant::now() < it);
             if !is_early && self.in_turn(|logs| logs.may_resume(cell.number)) {
                 match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {
-                    Ok(()) => self.resume_one(&cell, now),
+                    Ok(()) => _ = self.resume_one(&cell, now),
                     Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
                     Err(error) => {
                         let partition = cell.directory.display();
@@ -317,8 +324,11 @@ impl Core {
         self.resume(now());
     }
 
-    fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
+    /// Returns the shortage that keeps the log read-only, if one does.
+    pub(super) fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) -> Option<DiskError> {
         let started = Instant::now();
+        // Recovery sets the lengths of the files, which frees the blocks beyond them.
+        cell.headroom.set(None);
         let resumed = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));
         // The others of the shard wait meanwhile, and a large log takes long.
         cell.resume_not_before.set(Some(Instant::now() + RESUME_PAUSES * started.elapsed()));
@@ -331,14 +341,17 @@ impl Core {
                 cell.waiting.borrow_mut().release(end);
                 tracing::warn!(partition = %directory, "there is space again: writing goes on");
             }
-            Err(OpenError::Disk {
-                error: DiskError::NoSpace | DiskError::TooManyFiles(_), ..
-            }) if cell.log().can_sync_segments() => {}
+            Err(OpenError::Disk { error, .. })
+                if error.is_shortage() && cell.log().can_sync_segments() =>
+            {
+                return Some(error);
+            }
             Err(error) => {
                 tracing::error!(partition = %directory, %error, "cannot resume writing");
                 self.note_unsynced(cell);
             }
         }
+        None
     }
 
     /// Forgets a sealed segment that is over the shard's limits, unless an answer still needs it.

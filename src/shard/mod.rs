@@ -16,6 +16,7 @@ mod embed;
 mod engine;
 mod error;
 mod follow;
+mod full_disk;
 mod journal;
 pub mod journals;
 mod lent;

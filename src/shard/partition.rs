@@ -28,7 +28,7 @@ use crate::shard::runtime;
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
 use crate::shard::waiting::Waiting;
-use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, TopicId};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, TopicId};
 
 /// How the log stopped serving: what had been reached by then, and the reason.
 struct Stop {
@@ -56,6 +56,10 @@ pub(crate) struct PartitionCell {
     submitted: Cell<Option<(Instant, bool)>>,
     /// While it is read-only: when it may be tried again whether there is space.
     pub resume_not_before: Cell<Option<Instant>>,
+    /// Whether a coordinator appends to it.
+    pub is_coordinators: Cell<bool>,
+    /// The segment whose blocks are allocated in advance, and up to where.
+    pub headroom: Cell<Option<(Offset, Position)>>,
     /// Whether a round over it has failed for good: it is left alone until the next start.
     pub is_uncleanable: Cell<bool>,
     /// What a failed sync may have taken.
@@ -91,6 +95,8 @@ impl PartitionCell {
             staged_at: Cell::new(None),
             submitted: Cell::new(None),
             resume_not_before: Cell::new(None),
+            is_coordinators: Cell::new(false),
+            headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),
             unsynced: OnceCell::new(),
             trust: RefCell::default(),

@@ -132,9 +132,13 @@ fn a_disk_that_is_full_while_compacting() {
 }
 
 #[test]
+fn a_disk_that_is_full_while_the_cleaner_swaps_names() {
+    survives_in("device", "ENOSPC rename,syncdir keyed-0", cases(16, [4, 9]), true);
+}
+
+#[test]
 fn descriptors_that_run_out() {
-    // Not the folder in which the cleaner swaps names: any failure of that takes a start.
-    survives("EMFILE open,create,opendir (?<!keyed-0)$", cases(16, [3, 4]), true);
+    survives("EMFILE open,create,opendir .", cases(16, [3, 4]), true);
 }
 
 #[test]

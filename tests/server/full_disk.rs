@@ -91,6 +91,7 @@ fn what_was_refused_on_a_full_file_system_does_not_come_back_from_the_journal() 
         let launch = Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper());
         // Less than half of it is used, so that it asks for nothing back in the meantime.
         let launch = launch.journal(true).set("journal.bytes=33554432");
+        let launch = launch.set("uringlog.reserve.bytes=0");
         let mut broker = launch.start();
         let mut load = Load::create(&broker, ("topic", 2), SMALL_VALUE_BYTES);
         load.produce(&broker, 10);
@@ -182,10 +183,10 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
 }
 
 #[test]
-fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause() {
+fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause_and_comes_up() {
     let mount = Mount::tmpfs("size=16m");
     let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
-    let broker = launch.journal(false).start();
+    let broker = launch.journal(false).set("uringlog.reserve.bytes=0").start();
     let metadata = mount.outside("data/__cluster_metadata-0/00000000000000000000.log");
     let length = || fs::metadata(&metadata).expect("it is there").len();
     let (mut client, page) = (broker.connect(), fs::metadata(&metadata).expect("there").blksize());
@@ -201,8 +202,9 @@ fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause() 
     let mut create = Command::new(env!("CARGO_BIN_EXE_uringlog"));
     create.args(["topic", "create", "half", "-b", &format!("127.0.0.1:{}", broker.ports()[0])]);
     let said = create.output().expect("it runs").stderr;
-    assert_says(&String::from_utf8_lossy(&said), &["space", "offline until a restart"]);
+    assert_says(&String::from_utf8_lossy(&said), &["space", "offline until it can be made"]);
     fs::remove_file(mount.outside("filler")).expect("it is there");
+    wait::until("it is made", || client.produce("half", 0, batch::of(&["one"])).error_code == 0);
     drop(client);
-    assert_eq!(broker.stop().1.start().connect().accepted("half", 0, batch::of(&["one"])), 0);
+    assert_eq!(broker.stop().1.start().connect().accepted("half", 0, batch::of(&["two"])), 1);
 }

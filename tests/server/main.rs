@@ -18,6 +18,7 @@ mod faults;
 mod flipped_bits;
 mod flips;
 mod frames;
+mod freeing;
 mod full_disk;
 mod group_offsets;
 mod groups;

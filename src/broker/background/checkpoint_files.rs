@@ -5,6 +5,8 @@ use tokio::sync::oneshot;
 use crate::broker::files::directory::{DirectoryError, PartitionReport};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
+use crate::disk::DiskError;
+use crate::disk::reserve::Need;
 use crate::shard::Mailbox;
 
 /// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
@@ -22,4 +24,22 @@ pub fn write(
     }
     all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
     Some(shared.root.write_checkpoints(&all))
+}
+
+/// The same for a client that waits, as in DeleteRecords, which is how a full disk is freed.
+pub fn write_with_reserve(
+    shared: &Shared,
+    shards: &[Mailbox<ShardCommand>],
+) -> Option<Result<(), DirectoryError>> {
+    let mut loan = shared.reserve.loan(Need::Serving, "the checkpoint files");
+    loop {
+        let written = write(shared, shards)?;
+        let lacks_space = match &written {
+            Ok(()) => shared.root.copies.has_failed_write() && shared.reserve.look(),
+            Err(error) => error.disk_error() == Some(DiskError::NoSpace),
+        };
+        if !(lacks_space && loan.extend()) {
+            return Some(written);
+        }
+    }
 }

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use crate::broker::background::{checkpoint_files, scrubber};
 use crate::broker::config::TopicConfigs;
+use crate::broker::files::cache;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::sweep::Sweep;
-use crate::broker::files::{cache, reserve};
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
@@ -25,6 +25,9 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(5);
 
 /// And at least.
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
+
+/// How often it looks whether the disk is full, and while it is, at everything.
+const FULL_DISK_EVERY: Duration = Duration::from_secs(1);
 
 /// The running thread, and those of the scrubber, the cache budget and the monitor.
 pub struct BackgroundTasks {
@@ -75,7 +78,7 @@ pub fn start(
         checkpoint_ms,
         delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
         checkpointed_ms: 0,
-        reserve_bytes: config.reserve_bytes,
+        holds_reserve: shared.reserve.is_wanted(),
         unwritten_max,
         covered: ByteCount(0),
         sweep: Sweep::default(),
@@ -84,14 +87,7 @@ pub fn start(
     let every = Duration::from_millis(checkpoint_ms).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
     let thread = std::thread::Builder::new()
         .name("control".to_owned())
-        .spawn(move || {
-            // Not by the wall clock, which may be set back.
-            let started = Instant::now();
-            worker.hold_reserve();
-            while matches!(worker.stopped.recv_timeout(every), Err(RecvTimeoutError::Timeout)) {
-                worker.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
-            }
-        })
+        .spawn(move || worker.run(every))
         .expect("a broker that has its shards gets one thread more");
     let mut background_tasks = BackgroundTasks { stops: vec![stop], threads: vec![thread] };
     if 0 < config.scrub_bytes_per_second {
@@ -111,8 +107,8 @@ struct Worker {
     checkpoint_ms: u64,
     delete_delay_ms: u64,
     checkpointed_ms: u64,
-    /// 0 once the file system has refused it.
-    reserve_bytes: ByteCount,
+    /// `false` once the file system has refused it.
+    holds_reserve: bool,
     unwritten_max: ByteCount,
     /// How much of that the reserve covers, as the shards were last told.
     covered: ByteCount,
@@ -122,6 +118,19 @@ struct Worker {
 }
 
 impl Worker {
+    fn run(&mut self, every: Duration) {
+        // Not by the wall clock, which may be set back.
+        let (started, mut looked) = (Instant::now(), Instant::now());
+        self.hold_reserve();
+        let pause = every.min(FULL_DISK_EVERY);
+        while matches!(self.stopped.recv_timeout(pause), Err(RecvTimeoutError::Timeout)) {
+            if self.shared.reserve.look() || every <= looked.elapsed() {
+                self.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
+                looked = Instant::now();
+            }
+        }
+    }
+
     /// Does what is due, so long after the start. A failure is said and tried again the next time.
     fn look(&mut self, uptime_ms: u64) {
         if let Err(error) = self.sweep_deleted(uptime_ms) {
@@ -138,15 +147,15 @@ impl Worker {
     }
 
     fn hold_reserve(&mut self) {
-        if self.reserve_bytes.0 == 0 {
+        if !self.holds_reserve {
             return;
         }
-        match reserve::hold(self.shared.root.path(), self.reserve_bytes, self.unwritten_max) {
+        match self.shared.reserve.hold(self.unwritten_max) {
             Ok(covered) if covered == self.covered => {}
             Ok(covered) => self.limit_unwritten(covered),
             Err(error) => {
                 tracing::info!("no space is held in reserve for a full disk: {error}");
-                self.reserve_bytes = ByteCount(0);
+                self.holds_reserve = false;
                 self.limit_unwritten(ByteCount(0));
             }
         }
@@ -164,12 +173,14 @@ impl Worker {
 
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {
         let names = self.shared.root.deleted_partitions()?;
-        for name in self.sweep.due(&names, uptime_ms, self.delete_delay_ms) {
+        let delay_ms = if self.shared.reserve.is_disk_full() { 0 } else { self.delete_delay_ms };
+        for name in self.sweep.due(&names, uptime_ms, delay_ms) {
             // A deleted topic may be large; what is left of it goes after the next start.
             if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
                 return Ok(());
             }
             self.shared.root.remove_deleted(&name)?;
+            self.shared.reserve.take_back();
             tracing::info!("{name} is removed");
         }
         Ok(())

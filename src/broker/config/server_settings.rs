@@ -463,9 +463,9 @@ const BROKER: &[Setting] = &[
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Size of a file that the server holds while it runs, and gives up so that it can stop, or \
-         start after a crash, on a full disk. Up to 128 MiB are added for the records that only \
-         the commit journals have. 0 turns it off.",
+        "Size of a file that the server holds while it runs, and gives up so that it can delete, \
+         serve groups, stop, or start after a crash, on a full disk. Up to 128 MiB are added for \
+         the records that only the commit journals have. 0 turns it off.",
     ),
     of(
         "uringlog.cache.bytes.max",

@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
 use crate::broker::files::checkpoints::Folder;
+use crate::broker::files::deletion;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
-use crate::broker::files::reserve;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
-use crate::disk::Place;
-use crate::shard::{Inbox, Partition, runtime};
+use crate::disk::{DiskError, Place};
+use crate::shard::{EngineError, Inbox, Partition, runtime};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// New partitions of one change that its answer waits for. Each takes five syncs; the others are
@@ -90,17 +90,9 @@ async fn apply_and_tell(
 impl BrokerShard {
     /// Leaves nothing unwritten until the control thread holds the reserve and raises the limit.
     fn depend_on_reserve(&self) {
-        let (root, bytes) = (self.shared.root.path().to_owned(), self.shared.config.reserve_bytes);
-        if bytes.0 == 0 {
-            return;
+        if self.shared.reserve.is_wanted() {
+            self.engine.limit_unwritten(ByteCount(0));
         }
-        self.engine.limit_unwritten(ByteCount(0));
-        let spend = move |unwritten| {
-            if let Err(error) = reserve::spend(&root, bytes, unwritten) {
-                tracing::warn!("cannot use the reserve: {error}");
-            }
-        };
-        self.engine.core.background.spend_reserve.get_or_init(|| Box::new(spend));
     }
 
     /// Says how the shard is, if that is what the order asks.
@@ -234,14 +226,29 @@ impl BrokerShard {
     /// Takes the topic's partitions out and gives their directories the `-delete` name. A directory
     /// that can't be renamed now is named at the next start.
     async fn retire(&self, topic: &Topic, applied: &mut Applied) {
+        let mut left = self.openings.forget_retries(topic.id);
         for (partition, open) in self.take(topic.id) {
             let name = deleted_name(&(topic.name.clone(), partition));
             let directory = self.shared.directory.as_path().into();
             let place = Place { directory, name: name.into() };
-            if let Err(error) = open.retire(place).await {
-                applied.failed.push((topic.id, partition, error.to_string()));
+            match open.retire(place).await {
+                Ok(()) => {}
+                Err(EngineError::Disk { error: DiskError::NoSpace, .. }) => left.push(partition),
+                Err(error) => applied.failed.push((topic.id, partition, error.to_string())),
             }
             runtime::yield_to_reactor().await;
+        }
+        for partition in left {
+            let (shared, key, id) =
+                (self.shared.clone(), (topic.name.clone(), partition), topic.id);
+            let discard = move || {
+                let discarded = deletion::discard(&shared.directory, &key, id);
+                shared.reserve.take_back();
+                discarded
+            };
+            if let Err(error) = self.engine.spawn_blocking(discard).await {
+                applied.failed.push((topic.id, partition, error.to_string()));
+            }
         }
     }
 

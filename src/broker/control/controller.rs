@@ -24,6 +24,7 @@ use crate::broker::state::commands::{
     Applied, ControllerCommand, Decide, Phase, ProducerIdBlock, ShardCommand,
 };
 use crate::broker::state::{BrokerShard, Shared};
+use crate::disk::reserve::Need;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, runtime};
@@ -202,6 +203,7 @@ impl Controller {
         for new in &wanted {
             let shared = &self.broker.shared;
             let outcome = new_topics::admit(new, &image, &shared.config).and_then(|()| {
+                refuse_on_full_disk(shared, new)?;
                 let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
                 made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
             });
@@ -282,7 +284,7 @@ impl Controller {
         let groups: Vec<_> = lost.iter().map(remove).collect();
         if let Err(error) = self.log.write(&groups).await {
             let Refusal { code, message } = storage_refusal(&error);
-            let left = "the topic exists, but is partly or wholly offline until a restart";
+            let left = "the topic exists, but is partly or wholly offline until it can be made";
             return Some(Refusal::new(code, format!("{message}; {left}")));
         }
         self.publish().await.is_none().then(stopping)
@@ -468,8 +470,8 @@ impl Controller {
     async fn checkpoint(&mut self) -> Result<(), Refusal> {
         let (broker, shards) = (self.broker.clone(), self.shards.clone());
         let shared = broker.shared.clone();
-        let writing =
-            broker.engine.spawn_blocking(move || checkpoint_files::write(&shared, &shards));
+        let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
+        let writing = broker.engine.spawn_blocking(write);
         let written = self.await_shards(writing).await;
         written
             .ok_or_else(stopping)?
@@ -504,6 +506,20 @@ async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option
         }
     }
     Some(all)
+}
+
+/// Clients that ask for a topic again and again must not use up the reserve, by records that make
+/// it and take it back.
+fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
+    let is_refused = match new.name.is_internal() {
+        true => shared.reserve.is_spent(Need::Serving),
+        false => !shared.reserve.take_back(),
+    };
+    if is_refused {
+        let message = "no space left on the device; delete a topic or lower a retention first";
+        return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
+    }
+    Ok(())
 }
 
 /// The block of producer ids that begins here.

@@ -8,8 +8,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::broker::control::log_loader::LoadFailure;
 use crate::broker::files::directory::{
-    Found, PartitionKey, is_of_topic, look_into, name_aside, warn_left_alone,
+    DirectoryError, Found, PartitionKey, is_of_topic, look_into, name_aside, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -69,7 +70,7 @@ pub(crate) fn make_room(
     let (mut strays, mut adopts) = (Vec::new(), false);
     let made = (0..partitions).try_for_each(|number| {
         let key = (name.clone(), PartitionId(number));
-        match look(shared, &key)? {
+        match look(shared, &key).map_err(|it| it.to_string())? {
             Some(Found { topic_id: None, has_records }) => adopts |= has_records,
             Some(other) => strays.extend(put_aside(shared, image, &key, other)?),
             None => {}
@@ -86,14 +87,14 @@ pub(crate) fn arrival(
     image: &Image,
     (key, topic): (&PartitionKey, TopicId),
     is_start: bool,
-) -> Result<Arrival, String> {
+) -> Result<Arrival, LoadFailure> {
     // Spares the listing, which recovery makes anyway.
     let own = Found { topic_id: Some(topic), has_records: true };
     let is_own = is_of_topic(&place(shared, key), topic);
     let found = if is_own { Some(own) } else { look(shared, key)? };
     match found {
         Some(Found { topic_id: Some(id), .. }) if id == topic => {
-            refuse_second_name(shared, key, topic).map(|()| Arrival::Open)
+            Ok(refuse_second_name(shared, key, topic).map(|()| Arrival::Open)?)
         }
         Some(other @ Found { topic_id: Some(_), .. }) => {
             tell_strays(put_aside(shared, image, key, other)?.as_slice());
@@ -106,17 +107,17 @@ pub(crate) fn arrival(
             Ok(Arrival::Open)
         }
         Some(Found { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
-        _ if is_start => refuse_mislaid(shared, key, topic).map(|()| Arrival::Create),
+        _ if is_start => Ok(refuse_mislaid(shared, key, topic).map(|()| Arrival::Create)?),
         _ => Ok(Arrival::Create),
     }
 }
 
-fn look(shared: &Shared, key: &PartitionKey) -> Result<Option<Found>, String> {
+fn look(shared: &Shared, key: &PartitionKey) -> Result<Option<Found>, DirectoryError> {
     match look_into(&place(shared, key)) {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_not_found() => Ok(None),
         // A directory that can't be looked into now may be full of somebody's records.
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error),
     }
 }
 

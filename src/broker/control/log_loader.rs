@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
-use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
+use crate::disk::{Disk, DiskError, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{CoordinatorLog, Evidence};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
@@ -24,6 +25,8 @@ pub struct LogLoader {
     pub key: PartitionKey,
     /// Whether the metadata had it at the start.
     pub is_old: bool,
+    /// Whether an earlier attempt has failed, and may have left the files half changed.
+    pub is_retry: bool,
     /// Set when records without a topic id lie in its place, whatever becomes of them.
     pub adopts: Arc<AtomicBool>,
 }
@@ -35,13 +38,44 @@ pub type Recovered = (Option<RecoveryReport>, Tally);
 pub enum LoadFailure {
     /// The broker is being stopped; the next start finds it as this one did.
     Stopped,
+    /// Space or descriptors have run out, and it is tried again.
+    Shortage(DiskError, String),
     /// It stays offline.
     Failed(String),
 }
 
+impl LoadFailure {
+    /// The failure with this reason, given what the disk has said.
+    pub fn new(error: Option<DiskError>, reason: String) -> LoadFailure {
+        match error.filter(|it| it.is_shortage()) {
+            Some(error) => LoadFailure::Shortage(error, reason),
+            None => LoadFailure::Failed(reason),
+        }
+    }
+}
+
 impl From<EngineError> for LoadFailure {
     fn from(error: EngineError) -> LoadFailure {
-        LoadFailure::Failed(error.to_string())
+        let of_disk = match &error {
+            EngineError::Disk { error, .. } | EngineError::Open(OpenError::Disk { error, .. }) => {
+                Some(*error)
+            }
+            EngineError::Directory { error, .. } => errors::of_io(error),
+            _ => None,
+        };
+        LoadFailure::new(of_disk, error.to_string())
+    }
+}
+
+impl From<DirectoryError> for LoadFailure {
+    fn from(error: DirectoryError) -> LoadFailure {
+        LoadFailure::new(error.disk_error(), error.to_string())
+    }
+}
+
+impl From<String> for LoadFailure {
+    fn from(reason: String) -> LoadFailure {
+        LoadFailure::Failed(reason)
     }
 }
 
@@ -53,15 +87,10 @@ impl LogLoader {
         spec: LogSpec,
     ) -> Result<(PartitionLog, Recovered), LoadFailure> {
         let LogLoader { shared, image, key, is_old, .. } = &self;
-        let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old);
-        let arrival = arrival.map_err(LoadFailure::Failed)?;
+        let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old)?;
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
         let checkpoints = &shared.startup_state().checkpoints;
-        let cut = |end| {
-            checkpoints
-                .cut(&shared.root, key, end)
-                .map_err(|it| LoadFailure::Failed(it.to_string()))
-        };
+        let cut = |end| checkpoints.cut(&shared.root, key, end).map_err(LoadFailure::from);
         if !is_old || arrival != Arrival::Open {
             // Before the folder has the topic's id, and looks as if it always had.
             cut(Offset(0))?;
@@ -86,7 +115,7 @@ impl LogLoader {
             Err(_) if may_stop && shared.is_stopping.load(Ordering::Relaxed) => {
                 Err(LoadFailure::Stopped)
             }
-            Err(error) => Err(LoadFailure::Failed(error.to_string())),
+            Err(error) => Err(EngineError::from(error).into()),
             Ok(opened) => cut(opened.0.cursors().log_end).map(|()| opened),
         }
     }
@@ -99,7 +128,7 @@ impl LogLoader {
             return Ok(Confirmed::default());
         }
         let lines = self.shared.startup_state().checkpoints.lines(key);
-        copies.confirm((key, name.topic), lines).map_err(|it| LoadFailure::Failed(it.to_string()))
+        Ok(copies.confirm((key, name.topic), lines)?)
     }
 
     fn open(
@@ -112,7 +141,7 @@ impl LogLoader {
         let is_own = self.is_old && arrival == Arrival::Open;
         let checkpoints = &startup_state.checkpoints;
         let opening = Opening {
-            clean: is_own && startup_state.was_clean,
+            clean: is_own && startup_state.was_clean && !self.is_retry,
             recovery_point: checkpoints.recovery_point(key),
             log_start: confirmed.log_start,
             leader_epoch_bump: false,

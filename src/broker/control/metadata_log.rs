@@ -17,6 +17,7 @@ use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
+use crate::disk::reserve::{Loan, Need, Reserve};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
@@ -105,6 +106,7 @@ pub struct MetadataLog {
     partition: Partition,
     /// What is durable.
     image: Image,
+    reserve: Arc<Reserve>,
 }
 
 impl MetadataLog {
@@ -152,6 +154,7 @@ impl MetadataLog {
         partition.write_through();
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
+        let reserve = shared.reserve.clone();
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
         let reported = engine.spawn_blocking(move || {
@@ -166,7 +169,8 @@ impl MetadataLog {
         replay.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
         begin().await?;
         let is_begun = replay.put_off.is_some();
-        let mut log = MetadataLog { partition, image: replay.image };
+        let mut log = MetadataLog { partition, image: replay.image, reserve };
+        log.allocate(ByteCount(0));
         if is_begun {
             // As Kafka's controller: what follows must not count as part of it.
             log.write(&[vec![MetadataRecord::Abort]]).await?;
@@ -189,22 +193,47 @@ impl MetadataLog {
     ///
     /// # Errors
     /// [`MetadataError`]: nothing has changed. After a failed write the log stays offline until the
-    /// next start, which finds out what the file holds.
+    /// next start, which finds out what the file holds; on a full disk, until there is space.
     pub async fn write(&mut self, groups: &[Vec<MetadataRecord>]) -> Result<(), MetadataError> {
         let mut image = self.image.clone();
         let offset = self.partition.cursors().next.to_wire();
         for record in groups.iter().flatten() {
             image.apply(record).map_err(|error| MetadataError::Image { offset, error })?;
         }
-        let mut due = None;
-        for batch in batches(groups)? {
-            due = Some(self.partition.append(batch)?.due);
+        let first = batches(groups)?;
+        let bytes = ByteCount(first.iter().map(|it| it.size().0).sum());
+        let mut loan = self.allocate(bytes);
+        let mut appended = self.append(first).await;
+        while matches!(appended, Err(AppendError::NoSpace { .. }))
+            && self.partition.make_room(bytes, &mut loan).await
+        {
+            appended = self.append(batches(groups)?).await;
         }
-        if let Some(due) = due {
-            self.partition.wait_for_high_watermark(due).await?;
-        }
+        appended?;
         self.image = image;
         Ok(())
+    }
+
+    /// Deleting a topic or lowering its retention takes a record here, so the blocks for the next
+    /// ones are allocated before the disk is full, or else from the reserve.
+    fn allocate(&self, bytes: ByteCount) -> Loan {
+        let mut loan = self.reserve.loan(Need::Freeing, "a change of metadata");
+        if self.reserve.is_wanted() {
+            self.partition.allocate_headroom(bytes, &mut loan);
+        }
+        loan
+    }
+
+    /// The batches go in one plan, so all of them are appended or none.
+    async fn append(&self, batches: Vec<RecordBatch>) -> Result<(), AppendError> {
+        let mut due = None;
+        for batch in batches {
+            due = Some(self.partition.append(batch)?.due);
+        }
+        match due {
+            Some(due) => self.partition.wait_for_high_watermark(due).await,
+            None => Ok(()),
+        }
     }
 
     /// The next version of the image, to be published.

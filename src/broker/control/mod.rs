@@ -6,6 +6,8 @@ mod log_loader;
 
 pub mod opener;
 
+mod retries;
+
 pub mod apply;
 
 pub mod metadata_log;

@@ -6,10 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::broker::control::log_loader::{LoadFailure, LogLoader};
+use crate::broker::control::retries;
 use crate::broker::files::capacity;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending, Priority, Raised};
+use crate::disk::DiskError;
+use crate::disk::reserve::Need;
 use crate::log::RecoveryReport;
 use crate::shard::{Partition, PartitionSpec, runtime};
 use crate::units::{LeaderEpoch, PartitionId};
@@ -26,6 +29,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
     runtime::spawn(open_deferred(broker.clone()));
+    runtime::spawn(retries::run(broker.clone()));
     let most = capacity::openings_max(broker.shared.shards);
     loop {
         while let Some(id) = broker.openings.next(most) {
@@ -49,15 +53,35 @@ impl BrokerShard {
         partition.set_first_dirty(partition.first_dirty());
         partition.catch_up();
         if topic.name.is_internal() {
+            partition.keep_writable();
             self.update_coordinators();
         }
         (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
     }
 
+    /// Consumers need the partitions that have records, and those of their coordinators. For these
+    /// the reserve makes room.
+    async fn load_with_reserve(
+        &self,
+        which @ (topic, number): (&Topic, PartitionId),
+        is_old: bool,
+    ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
+        let mut loan = self.shared.reserve.loan(Need::Serving, "the opening of a partition");
+        let mut is_retry = self.openings.retries.borrow().contains(&(topic.id, number));
+        loop {
+            match self.load_partition(which, (is_old, is_retry)).await {
+                Err(LoadFailure::Shortage(DiskError::NoSpace, _))
+                    if (is_old || topic.name.is_internal()) && loan.extend() => {}
+                loaded => return loaded,
+            }
+            is_retry = true;
+        }
+    }
+
     async fn load_partition(
         &self,
         (topic, partition): (&Topic, PartitionId),
-        is_old: bool,
+        (is_old, is_retry): (bool, bool),
     ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
         if is_old && self.shared.is_stopping.load(Ordering::Relaxed) {
             return Err(LoadFailure::Stopped);
@@ -75,6 +99,7 @@ impl BrokerShard {
             image: self.openings.images().1,
             key: (topic.name.clone(), partition),
             is_old,
+            is_retry,
             adopts: adopts.clone(),
         };
         let makers = self.openings.makers.as_ref().filter(|_| !is_old);
@@ -95,18 +120,33 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let unattended = openings.pending.borrow()[&id].unattended.clone();
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
-    let loaded = broker.load_partition((topic, number), old.is_some()).await;
+    let loaded = broker.load_with_reserve((topic, number), old.is_some()).await;
+    let is_retry = openings.retries.borrow_mut().remove(&id);
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
     let is_attended = old.is_none() && pending.unattended.is_none();
     let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
     match loaded {
         Ok((partition, report)) => {
+            if is_retry {
+                tracing::warn!("partition {}-{number} is no longer offline", key.0);
+            }
             broker.note_opening(&key, None);
             raised = broker.register_partition(id, partition);
             opened = report.filter(|_| pending.is_awaited).map(|report| (key, report));
         }
         Err(LoadFailure::Stopped) => {
             drop(openings.pending.borrow_mut().insert(id, Pending::default()))
+        }
+        Err(LoadFailure::Shortage(_, reason)) => {
+            let reason = format!("{reason}; it is tried again every second");
+            broker.note_opening(&key, Some(&reason));
+            openings.retries.borrow_mut().insert(id);
+            openings.has_retries.notify_one();
+            if is_attended {
+                openings.applied.borrow_mut().failed.push((topic_id, number, reason));
+            } else if !is_retry {
+                tracing::error!("partition {}-{number} is offline: {reason}", key.0);
+            }
         }
         Err(LoadFailure::Failed(reason)) => {
             broker.note_opening(&key, Some(&reason));

@@ -17,6 +17,7 @@ use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::offset_copies::OffsetCopies;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
+use crate::disk::{DiskError, errors};
 use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS, PartitionOffset, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
@@ -88,6 +89,12 @@ impl From<LockError> for DirectoryError {
 }
 
 impl DirectoryError {
+    /// What the disk said, if the error is the disk's.
+    pub fn disk_error(&self) -> Option<DiskError> {
+        let DirectoryError::File { error, .. } = self else { return None };
+        errors::of_io(error)
+    }
+
     /// Whether what it names isn't there.
     pub fn is_not_found(&self) -> bool {
         let absent = io::ErrorKind::NotFound;
@@ -153,7 +160,7 @@ impl DataDirectory {
         let lock = DirectoryLock::acquire(path)?;
         let mended = Known::load(path).mend_identity(node)?;
         let identity = identity(path, node, now)?;
-        super::reserve::release_if_short(path);
+        crate::disk::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
         let was_clean = marker.exists();
         let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));

@@ -18,7 +18,7 @@ pub(crate) mod unclean_shutdown;
 
 pub mod startup_state;
 
-pub(crate) mod reserve;
+pub(crate) mod deletion;
 
 pub mod stale;
 

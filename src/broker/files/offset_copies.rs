@@ -110,6 +110,11 @@ impl OffsetCopies {
         is_complete
     }
 
+    /// Whether the last write of some copy has failed.
+    pub fn has_failed_write(&self) -> bool {
+        self.written().values().any(Option::is_none)
+    }
+
     /// What the folder of a partition that is not open should have, if it can be told.
     fn copy_of(&self, key: &PartitionKey, topic: TopicId, lines: Lines) -> Option<OffsetCopy> {
         let folder = Some(self.folder(key)).filter(|it| is_of_topic(it, topic))?;

@@ -17,7 +17,7 @@ use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::control::controller::ControllerError;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::startup_state::StartupState;
-use crate::broker::files::{capacity, reserve, unclean_shutdown};
+use crate::broker::files::{capacity, unclean_shutdown};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
@@ -30,6 +30,7 @@ use crate::broker::state::commands::{Closed, Opened};
 use crate::broker::state::progress::Progress;
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::file_system_type;
+use crate::disk::reserve::Reserve;
 use crate::log::{Durability, JournalError};
 use crate::net::{Acceptor, Dispatcher};
 use crate::ring::SetupFlags;
@@ -253,6 +254,7 @@ impl Server {
             is_stopping: AtomicBool::new(false),
             producer_ids: Mutex::default(),
             root: directory.clone(),
+            reserve: Reserve::new(directory.path(), options.config.reserve_bytes),
             log_levels: options.log_levels,
             config: options.config,
         });
@@ -322,7 +324,7 @@ impl Server {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         drop(self.acceptor);
         self.background_tasks.request_stop();
-        reserve::release(self.shared.root.path());
+        self.shared.reserve.release();
         let mut all = Closed::default();
         for closed in self.shards.stop() {
             match closed {
@@ -339,7 +341,7 @@ impl Server {
         self.background_tasks.stop();
         let (root, _alone) = (&self.shared.root, self.shared.root.checkpointing.lock());
         // The control thread may have been at it.
-        reserve::release(root.path());
+        self.shared.reserve.release();
         root.write_checkpoints(&all.reports)?;
         if !all.failed.is_empty() {
             return Err(StopError::Unclosed(all.failed));

@@ -158,6 +158,7 @@ impl Shards {
 /// A shard from its start to its end, on its thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
+    engine.core.background.reserve.get_or_init(|| start.shared.reserve.clone());
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }

@@ -4,7 +4,7 @@
 //! stop they lie dormant until retention or the cleaner would first look at them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,9 @@ pub struct Openings {
     /// Unattended partitions whose leader epoch the metadata has yet to learn.
     pub(crate) raised: RefCell<Vec<Raised>>,
     pub(crate) has_raised: Notify,
+    /// Partitions whose last opening failed for lack of space or descriptors.
+    pub(crate) retries: RefCell<BTreeSet<Id>>,
+    pub(crate) has_retries: Notify,
     /// Threads for new partitions, which give way to clients. Clients wait for a recovery anyway.
     pub(crate) makers: Option<Workers>,
 }
@@ -67,6 +70,13 @@ pub(crate) struct Pending {
     pub(crate) unattended: Option<Arc<Topic>>,
     asked: Option<Instant>,
     pub(crate) waiters: Vec<Waiter>,
+}
+
+impl Pending {
+    /// One that neither the start nor the controller waits for.
+    pub(crate) fn unattended(topic: Arc<Topic>) -> Pending {
+        Pending { unattended: Some(topic), ..Pending::default() }
+    }
 }
 
 pub(crate) struct Raised {
@@ -123,6 +133,15 @@ impl Openings {
             }
         }
         None
+    }
+
+    /// Takes a deleted topic's partitions out of the retries.
+    pub(crate) fn forget_retries(&self, topic: TopicId) -> Vec<PartitionId> {
+        let mut retries = self.retries.borrow_mut();
+        let all = (topic, PartitionId(0))..=(topic, PartitionId(u32::MAX));
+        let numbers = Vec::from_iter(retries.range(all).map(|id| id.1));
+        numbers.iter().for_each(|number| _ = retries.remove(&(topic, *number)));
+        numbers
     }
 
     /// Waits until those that `is_wanted` picks are over.

@@ -14,6 +14,7 @@ use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
 use crate::broker::state::progress::Progress;
+use crate::disk::reserve::Reserve;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::properties::DirectoryId;
 use crate::net::ConnectionInfo;
@@ -60,6 +61,8 @@ pub struct Shared {
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
     /// The files at the data directory's root.
     pub root: Arc<DataDirectory>,
+    /// The space that is held for a full disk.
+    pub reserve: Arc<Reserve>,
     /// Levels of what this process logs, where they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
 }

@@ -10,7 +10,8 @@ impl Logs {
     pub fn may_resume(&mut self, number: u32) -> bool {
         self.list_abort(number);
         let log = self.log(number);
-        matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_abort() && !log.is_in_flight()
+        let is_busy = log.is_in_flight() || log.is_swap_interrupted();
+        matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_abort() && !is_busy
     }
 
     pub(super) fn list_abort(&mut self, number: u32) {

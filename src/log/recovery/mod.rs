@@ -283,7 +283,7 @@ impl PartitionLog {
         Ok(report)
     }
 
-    fn spec(&self) -> LogSpec {
+    pub(super) fn spec(&self) -> LogSpec {
         LogSpec {
             number: self.number,
             directory: self.directory.clone(),

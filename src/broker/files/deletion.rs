@@ -1,0 +1,40 @@
+//! The folder of a deleted topic's partition, where it has not got its `-delete` name.
+
+use std::path::Path;
+use std::{fs, io};
+
+use crate::broker::files::directory::{PartitionKey, deleted_name, is_of_topic};
+use crate::disk::{DiskError, errors};
+use crate::format::partition_metadata;
+use crate::units::TopicId;
+
+/// Gives the partition's folder that name, if it is this topic's. The longer name may need a block,
+/// so on a full disk the folder is removed at once. Blocks.
+///
+/// # Errors
+/// As the system says.
+pub fn discard(root: &Path, key: &PartitionKey, topic: TopicId) -> io::Result<()> {
+    let folder = root.join(format!("{}-{}", key.0, key.1));
+    if !is_of_topic(&folder, topic) {
+        return Ok(());
+    }
+    match fs::rename(&folder, root.join(deleted_name(key))) {
+        Err(error) if errors::of_io(&error) == Some(DiskError::NoSpace) => remove(&folder),
+        renamed => renamed,
+    }
+}
+
+/// The topic's id goes last: a new topic of the same name would adopt records without one.
+fn remove(folder: &Path) -> io::Result<()> {
+    // Of a link only the link is removed, as after the usual delay.
+    if !folder.is_symlink() {
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_name() != partition_metadata::FILE_NAME && !entry.file_type()?.is_dir() {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        fs::File::open(folder)?.sync_all()?;
+    }
+    fs::remove_dir_all(folder)
+}

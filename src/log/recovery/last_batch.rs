@@ -8,13 +8,21 @@ use super::repair::{Broken, Left};
 use super::report::OpenError;
 use super::segments::Examination;
 use super::walk::Window;
+use crate::disk::FileId;
 use crate::format::batch::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
 
 impl Examination<'_, '_> {
+    /// The window for a walk over a segment.
+    pub(super) fn window(&self, file: FileId, segment: Seen, is_last: bool) -> Window {
+        let mut window = Window::new(file, segment.log_bytes);
+        window.known_end = self.known_end().filter(|_| is_last);
+        window
+    }
+
     /// The furthest offset at which the log is known to have ended.
-    pub(super) fn known_end(&self) -> Option<Offset> {
+    fn known_end(&self) -> Option<Offset> {
         let points = self.points.iter().map(|it| it.next);
         // The recovery point also follows the log start, which may lie inside a batch.
         let ends = points.chain([self.recovery_point, self.synced]);

@@ -9,7 +9,7 @@ use super::files::Files;
 use super::indexes::has_whole_entries;
 use super::repair::{Broken, Left, quarantine_name};
 use super::report::{Gap, OpenError, RecoveryReport};
-use super::walk::{Rebuilt, Walk, Window, are_zeros};
+use super::walk::{Rebuilt, Walk, are_zeros};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
@@ -289,8 +289,7 @@ impl Examination<'_, '_> {
             // As in `Files::forget`: a failed sync may have lost the length.
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
-        let mut window = Window::new(file, segment.log_bytes);
-        window.known_end = self.known_end().filter(|_| next_base.is_none());
+        let mut window = self.window(file, segment, next_base.is_none());
         let is_known = from.is_some() || is_deferred;
         let existing = if is_known { IndexBytes::default() } else { self.existing(base, segment)? };
         let limit = next_base.unwrap_or(Offset::MAX).min(self.limit);

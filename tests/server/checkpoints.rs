@@ -157,7 +157,7 @@ fn another_programs_log_start_counts_and_is_confirmed_from_then_on() {
     shell(&launch, &format!("rm {COPY} checkpoint-checksums"));
     write_as_kafka(&launch, "topic 0 14");
     // Nobody opens the partition in this run.
-    launch.clone().set("log.initial.task.delay.ms=3600000").start().stop();
+    Launch::at("auto", launch.place()).journal(false).start().stop();
     edit(&launch, STARTS, " 14", " 41");
     assert_says(&assert_starts_at(&launch, 14), &[STARTS]);
 }

@@ -10,6 +10,7 @@ use crate::format::journal::{
     AbortEntry, BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START,
     Record, RecordHeader, Superblock,
 };
+use crate::format::stored;
 use crate::log::journal::RECORD_BYTES_MAX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
@@ -96,12 +97,25 @@ pub(super) fn scan(
         if Record::correct(&mut bytes, own)
             && let Some(record) = Record::parse(&bytes, own)
             && scanned.newest.is_none_or(|it| it.sequence < record.header.sequence)
+            && record.entries().all(has_whole_batches)
         {
             scanned.is_corrected = true;
             scanned.take(record, (&bytes, at));
         }
     }
     Ok(scanned)
+}
+
+/// Of a long record that is torn, some bit may fit the checksum by chance. The batches' own don't.
+fn has_whole_batches(entry: Entry<'_>) -> bool {
+    let Entry::Data(Data { mut bytes, .. }) = entry else { return true };
+    while let Ok(header) = stored::header(bytes) {
+        match bytes.split_at_checked(usize_of(header.size.0)) {
+            Some((batch, rest)) if stored::check_crc(&header, batch).is_ok() => bytes = rest,
+            Some(_) | None => return false,
+        }
+    }
+    bytes.is_empty()
 }
 
 impl Scanned {

@@ -16,6 +16,7 @@ mod file;
 mod groups;
 mod listeners;
 mod markdown;
+mod metadata_log;
 mod notes;
 mod prefixed;
 mod providers;
@@ -52,6 +53,7 @@ pub use file::{read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use listeners::ListenerConfig;
 pub use markdown::markdown_table;
+pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
 pub use providers::Providers;
@@ -166,6 +168,8 @@ pub struct ServerConfig {
     pub scrub_interval_ms: u64,
     /// `uringlog.metadata.loss.pause.ms`.
     pub loss_pause_ms: u64,
+    /// `metadata.log.*` and `metadata.max.retention.*`.
+    pub metadata_log: MetadataLogConfig,
     /// `uringlog.splice.bytes.min`.
     pub splice_bytes_min: ByteCount,
     /// `uringlog.frames.bytes.max`.
@@ -423,6 +427,7 @@ impl ServerConfig {
                 .bytes("replica.high.watermark.checkpoint.interval.ms")
                 .0,
             coordinators: CoordinatorConfig::from_values(&values),
+            metadata_log: MetadataLogConfig::from_values(&values),
             cleaner: values.cleaner(),
             authorizer: AuthorizerConfig::from_values(&values),
             journal: JournalOptions {

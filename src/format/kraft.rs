@@ -9,6 +9,10 @@
 //! directory. Of these, records about brokers and controllers are checked and say nothing here;
 //! what would have to be obeyed and isn't (delegation tokens) is an error, never skipped.
 
+mod registrations;
+
+pub use registrations::Registrations;
+
 use crate::format::acl::{Acl, AclId, UnknownCode};
 use crate::format::compact::{
     self, CompactError, Reader, put_items, put_nullable_string, put_string, put_tagged,

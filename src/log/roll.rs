@@ -1,7 +1,8 @@
 //! When the active segment is sealed and the next one opened: `LogSegment#shouldRoll`, asked before
-//! each append and at no other time.
+//! each append and at no other time, or when the log's owner wants it.
 
 use super::config::LogConfig;
+use super::partition::{LogState, PartitionLog};
 use super::segment::{ActiveSegment, relative};
 use crate::format::batch::BatchHeader;
 use crate::units::{ByteCount, Offset, Timestamp};
@@ -17,6 +18,15 @@ pub(super) enum RollReason {
     IndexFull,
     /// The batch's offset is too far from the segment's base for an index entry.
     OffsetOverflow,
+}
+
+impl PartitionLog {
+    /// Makes the next batch the first of a segment, so that all before it can be deleted.
+    pub fn roll_unless_empty(&mut self, now: Timestamp) {
+        if self.state == LogState::Serving && self.active.base < self.cursors.next {
+            self.roll(now);
+        }
+    }
 }
 
 /// Why the batch with this header, offsets assigned, needs a new segment; `None` when it doesn't.

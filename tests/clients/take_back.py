@@ -14,7 +14,8 @@ copied. The node has the directory's node.id, is broker and controller, and its 
 Topics: several kinds of configuration and of producers, one deleted; all topics of the archives
 in tests/golden/kafka whose batches come from producers alone, sent batch by batch; and every
 history of tests/golden as the log has repeated it (kept.py): transactions, deleted records,
-expired segments, restarts, recovery from damage.
+expired segments, restarts, recovery from damage. The metadata log has lost its front to uringlog's
+snapshots before Kafka first sees it.
 """
 
 import argparse
@@ -53,6 +54,7 @@ KINDS = (
 # Nothing is appended to these behind the first stop: Kafka must leave every file of them as it is.
 UNTOUCHED = ("snappy", "recoded", "never-used")
 PER_TOPIC = 4000
+SNAPSHOTS = ("metadata.log.max.record.bytes.between.snapshots=1000",)
 REPAIRS = re.compile(
     r"Recovering unflushed|[Rr]ebuil[dt](?!ing producer state from offset)|[Tt]runcat|[Cc]orrupt|"
     r"[Ss]anity|[Ff]ound invalid|Could not find|\bstray\b|offline|unclean"
@@ -356,6 +358,18 @@ def check_log(report, when, kafka, repairs):
     report.check(f"{when}: no stray folder", not folders, folders)
 
 
+def await_snapshot(data):
+    first = data / "__cluster_metadata-0" / f"{0:020}.log"
+    lib.wait_until(lambda: not first.exists(), "a snapshot in place of the first segment")
+
+
+def check_configs(report, who, client):
+    for kind in KINDS:
+        found = client.topic_config(kind.name)
+        own = {name: found[name] for name in kind.config}
+        report.equal(f"{who} has the configs of {kind.name}", own, kind.config)
+
+
 def check_verify(report, when, uringlog):
     answer = lib.run([uringlog.command[0], "verify", str(uringlog.data)])
     text = (answer.stdout + answer.stderr).decode(errors="replace")
@@ -372,6 +386,7 @@ def write_all(report, uringlog, kafka):
     partitions = {**write_kinds(report, client), **write_archives(report, client)}
     histories = kept.repeat(kafka.work.parent / "kept")
     kept.make_topics(client, histories)
+    await_snapshot(uringlog.data)
     uringlog.stop()
     kept.age(kafka, uringlog.data, histories)
     report.step("Kafka's restarts have raised the leader epochs")
@@ -404,6 +419,7 @@ def first_stay(report, uringlog, kafka, is_committed_compared):
     client = Confluent(kafka.bootstrap)
     found = {**read_all(client, partitions), **read_kept(client, histories)}
     check_same(report, "Kafka", written, found)
+    check_configs(report, "Kafka", client)
     if is_committed_compared:
         found = read_kept(client, histories, "read_committed")
         check_same(report, "Kafka, committed", committed, found)
@@ -459,6 +475,7 @@ def second_stay(report, uringlog, kafka, partitions, histories, known):
     client = Confluent(uringlog.bootstrap)
     back = {**read_all(client, partitions), **read_kept(client, histories)}
     check_same(report, "uringlog, after Kafka's clean stop", known, back)
+    check_configs(report, "uringlog", client)
     append_more(client, 3)
     append_to_kept(client, histories)
     known = {**read_all(client, partitions), **read_kept(client, histories)}
@@ -494,9 +511,8 @@ def third_stay(report, uringlog, partitions, histories, known):
 def body(arguments):
     report = lib.Report("take-back")
     work = Path(tempfile.mkdtemp(prefix="uringlog-take-back-", dir=arguments.work))
-    uringlog = server.Uringlog(
-        work / "u", arguments.binary, arguments.engine, arguments.durability, arguments.shards
-    )
+    how = arguments.binary, arguments.engine, arguments.durability, arguments.shards
+    uringlog = server.Uringlog(work / "u", *how, SNAPSHOTS)
     kafka = Kafka(work / "kafka", uringlog.data)
     try:
         partitions, histories, known = first_stay(

@@ -4,6 +4,8 @@
 mod acls;
 mod admin;
 mod amplified;
+#[path = "../support/archives.rs"]
+mod archives;
 mod background;
 mod batches;
 mod broker;
@@ -34,6 +36,7 @@ mod limits;
 mod losses;
 mod many_partitions;
 mod metadata_losses;
+mod metadata_snapshots;
 mod monitoring;
 mod no_io_uring;
 mod old_formats;

@@ -1,6 +1,7 @@
 //! The server's settings.
 
 use super::coordinator_settings::COORDINATORS;
+use super::metadata_log::METADATA_LOG;
 use super::security_settings::SECURITY;
 use super::table::{
     CLEANUP, COMPRESSION, INDEX_BYTES, LZ4_LEVEL, ONE, SEGMENT_BYTES, Setting, TIMESTAMP_TYPE,
@@ -21,17 +22,18 @@ pub(super) const fn of(
 }
 
 /// The server's settings, in the order of the documentation.
-pub const SERVER: &[Setting] = &joined::<{ BROKER.len() + COORDINATORS.len() + SECURITY.len() }>();
+pub const SERVER: &[Setting] =
+    &joined::<{ BROKER.len() + METADATA_LOG.len() + COORDINATORS.len() + SECURITY.len() }>();
 
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
+    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY];
     let mut all = [BROKER[0]; COUNT];
-    let mut at = 0;
+    let (mut at, mut part, mut first) = (0, 0, 0);
     while at < COUNT {
-        all[at] = match at.checked_sub(BROKER.len()) {
-            None => BROKER[at],
-            Some(rest) if rest < COORDINATORS.len() => COORDINATORS[rest],
-            Some(rest) => SECURITY[rest - COORDINATORS.len()],
-        };
+        if at - first == parts[part].len() {
+            (part, first) = (part + 1, at);
+        }
+        all[at] = parts[part][at - first];
         at += 1;
     }
     all

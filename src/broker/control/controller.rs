@@ -49,6 +49,9 @@ const EPOCHS_PER_BATCH: usize = 1000;
 /// With so many deleted names remembered, the checkpoint files are written whatever is made.
 const STALE_NAMES_MAX: usize = 10_000;
 
+/// With so many ids of deleted topics remembered, they are forgotten without a snapshot.
+const DELETED_IDS_MAX: usize = 1000;
+
 /// Why the controller can't start.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
@@ -147,9 +150,28 @@ impl Controller {
     }
 
     async fn next_order(&mut self) -> Option<ControllerCommand> {
-        match self.deferred.pop_front() {
-            Some(order) => Some(order),
-            None => self.inbox.receive().await,
+        loop {
+            self.forget_history().await;
+            if let Some(order) = self.deferred.pop_front() {
+                return Some(order);
+            }
+            tokio::select! {
+                biased;
+                () = self.log.await_snapshots() => {}
+                order = self.inbox.receive() => return order,
+            }
+        }
+    }
+
+    /// Begins a snapshot if one is due. It won't have the ids of deleted topics.
+    async fn forget_history(&mut self) {
+        let (is_due, deleted) = (self.log.is_snapshot_due(), self.log.image().deleted_count());
+        if (is_due && 0 < deleted) || DELETED_IDS_MAX <= deleted {
+            self.spawn_blocking(leftovers::delete_empty).await;
+            self.log.forget_deleted();
+        }
+        if is_due {
+            self.log.begin_snapshot().await;
         }
     }
 

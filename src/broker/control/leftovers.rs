@@ -15,7 +15,7 @@ use crate::broker::files::directory::{
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::disk::plain::list_directory;
-use crate::format::names::{DirectoryState, TopicName};
+use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
 use crate::log::recovery::is_bare;
 use crate::units::{PartitionId, TopicId};
@@ -35,11 +35,7 @@ pub(crate) enum Arrival {
 /// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
 pub fn reconcile(shared: &Shared, image: &Image) {
     let (mut foreign, mut unread) = (Vec::new(), Vec::new());
-    for key @ (name, partition) in &shared.startup_state().names {
-        let count = image.topic(name.as_str()).map_or(0, |topic| topic.partition_count());
-        if *name == TopicName::cluster_metadata() || partition.0 < count {
-            continue;
-        }
+    for key in shared.startup_state().names.iter().filter(|key| !is_in_use(image, key)) {
         match look_into(&place(shared, key)) {
             Ok(it) if is_over(it, image) && put_aside(shared, image, key, it).is_ok() => {}
             Ok(_) => {
@@ -56,6 +52,22 @@ pub fn reconcile(shared: &Shared, image: &Image) {
              directories, then create the topic with as many partitions and retention.ms=-1. If \
              the topic exists with fewer partitions, only add these"
         );
+    }
+}
+
+/// Before the ids of deleted topics are forgotten: deletes their empty directories, which
+/// partitions leave that were never opened. One that stays counts as another topic's from then on.
+pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
+    let entries = fs::read_dir(&shared.directory).into_iter().flatten().flatten();
+    let named = entries.filter_map(|it| PartitionDirectory::parse(it.file_name().to_str()?).ok());
+    let live = named.filter(|it| it.state == DirectoryState::Live);
+    for key in live.map(|it| (it.topic, it.partition)).filter(|key| !is_in_use(image, key)) {
+        if let Ok(Some(found)) = look(shared, &key)
+            && is_over(found, image)
+            && let Err(reason) = put_aside(shared, image, &key, found)
+        {
+            tracing::warn!("{reason}");
+        }
     }
 }
 
@@ -190,6 +202,11 @@ fn put_aside(
         Ok(()) => Ok(is_stray.then_some(to)),
         Err(error) => Err(format!("{from:?} belongs to another topic; move it away ({error})")),
     }
+}
+
+fn is_in_use(image: &Image, (name, partition): &PartitionKey) -> bool {
+    let count = image.topic(name.as_str()).map_or(0, |topic| topic.partition_count());
+    *name == TopicName::cluster_metadata() || partition.0 < count
 }
 
 fn is_over(found: Found, image: &Image) -> bool {

@@ -1,32 +1,46 @@
 //! `__cluster_metadata-0`: the partition that keeps topics, ids and configs as KRaft records.
 //!
-//! An ordinary partition of shard 0's engine, always in the device tier and kept for ever. What
-//! belongs together is one batch, so that a crash leaves all of it or nothing.
+//! An ordinary partition of shard 0's engine, always in the device tier. What belongs together is
+//! one batch, so that a crash leaves all of it or nothing. Snapshots take the place of its front.
+
+mod state;
+
+mod snapshot_files;
 
 mod replay;
 
+mod snapshots;
+
+use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use replay::Replay;
 pub(super) use replay::formatted_users;
-use replay::replay;
+use snapshots::Snapshots;
+use state::State;
 
+use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
+use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need, Reserve};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::format::kraft::{KraftError, MetadataRecord};
-use crate::format::names::{CLUSTER_METADATA, TopicName};
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, TopicName};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::config::{CleanupPolicy, Durability};
 use crate::log::recovery::Evidence;
-use crate::log::{AppendError, LogConfig, Opening, PartitionLog};
+use crate::log::{
+    AppendError, LogConfig, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport,
+};
 use crate::shard::losses::LossReport;
 use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadError, now};
 use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -68,7 +82,7 @@ pub enum MetadataError {
         /// What is wrong with it.
         error: KraftError,
     },
-    /// A snapshot can't be read.
+    /// A snapshot can't be read, or the segment after it can't be made.
     #[error("{}: {error}", .path.display())]
     Snapshot {
         /// Which one.
@@ -78,13 +92,16 @@ pub enum MetadataError {
     },
     /// The front of the log is gone, and so is what it said.
     #[error(
-        "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far; restore \
-         its .checkpoint files or the folder. Without a backup, move the folder away and take the \
-         topics over anew (docs/recovery.md); ACLs, users, quotas and configs are gone then"
+        "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far{damaged}; \
+         restore its .checkpoint files or the folder. Without a backup, move the folder away and \
+         take the topics over anew (docs/recovery.md); ACLs, users, quotas and configs are gone \
+         then"
     )]
     NoSnapshot {
         /// First offset of the log.
         start: Offset,
+        /// Names the snapshots that are damaged, as a part of the message.
+        damaged: String,
     },
     /// The directory can't be marked as in use.
     #[error(transparent)]
@@ -105,7 +122,8 @@ pub enum MetadataError {
 pub struct MetadataLog {
     partition: Partition,
     /// What is durable.
-    image: Image,
+    state: State,
+    snapshots: Snapshots,
     reserve: Arc<Reserve>,
 }
 
@@ -120,13 +138,13 @@ impl MetadataLog {
         engine: &Engine,
         shared: &Arc<Shared>,
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
-        let topic = TopicName::cluster_metadata();
+        let (topic, settings) = (TopicName::cluster_metadata(), shared.config.metadata_log);
         let key = (topic.clone(), PARTITION);
         let spec = PartitionSpec {
             topic,
             partition: PARTITION,
             topic_id: CLUSTER_METADATA_ID,
-            config: config(),
+            config: config(&settings),
             leader_epoch: LeaderEpoch(0),
         };
         let begin = || {
@@ -135,16 +153,20 @@ impl MetadataLog {
         };
         let (clean, pause_ms) = (shared.startup_state().was_clean, shared.config.loss_pause_ms);
         let point = shared.startup_state().points.found(NAME).iter().map(|it| it.next).max();
-        let (partition, report) = if shared.root.metadata_log()?.is_some_and(|it| it.has_records) {
+        let has_records = shared.root.metadata_log()?.is_some_and(|it| it.has_records);
+        let directory = shared.directory.join(format!("{CLUSTER_METADATA}-0"));
+        let mut replay = engine.spawn_blocking(move || Replay::of_snapshot(&directory)).await?;
+        let SnapshotId { end, epoch } = replay.snapshot.unwrap_or_default();
+        // A snapshot shows how far the log was synced, too.
+        let reached = point.max(Some(end).filter(|it| Offset(0) < *it));
+        let (partition, report) = if has_records || Offset(0) < end {
             // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
-            let opening = (Opening { clean, ..Opening::UNKNOWN }, point.unwrap_or(Offset(0)));
-            let opened = engine.bring((spec, &engine.core.workers), move |disk, spec| {
-                PartitionLog::open_synced(disk, spec, opening, now()).map_err(EngineError::from)
-            });
-            let (partition, report) = opened.await?;
+            let opening = (Opening { clean, ..Opening::UNKNOWN }, reached.unwrap_or(Offset(0)));
+            let open = move |disk: &mut PlainDisk, spec| open_up_to(disk, spec, opening, end);
+            let (partition, report) = engine.bring((spec, &engine.core.workers), open).await?;
             tell(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
-            partition.become_leader(partition.epoch_of(partition.cursors().next));
+            partition.become_leader(partition.epoch_of(partition.cursors().next).max(epoch));
             (partition, Some(report))
         } else {
             begin().await?;
@@ -155,23 +177,25 @@ impl MetadataLog {
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
         let reserve = shared.reserve.clone();
+        let evidence = Evidence { tears_unacknowledged: !clean, point: reached, checkpoint: None };
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
-        let reported = engine.spawn_blocking(move || {
-            let mut losses = LossReport::load(&directory);
-            let evidence = Evidence { tears_unacknowledged: !clean, point, checkpoint: None };
-            losses.add_recovered(&found, evidence, None);
-            shared.startup_state().points.opened(NAME, Some(found.log_end) < point).map(|()| losses)
-        });
-        let losses = reported.await.map_err(EngineError::from)?;
+        let reporting = move || report_losses(&shared, &directory, &found, evidence);
+        let losses = engine.spawn_blocking(reporting).await.map_err(EngineError::from)?;
         losses.tally().count(&engine.core.stats);
-        let mut replay = replay(&partition, losses.newest().is_some()).await?;
-        replay.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
+        let newest = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
+        let mut snapshots = Snapshots::new(engine, &partition, settings, newest);
+        snapshots.replayed(replay.take_log(&partition, losses.newest().is_some()).await?);
+        let Replay { mut state, damaged, put_off, .. } = replay;
+        if !damaged.is_empty() || report.as_ref().is_some_and(|it| it.log_end < end) {
+            snapshots.want();
+        }
+        damaged.into_iter().for_each(|it| partition.cell.log_mut().note_mismatch(it));
+        state.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
         begin().await?;
-        let is_begun = replay.put_off.is_some();
-        let mut log = MetadataLog { partition, image: replay.image, reserve };
+        let mut log = MetadataLog { partition, state, snapshots, reserve };
         log.allocate(ByteCount(0));
-        if is_begun {
+        if put_off.is_some() {
             // As Kafka's controller: what follows must not count as part of it.
             log.write(&[vec![MetadataRecord::Abort]]).await?;
         }
@@ -185,7 +209,7 @@ impl MetadataLog {
 
     /// What is durable.
     pub fn image(&self) -> &Image {
-        &self.image
+        &self.state.image
     }
 
     /// Writes records, one batch for each group, and waits until they are durable. Then, and only
@@ -195,7 +219,7 @@ impl MetadataLog {
     /// [`MetadataError`]: nothing has changed. After a failed write the log stays offline until the
     /// next start, which finds out what the file holds; on a full disk, until there is space.
     pub async fn write(&mut self, groups: &[Vec<MetadataRecord>]) -> Result<(), MetadataError> {
-        let mut image = self.image.clone();
+        let mut image = self.state.image.clone();
         let offset = self.partition.cursors().next.to_wire();
         for record in groups.iter().flatten() {
             image.apply(record).map_err(|error| MetadataError::Image { offset, error })?;
@@ -210,7 +234,12 @@ impl MetadataLog {
             appended = self.append(batches(groups)?).await;
         }
         appended?;
-        self.image = image;
+        self.state.image = image;
+        let registrations = Arc::make_mut(&mut self.state.registrations);
+        for record in groups.iter().flatten() {
+            registrations.apply(record, &record.encode()).expect("it was encoded just now");
+        }
+        self.snapshots.add(bytes);
         Ok(())
     }
 
@@ -238,10 +267,73 @@ impl MetadataLog {
 
     /// The next version of the image, to be published.
     pub fn next_version(&mut self) -> Image {
-        self.image.version += 1;
-        self.image.log_end = self.partition.cursors().high_watermark;
-        self.image.clone()
+        self.state.image.version += 1;
+        self.state.image.log_end = self.partition.cursors().high_watermark;
+        self.state.image.clone()
     }
+
+    /// See [`Image::forget_deleted`].
+    pub fn forget_deleted(&mut self) {
+        self.state.image.forget_deleted();
+    }
+
+    /// Whether [`MetadataLog::begin_snapshot`] should be called.
+    pub fn is_snapshot_due(&self) -> bool {
+        self.snapshots.is_due(&self.state.image)
+    }
+
+    /// Waits until that may have changed. It may be cancelled.
+    pub async fn await_snapshots(&mut self) {
+        self.snapshots.wait(&self.state.image).await;
+    }
+
+    /// Has a snapshot written in the background, or postpones it.
+    pub async fn begin_snapshot(&mut self) {
+        if !self.snapshots.roll().await {
+            return;
+        }
+        // Not at the reserve's cost. The segment's file is made with this record.
+        if let Err(error) = self.append(vec![batch(&[MetadataRecord::NoOp])]).await {
+            tracing::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
+            return;
+        }
+        self.allocate(ByteCount(0));
+        self.snapshots.begin(self.state.clone());
+    }
+}
+
+/// Opens the log. If it has lost its end and a snapshot has not, it goes on at the snapshot's
+/// `end`: records before that offset would never be replayed.
+fn open_up_to(
+    disk: &mut PlainDisk,
+    spec: LogSpec,
+    opening: (Opening, Offset),
+    end: Offset,
+) -> Result<(PartitionLog, RecoveryReport), MetadataError> {
+    let opened = PartitionLog::open_synced(disk, spec.clone(), opening, now());
+    let (log, report) = opened.map_err(EngineError::from)?;
+    if end <= report.log_end {
+        return Ok((log, report));
+    }
+    let path = spec.directory.join(SegmentFile::new(end, FileKind::Log).to_string());
+    File::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
+    // It has the files of the first opening.
+    *disk = PlainDisk::new(usize::MAX, None);
+    let (log, _) = PartitionLog::salvage(disk, spec, None, now()).map_err(EngineError::from)?;
+    Ok((log, report))
+}
+
+/// Blocks.
+fn report_losses(
+    shared: &Shared,
+    directory: &Path,
+    found: &RecoveryReport,
+    evidence: Evidence,
+) -> Result<LossReport, OpenError> {
+    let mut losses = LossReport::load(directory);
+    losses.add_recovered(found, evidence, None);
+    let is_short = Some(found.log_end) < evidence.point;
+    shared.startup_state().points.opened(NAME, is_short).map(|()| losses)
 }
 
 /// The lost change may be the config that kept a topic's records.
@@ -256,8 +348,12 @@ fn keep_all_until(lost: Timestamp, pause_ms: u64) -> Option<Timestamp> {
     })
 }
 
-fn config() -> LogConfig {
+/// Segments go when the log start has passed them, which only a snapshot brings about.
+fn config(settings: &MetadataLogConfig) -> LogConfig {
     LogConfig {
+        segment_bytes: settings.segment_bytes.max(BATCH_BYTES_MAX),
+        segment_ms: settings.segment_ms,
+        file_delete_delay_ms: 0,
         retention_ms: None,
         retention_bytes: None,
         cleanup_policy: CleanupPolicy { delete: false, compact: false },

@@ -71,7 +71,7 @@ impl RecoveryCheckpoints {
     }
 }
 
-/// The metadata log is read whole at every start, but only its point says how far it had come.
+/// The metadata log is opened without a point, but only its point says how far it had come.
 pub(crate) fn is_kept(image: &Image, name: PartitionName) -> bool {
     name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()
 }

@@ -114,6 +114,11 @@ impl Acls {
         })
     }
 
+    /// All of them, in no particular order.
+    pub fn all(&self) -> impl Iterator<Item = &Entry> {
+        self.by_id.values()
+    }
+
     /// Those of one subject.
     pub fn of_subject(&self, subject: &Subject) -> impl Iterator<Item = &Entry> {
         let all_ids = (subject.clone(), [0; 16])..=(subject.clone(), [u8::MAX; 16]);

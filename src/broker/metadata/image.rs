@@ -88,7 +88,7 @@ pub struct Image {
     pub version: u64,
     names: BTreeMap<Box<str>, TopicId>,
     ids: HashMap<TopicId, Arc<Topic>>,
-    deleted: HashSet<TopicId>,
+    deleted: Arc<HashSet<TopicId>>,
     features: BTreeMap<String, i16>,
     next_producer_id: i64,
     partition_count: u64,
@@ -126,9 +126,20 @@ impl Image {
         self.ids.values().find(collides).map(|topic| &topic.name)
     }
 
-    /// Whether a topic with that id was there and has been deleted.
+    /// Whether a topic with that id was there and has been deleted since they were last forgotten.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deleted.contains(&id)
+    }
+
+    /// How many such ids are known.
+    pub fn deleted_count(&self) -> usize {
+        self.deleted.len()
+    }
+
+    /// Forgets them, and the room that their topics took, which every clone would copy.
+    pub fn forget_deleted(&mut self) {
+        self.deleted = Arc::default();
+        self.ids.shrink_to_fit();
     }
 
     /// Level of a feature, `metadata.version` above all.
@@ -275,7 +286,7 @@ impl Image {
         let topic = self.ids.remove(&id).ok_or(ImageError::UnknownTopic(id))?;
         self.names.remove(topic.name.as_str());
         self.partition_count -= u64::from(topic.partition_count());
-        self.deleted.insert(id);
+        Arc::make_mut(&mut self.deleted).insert(id);
         Ok(())
     }
 }

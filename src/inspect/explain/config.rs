@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::format::compact::Reader;
+use crate::format::kraft_snapshot::Snapshot;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
 use crate::format::record::RecordsIter;
 use crate::format::schema::{METADATA, Value};
@@ -31,13 +32,14 @@ pub fn of_topic(folder: &Path) -> Option<BTreeMap<String, String>> {
     Some(configs.values)
 }
 
-/// The newest snapshot, and the segments from there on; all of them do no harm.
+/// The newest sound snapshot, and the segments from there on; all of them do no harm.
 fn files(metadata: &Path) -> Option<Vec<PathBuf>> {
     let entries = fs::read_dir(metadata).ok()?;
     let mut names: Vec<PathBuf> = entries.filter_map(|it| Some(it.ok()?.path())).collect();
     names.sort();
     let has = |path: &PathBuf, extension: &str| path.extension().is_some_and(|it| it == extension);
-    let snapshot = names.iter().rfind(|path| has(path, "checkpoint")).cloned();
+    let is_sound = |path: &PathBuf| fs::read(path).is_ok_and(|it| Snapshot::decode(&it).is_ok());
+    let snapshot = names.iter().rfind(|path| has(path, "checkpoint") && is_sound(path)).cloned();
     let logs = names.into_iter().filter(|path| has(path, "log"));
     Some(snapshot.into_iter().chain(logs).collect())
 }

@@ -106,7 +106,8 @@ fn quorum(folder: &Path, out: &mut dyn Write) -> Result<bool, ExplainError> {
         out,
         "  this is the quorum's log: retention.* don't count. Kafka deletes sealed segments that \
          lie before its newest snapshot ({newest}) when they are older than \
-         metadata.max.retention.ms (7 d) or all is more than metadata.max.retention.bytes (100 MiB)"
+         metadata.max.retention.ms (7 d) or all is more than metadata.max.retention.bytes \
+         (100 MiB). Unless one of these is set, uringlog deletes them at once"
     )?;
     Ok(true)
 }

@@ -13,7 +13,7 @@ use crate::disk::Listed;
 use crate::disk::plain::list_directory;
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
-use crate::format::{partition_metadata, producer_snapshot};
+use crate::format::{kraft_snapshot, partition_metadata, producer_snapshot};
 use crate::inspect::log_file::{LogFile, LogFileError};
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
 use crate::units::u64_of;
@@ -127,7 +127,10 @@ impl Partition {
                 }
                 None if name == COPY_NAME => findings.extend(check_copy(&file)),
                 None if KNOWN.contains(&name.as_str()) => {}
-                None if name.ends_with(".checkpoint") => partition.checkpoints.push(file),
+                None if name.ends_with(kraft_snapshot::SUFFIX) => partition.checkpoints.push(file),
+                None if name.ends_with(kraft_snapshot::PART_SUFFIX) => {
+                    findings.push(Finding::note(&file, "a snapshot that is not finished"));
+                }
                 None if SegmentFile::parse(&name.to_ascii_lowercase()).is_some() => {
                     let what = "a segment's file by its name, but in another case: rename it";
                     findings.push(Finding::damage(&file, None, what));
@@ -197,7 +200,7 @@ impl Partition {
         let open = self.check_snapshots(findings);
         findings.extend(transactions::check(&self.segments, &open));
         for path in &self.checkpoints {
-            findings.extend(check_batches(path));
+            findings.extend(check_metadata_snapshot(path));
         }
     }
 
@@ -339,6 +342,19 @@ fn check_swap(path: &Path, kind: FileKind, listed: &[Listed]) -> Vec<Finding> {
         return damages;
     }
     vec![Finding::note(path, "a file about to replace others; the next start goes on with that")]
+}
+
+/// As a start would read it. A server that runs may have removed it meanwhile.
+fn check_metadata_snapshot(path: &Path) -> Vec<Finding> {
+    let damages = check_batches(path);
+    match index::read(path) {
+        Ok(None) => Vec::new(),
+        Ok(Some(bytes)) if damages.is_empty() => {
+            let error = kraft_snapshot::Snapshot::decode(&bytes).err();
+            Vec::from_iter(error.map(|error| Finding::damage(path, None, error)))
+        }
+        Ok(Some(_)) | Err(_) => damages,
+    }
 }
 
 /// Every batch has its CRC, and nothing else is in the file.

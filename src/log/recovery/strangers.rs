@@ -8,7 +8,7 @@ use super::report::{OpenError, RecoveryReport};
 use crate::disk::Listed;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::{loss_report, partition_metadata};
+use crate::format::{kraft_snapshot, loss_report, partition_metadata};
 use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
 use crate::units::{Offset, Position};
 
@@ -127,9 +127,10 @@ pub(super) fn is_temporary(name: &str) -> bool {
     })
 }
 
-/// What recovery sets aside, and what Kafka keeps beside its metadata log.
+/// What recovery sets aside, and what lies beside the metadata log.
 fn is_known(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
-        || name.ends_with(".checkpoint")
+        || name.ends_with(kraft_snapshot::SUFFIX)
+        || name.ends_with(kraft_snapshot::PART_SUFFIX)
         || ["quorum-state", COPY_NAME, loss_report::FILE_NAME].contains(&name)
 }

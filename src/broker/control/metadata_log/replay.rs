@@ -1,60 +1,40 @@
-//! From the records of the metadata log to its image.
+//! From the newest sound snapshot and the records after it to the state.
 //!
 //! Kafka may have run on the directory in between. Then there are records about brokers, and
-//! records between a beginning and an end that count together. Where Kafka has dropped the front of
-//! the log there is a snapshot (`END_OFFSET-EPOCH.checkpoint`) of what it said: batches, too.
+//! records between a beginning and an end that count together.
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
-use bytes::BytesMut;
-
+use super::snapshot_files::{self, Sound};
+use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
-use crate::broker::metadata::image::Image;
-use crate::format::batch::{BatchHeader, RecordBatch};
+use crate::format::batch::RecordBatch;
 use crate::format::codec;
 use crate::format::kraft::MetadataRecord;
+use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
+use crate::log::Mismatch;
 use crate::shard::Partition;
-use crate::units::{ByteCount, Offset, usize_of};
+use crate::units::{ByteCount, Offset};
 
 /// How much of the log is read at a time when it is replayed.
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
 
-/// Reads all of it. With `has_losses` it may have gaps.
-pub async fn replay(partition: &Partition, has_losses: bool) -> Result<Replay, MetadataError> {
-    let mut replay = Replay { has_losses, ..Replay::default() };
-    // Not the log start: a recovery keeps that where it has lost the first records.
-    let filled = partition.cell.log().segments().find(|it| 0 < it.size.0);
-    let start = filled.map_or(partition.cursors().log_end, |it| it.base);
-    let mut from = start;
-    if Offset(0) < start {
-        from = replay.take_snapshot(partition.directory(), start)?;
-    }
-    let mut outcome = Ok(());
-    partition
-        .replay(from, REPLAY_BYTES, |batch| {
-            if outcome.is_ok() {
-                outcome = replay.take(&batch);
-            }
-        })
-        .await?;
-    outcome?;
-    if replay.has_gap {
-        let skipped = replay.skipped;
-        tracing::warn!("{CLUSTER_METADATA}-0 lacks records; {skipped} that need them are skipped");
-    }
-    Ok(replay)
-}
-
 /// What the batches read so far say.
 #[derive(Default)]
 pub struct Replay {
-    pub image: Image,
-    /// Records since a beginning that has no end yet, with their offsets.
-    pub put_off: Option<Vec<(i64, MetadataRecord)>>,
+    pub state: State,
+    /// The snapshot that it began with.
+    pub snapshot: Option<SnapshotId>,
+    pub snapshot_bytes: ByteCount,
+    /// The newer ones.
+    pub damaged: Vec<Mismatch>,
+    /// The values of the records since a beginning that has no end yet, with their offsets.
+    pub put_off: Option<Vec<(i64, Vec<u8>)>>,
     /// The offset after the last batch.
     next: Option<Offset>,
     /// Whether a loss was reported: no gap is passed over unnoticed.
@@ -66,24 +46,83 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Reads the newest snapshot; gives the offset that the log goes on from.
-    fn take_snapshot(&mut self, directory: &Path, start: Offset) -> Result<Offset, MetadataError> {
-        let failed = |path: &Path, error| MetadataError::Snapshot { path: path.to_owned(), error };
-        let listed = snapshots(directory).map_err(|error| failed(directory, error))?;
-        let newest = listed.into_iter().max().filter(|(end, _)| start <= *end);
-        let (end, path) = newest.ok_or(MetadataError::NoSnapshot { start })?;
-        let mut records = read_snapshot(&path, end)?;
-        // A topic's partitions stand in the order of a hash map there.
-        records.sort_by_key(|(_, record)| match record {
+    /// Reads the newest sound snapshot, if there is one. Blocks.
+    pub fn of_snapshot(directory: &Path) -> Result<Replay, MetadataError> {
+        let (mut sound, damaged) = snapshot_files::newest(directory, 1, Offset::MAX)
+            .map_err(|error| MetadataError::Snapshot { path: directory.to_owned(), error })?;
+        let mut replay = Replay { damaged, ..Replay::default() };
+        let Some(Sound { id, bytes, snapshot }) = sound.pop() else { return Ok(replay) };
+        (replay.snapshot, replay.snapshot_bytes) = (Some(id), bytes);
+        replay.state.quorum = snapshot.quorum;
+        // What `kafka-storage format` leaves has no record of the log.
+        if id.end == Offset(0) {
+            return Ok(replay);
+        }
+        let offset = id.end.to_wire();
+        let records = snapshot.values.iter().map(|it| Ok((decode(offset, it)?, it)));
+        let mut records = records.collect::<Result<Vec<_>, MetadataError>>()?;
+        // In Kafka's snapshots a topic's partitions stand in the order of a hash map.
+        records.sort_by_key(|(record, _)| match record {
             MetadataRecord::Topic { .. } => (1, 0),
             MetadataRecord::Partition(partition) => (2, partition.partition.0),
             MetadataRecord::Config { .. } => (3, 0),
             _ => (0, 0),
         });
-        for (offset, record) in records {
-            self.apply(offset, record)?;
+        for (record, value) in records {
+            replay.apply(offset, &record, value)?;
         }
-        Ok(end)
+        replay.next = Some(id.end);
+        Ok(replay)
+    }
+
+    /// Reads the log, and says how many bytes of that were before the snapshot's end and after it.
+    /// With `has_losses` it may have gaps.
+    pub async fn take_log(
+        &mut self,
+        partition: &Partition,
+        has_losses: bool,
+    ) -> Result<(ByteCount, ByteCount), MetadataError> {
+        self.has_losses = has_losses;
+        let (end, from) = (self.end_of_snapshot(), self.first_to_read(partition)?);
+        let (mut outcome, mut before, mut after) = (Ok(()), ByteCount(0), ByteCount(0));
+        partition
+            .replay(from, REPLAY_BYTES, |batch| {
+                if batch.header().last_offset() < Some(end) {
+                    before += batch.size();
+                } else if outcome.is_ok() {
+                    after += batch.size();
+                    outcome = self.take(&batch);
+                }
+            })
+            .await?;
+        outcome?;
+        if self.has_gap {
+            let count = self.skipped;
+            tracing::warn!(
+                "{CLUSTER_METADATA}-0 lacks records; {count} that need them are skipped"
+            );
+        }
+        Ok((before, after))
+    }
+
+    fn end_of_snapshot(&self) -> Offset {
+        self.snapshot.map_or(Offset(0), |it| it.end)
+    }
+
+    /// The base of the segment that the snapshot ends in. A search for that offset would pass over
+    /// a batch whose own offset is damaged.
+    fn first_to_read(&self, partition: &Partition) -> Result<Offset, MetadataError> {
+        let (end, log) = (self.end_of_snapshot(), partition.cell.log());
+        // Not the log start: a recovery keeps that where it has lost the first records.
+        let filled = || log.segments().filter(|it| 0 < it.size.0).map(|it| it.base);
+        let start = filled().next().unwrap_or(log.cursors().log_end);
+        let lacks_later_ones = self.has_losses && Offset(0) < end && log.cursors().log_start <= end;
+        if start <= end || lacks_later_ones {
+            return Ok(filled().take_while(|base| *base <= end).last().unwrap_or(start));
+        }
+        let names = Vec::from_iter(self.damaged.iter().map(|it| it.file.as_str())).join(", ");
+        let damaged = if names.is_empty() { names } else { format!(" (damaged: {names})") };
+        Err(MetadataError::NoSnapshot { start, damaged })
     }
 
     fn take(&mut self, batch: &RecordBatch) -> Result<(), MetadataError> {
@@ -94,107 +133,88 @@ impl Replay {
             // Or all that follows would wait for an end that may be lost.
             self.end()?;
         }
-        for (offset, record) in read(batch)? {
-            match (record, &mut self.put_off) {
-                (MetadataRecord::Begin, put_off) => *put_off = Some(Vec::new()),
-                (MetadataRecord::Abort, put_off) => *put_off = None,
-                (MetadataRecord::End, _) => self.end()?,
-                (record, Some(put_off)) => put_off.push((offset, record)),
-                (record, None) => self.apply(offset, record)?,
+        let base = header.base_offset;
+        let damaged = |error: String| MetadataError::Batch { offset: base, error };
+        let codec = header.codec().map_err(|error| damaged(error.to_string()))?;
+        let payload = codec::decompress(codec, batch.payload(), BATCH_BYTES_MAX);
+        let payload = payload.map_err(|error| damaged(error.to_string()))?;
+        for record in RecordsIter::new(header, &payload) {
+            let record = record.map_err(|error| damaged(error.to_string()))?;
+            let value = record.value.unwrap_or_default();
+            if header.is_control() {
+                self.state.quorum.apply(record.key, value);
+            } else {
+                self.take_record(base + i64::from(record.offset_delta), value)?;
             }
+        }
+        Ok(())
+    }
+
+    fn take_record(&mut self, offset: i64, value: &[u8]) -> Result<(), MetadataError> {
+        match (decode(offset, value)?, &mut self.put_off) {
+            (MetadataRecord::Begin, put_off) => *put_off = Some(Vec::new()),
+            (MetadataRecord::Abort, put_off) => *put_off = None,
+            (MetadataRecord::End, _) => self.end()?,
+            (_, Some(put_off)) => put_off.push((offset, value.to_vec())),
+            (record, None) => self.apply(offset, &record, value)?,
         }
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), MetadataError> {
         let mut records = self.put_off.take().into_iter().flatten();
-        records.try_for_each(|(offset, record)| self.apply(offset, record))
+        records.try_for_each(|(offset, value)| self.take_record(offset, &value))
     }
 
-    fn apply(&mut self, offset: i64, record: MetadataRecord) -> Result<(), MetadataError> {
-        let Err(error) = self.image.apply(&record) else { return Ok(()) };
+    fn apply(
+        &mut self,
+        offset: i64,
+        record: &MetadataRecord,
+        value: &[u8],
+    ) -> Result<(), MetadataError> {
+        let Err(error) = self.state.image.apply(record) else {
+            let applied = Arc::make_mut(&mut self.state.registrations).apply(record, value);
+            return applied.map_err(|error| MetadataError::Record { offset, error });
+        };
         if !self.has_gap {
             return Err(MetadataError::Image { offset, error });
         }
-        if let MetadataRecord::Topic { name, topic_id } = &record
-            && let Some(former) = self.image.topic(name.as_str()).filter(|it| it.id != *topic_id)
+        if let MetadataRecord::Topic { name, topic_id } = record
+            && let Some(former) = self.state.image.topic(name.as_str())
+            && former.id != *topic_id
         {
             // Its name was free, so the gap had its deletion.
-            self.apply(offset, MetadataRecord::RemoveTopic { topic_id: former.id })?;
-            return self.apply(offset, record);
+            let deletion = MetadataRecord::RemoveTopic { topic_id: former.id };
+            self.apply(offset, &deletion, &deletion.encode())?;
+            return self.apply(offset, record, value);
         }
         self.skipped += 1;
         Ok(())
     }
 }
 
-fn read_snapshot(path: &Path, end: Offset) -> Result<Vec<(i64, MetadataRecord)>, MetadataError> {
-    let bytes =
-        fs::read(path).map_err(|error| MetadataError::Snapshot { path: path.to_owned(), error })?;
-    let mut records = Vec::new();
-    let mut rest = BytesMut::from(&bytes[..]);
-    while !rest.is_empty() {
-        let damaged = |error: String| MetadataError::Batch { offset: end.to_wire(), error };
-        let header = BatchHeader::decode(&rest).map_err(|error| damaged(error.to_string()))?;
-        let size = usize_of(header.size.0);
-        if rest.len() < size {
-            return Err(damaged("the snapshot ends inside it".into()));
-        }
-        let batch = RecordBatch::decode(rest.split_to(size));
-        records.extend(read(&batch.map_err(|error| damaged(error.to_string()))?)?);
-    }
-    Ok(records)
-}
-
 /// The users of `kafka-storage format --add-scram`, which a new log begins with.
 pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, MetadataError> {
     let path = directory.join("bootstrap.checkpoint");
-    let records = if path.exists() { read_snapshot(&path, Offset(0))? } else { Vec::new() };
-    let is_user = |it: &MetadataRecord| matches!(it, MetadataRecord::UserScramCredential(_));
-    Ok(records.into_iter().map(|it| it.1).filter(is_user).collect())
-}
-
-/// Snapshots by the offset that they end at; the one that `kafka-storage format` leaves ends at 0.
-fn snapshots(directory: &Path) -> io::Result<Vec<(Offset, PathBuf)>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let id = name.strip_suffix(".checkpoint").and_then(|name| name.split_once('-'));
-        if let Some((end, epoch)) = id
-            && epoch.parse::<u32>().is_ok()
-            && let Ok(end) = end.parse()
-        {
-            found.push((Offset(end), path));
-        }
-    }
-    Ok(found)
-}
-
-/// The records of a batch with their offsets; control batches carry nothing for the image.
-fn read(batch: &RecordBatch) -> Result<Vec<(i64, MetadataRecord)>, MetadataError> {
-    let header = batch.header();
-    if header.is_control() {
+    if !path.exists() {
         return Ok(Vec::new());
     }
-    let base = header.base_offset;
-    let damaged = |error: String| MetadataError::Batch { offset: base, error };
-    let codec = header.codec().map_err(|error| damaged(error.to_string()))?;
-    let payload = codec::decompress(codec, batch.payload(), BATCH_BYTES_MAX);
-    let payload = payload.map_err(|error| damaged(error.to_string()))?;
-    let mut records = Vec::new();
-    for record in RecordsIter::new(header, &payload) {
-        let record = record.map_err(|error| damaged(error.to_string()))?;
-        let offset = base + i64::from(record.offset_delta);
-        let decoded = MetadataRecord::decode(record.value.unwrap_or_default());
-        let record = decoded.map_err(|error| MetadataError::Record { offset, error })?;
-        records.push((offset, record));
-    }
+    let read = fs::read(&path).and_then(|it| Snapshot::decode(&it).map_err(io::Error::other));
+    let snapshot = read.map_err(|error| MetadataError::Snapshot { path, error })?;
+    let records = snapshot.values.iter().map(|it| decode(0, it));
+    let mut records = records.collect::<Result<Vec<_>, _>>()?;
+    records.retain(|it| matches!(it, MetadataRecord::UserScramCredential(_)));
     Ok(records)
+}
+
+fn decode(offset: i64, value: &[u8]) -> Result<MetadataRecord, MetadataError> {
+    MetadataRecord::decode(value).map_err(|error| MetadataError::Record { offset, error })
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use super::super::batch;
     use super::*;
 
@@ -219,11 +239,11 @@ mod tests {
     fn what_was_begun_counts_once_it_has_ended() {
         let mut replay = Replay::default();
         replay.take(&batch(&[MetadataRecord::Begin, topic()])).expect("read");
-        assert!(replay.image.topic("flights").is_none());
+        assert!(replay.state.image.topic("flights").is_none());
         replay.take(&batch(&[MetadataRecord::Abort])).expect("read");
         replay.take(&batch(&[MetadataRecord::Begin, topic(), partition(0)])).expect("read");
         replay.take(&batch(&[MetadataRecord::End])).expect("read");
-        let found = replay.image.topic("flights").expect("it counts");
+        let found = replay.state.image.topic("flights").expect("it counts");
         assert_eq!(found.leader_epochs, [LeaderEpoch(0)]);
         assert!(replay.put_off.is_none());
     }
@@ -237,7 +257,7 @@ mod tests {
             let mut bytes = BytesMut::from(later.as_bytes());
             bytes[7] = base;
             replay.take(&RecordBatch::decode(bytes).expect("no checksum covers it")).ok()?;
-            Some((replay.image.partition_count(), replay.skipped))
+            Some((replay.state.image.partition_count(), replay.skipped))
         };
         assert_eq!(after(&[topic()], 1), None);
         assert_eq!(after(&[topic()], 2), Some((1, 1)));
@@ -245,24 +265,21 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_snapshot_stands_for_what_is_gone() {
+    fn the_newest_sound_snapshot_stands_for_what_is_gone() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name);
-        let none = Replay::default().take_snapshot(directory.path(), Offset(5));
-        assert!(matches!(none, Err(MetadataError::NoSnapshot { start: Offset(5) })));
         fs::write(path("00000000000000000004-0000000001.checkpoint"), b"older").expect("written");
         let change = PartitionChange { partition: PartitionId(1), topic_id: ID, leader: None };
-        let batches =
-            [batch(&[topic(), partition(1), partition(0)]), batch(&[MetadataRecord::NoOp])];
-        let bytes = batches.each_ref().map(RecordBatch::as_bytes).concat();
+        let values = Vec::from([topic(), partition(1), partition(0)].map(|it| it.encode()));
+        let snapshot = Snapshot { values, ..Snapshot::default() };
+        let bytes = snapshot.encode(LeaderEpoch(2), crate::shard::now());
         let newest = path("00000000000000000009-0000000002.checkpoint");
         fs::write(&newest, &bytes).expect("written");
-        let mut replay = Replay::default();
-        let end = replay.take_snapshot(directory.path(), Offset(5)).expect("it is read");
-        assert_eq!(end, Offset(9));
+        let mut replay = Replay::of_snapshot(directory.path()).expect("it is read");
+        assert_eq!((replay.end_of_snapshot(), replay.damaged.len()), (Offset(9), 0));
         replay.take(&batch(&[MetadataRecord::PartitionChange(change)])).expect("both are there");
         fs::write(&newest, &bytes[..100]).expect("written");
-        let torn = Replay::default().take_snapshot(directory.path(), Offset(5));
-        assert!(matches!(torn, Err(MetadataError::Batch { offset: 9, .. })));
+        let torn = Replay::of_snapshot(directory.path()).expect("the log may be whole");
+        assert_eq!((torn.snapshot, torn.damaged.len()), (None, 2));
     }
 }

@@ -1,0 +1,95 @@
+//! The settings of the metadata log and its snapshots.
+
+use super::Values;
+use super::server_settings::of;
+use super::table::Setting;
+use super::value::Kind;
+use crate::units::ByteCount;
+
+const SNAPSHOT_BYTES: &str = "metadata.log.max.record.bytes.between.snapshots";
+const SNAPSHOT_INTERVAL: &str = "metadata.log.max.snapshot.interval.ms";
+const RETENTION_BYTES: &str = "metadata.max.retention.bytes";
+const RETENTION_MS: &str = "metadata.max.retention.ms";
+
+/// Kafka's defaults, for the one that is not set if the other is.
+const KAFKA_RETENTION_BYTES: i64 = 100 << 20;
+const KAFKA_RETENTION_MS: i64 = 604_800_000;
+
+/// The settings, in the order of the documentation.
+pub const METADATA_LOG: &[Setting] = &[
+    of(
+        SNAPSHOT_BYTES,
+        Kind::LONG_POSITIVE,
+        None,
+        "Bytes of metadata changes after which a snapshot is written. Not set: as many as the \
+         last snapshot has, and at least 256 KiB. Kafka: 20971520.",
+    ),
+    of(
+        SNAPSHOT_INTERVAL,
+        Kind::LONG_NOT_NEGATIVE,
+        Some("3600000"),
+        "Longest time that a metadata change waits for a snapshot. 0 sets no limit.",
+    ),
+    of(
+        "metadata.log.segment.bytes",
+        Kind::INT_POSITIVE,
+        Some("1073741824"),
+        "Largest segment of the metadata log; less than 8 MiB counts as that. Each snapshot also \
+         begins a segment.",
+    ),
+    of(
+        "metadata.log.segment.ms",
+        Kind::LONG_POSITIVE,
+        Some("604800000"),
+        "Longest time that a segment of the metadata log takes records.",
+    ),
+    of(
+        RETENTION_BYTES,
+        Kind::LONG,
+        None,
+        "Segments that a snapshot covers are kept until the metadata log is larger; -1 sets no \
+         limit. With neither this nor the next set, they go at once. With only the next: 100 MiB.",
+    ),
+    of(
+        RETENTION_MS,
+        Kind::LONG,
+        None,
+        "Or until they are older; -1 sets no limit. With only the previous set: 7 days.",
+    ),
+];
+
+/// When the metadata log gets a snapshot, and what is kept of it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MetadataLogConfig {
+    /// `metadata.log.max.record.bytes.between.snapshots`, when given.
+    pub snapshot_bytes: Option<ByteCount>,
+    /// `metadata.log.max.snapshot.interval.ms`, unless it is 0.
+    pub snapshot_interval_ms: Option<u64>,
+    /// `metadata.log.segment.bytes`.
+    pub segment_bytes: ByteCount,
+    /// `metadata.log.segment.ms`.
+    pub segment_ms: u64,
+    /// `metadata.max.retention.bytes`; `None` has no limit.
+    pub retention_bytes: Option<ByteCount>,
+    /// `metadata.max.retention.ms`; `None` has no limit.
+    pub retention_ms: Option<u64>,
+}
+
+impl MetadataLogConfig {
+    pub(super) fn from_values(values: &Values<'_>) -> MetadataLogConfig {
+        let (bytes, ms) = match (values.parsed(RETENTION_BYTES), values.parsed(RETENTION_MS)) {
+            (None, None) => (0, -1),
+            (bytes, ms) => {
+                (bytes.unwrap_or(KAFKA_RETENTION_BYTES), ms.unwrap_or(KAFKA_RETENTION_MS))
+            }
+        };
+        MetadataLogConfig {
+            snapshot_bytes: values.parsed(SNAPSHOT_BYTES).map(ByteCount),
+            snapshot_interval_ms: values.parsed(SNAPSHOT_INTERVAL).filter(|it| *it != 0),
+            segment_bytes: values.bytes("metadata.log.segment.bytes"),
+            segment_ms: values.bytes("metadata.log.segment.ms").0,
+            retention_bytes: u64::try_from(bytes).ok().map(ByteCount),
+            retention_ms: u64::try_from(ms).ok(),
+        }
+    }
+}

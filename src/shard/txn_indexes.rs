@@ -83,8 +83,8 @@ impl Partition {
         });
     }
 
-    /// The slice's segment, if the slice depends on an index that is not confirmed. The check before
-    /// it was served has seen its batches, so a partition without transactions pays nothing.
+    /// The slice's segment, if the slice depends on an index that is not confirmed. Its batches
+    /// were just checked, so a partition without transactions reads nothing more.
     fn unconfirmed_in(&self, slice: &ReadSlice) -> Option<Offset> {
         let pin = slice.pin()?;
         self.cell.log().unconfirmed_for(pin.segment)?;

@@ -85,10 +85,11 @@ impl PartitionLog {
     pub(super) fn between_corrupt_ranges(&self, mut slice: Slice, offset: Offset) -> Slice {
         for corrupt_range in self.corrupt_ranges_of(slice.segment) {
             if offset < corrupt_range.to.offset {
-                let (at, exact) = (
-                    slice.at.min(corrupt_range.from.at),
-                    slice.exact && slice.at < corrupt_range.from.at,
-                );
+                let (at, exact) = match slice.at < corrupt_range.from.at {
+                    true => (slice.at, slice.exact),
+                    // A wrong index entry must not skip the batches before the damage.
+                    false => (self.sound_from(slice.segment, corrupt_range.from.at).at, false),
+                };
                 // The high watermark may not have reached it yet.
                 let end = slice.end.min(corrupt_range.from.at);
                 let next_segment = Some(corrupt_range.to.offset);

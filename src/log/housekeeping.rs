@@ -194,7 +194,7 @@ impl PartitionLog {
     /// A segment whose age only its time index tells stays until the lane has confirmed that. The
     /// pass is then repeated, and [`Completed::retained`] says what it did.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
-        self.renew_index_checks();
+        self.renew_index_checks(now);
         self.retain_by(now, retention::expired)
     }
 

@@ -9,8 +9,9 @@ use uringlog::disk::plain::PlainDisk;
 use uringlog::format::batch::Codec;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
+use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
-use uringlog::units::{ByteCount, Offset, Position, Timestamp};
+use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 use crate::compaction::rounds;
 use crate::support::{CLEAN, START, Store, config, spec};
@@ -241,6 +242,20 @@ fn a_wrong_time_neither_shortens_nor_prolongs_the_compaction_lag() {
     assert_eq!(store.log.cleanable(store.now).map(|it| it.first_uncleanable), Some(Offset(12)));
 }
 
+#[test]
+fn an_entry_that_points_past_damage_skips_no_batch_before_it() {
+    let case = Case::rising();
+    let before = |offset| Boundary {
+        at: Position(offset * u64_of(case.batch_bytes)),
+        offset: Offset(offset),
+    };
+    let wrong = u32::try_from(before(11).at.0).expect("small").to_be_bytes();
+    // The last entry is that of offset 9.
+    let mut store = case.open_with(&case.path(0, "index"), |it| it[20..].copy_from_slice(&wrong));
+    store.log.hide(CorruptRange { segment: Offset(0), from: before(10), to: before(11) });
+    assert_eq!(store.read_from(Offset(9))[..2], [(9, 9), (11, 11)]);
+}
+
 /// Aborted transactions beyond the bound are not listed, so their records would show.
 #[test]
 fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
@@ -250,7 +265,7 @@ fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
         let mut store = case.open_with(&path, |it| it[bit / 8] ^= 1 << (bit % 8));
         let slice = store.locate(Offset(0)).expect("it has records");
         for count in 1..=COUNT.unsigned_abs() {
-            let to = Position(count * uringlog::units::u64_of(case.batch_bytes));
+            let to = Position(count * u64_of(case.batch_bytes));
             let bound = store.log.offset_bound((slice.segment, slice.file), to);
             assert!(Offset(count) <= bound, "bit {bit}, {count} batches: {bound}");
         }

@@ -22,6 +22,9 @@ use crate::units::{Offset, Position, Timestamp, usize_of};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
+/// Each attempt at a rebuild reads the whole segment, so attempts are spaced to keep to this rate.
+const RETRY_BYTES_PER_MS: u64 = 4 << 10;
+
 /// The check that has the lane.
 #[derive(Debug)]
 pub(super) struct Running {
@@ -79,7 +82,7 @@ impl PartitionLog {
         let result = result.map_err(|failure| failure.error);
         let next = match phase {
             Phase::Read(check) => self.take_read((base, &mut wrong), check, result.map(|()| &plan)),
-            Phase::Replace(index) => self.replaced((base, &wrong), &index, result),
+            Phase::Replace(index) => self.replaced((base, &wrong), &index, result, now),
             Phase::Undo => None,
             Phase::Rewrite => {
                 self.note_rewritten(base, &wrong, result);
@@ -256,6 +259,7 @@ impl PartitionLog {
         (base, wrong): (Offset, &[FileKind]),
         index: &IndexBytes,
         result: Result<(), DiskError>,
+        now: Timestamp,
     ) -> Option<Phase> {
         self.note_rewritten(base, wrong, result);
         if let Some(number) = self.sealed_number(base) {
@@ -269,7 +273,9 @@ impl PartitionLog {
                 Err(_) => segment.use_indexes(0, 0),
             }
             let may_pass = result.is_err_and(|error| CleanError::Disk(error).is_passing());
-            segment.trust.unwritten = wrong.last().copied().filter(|_| may_pass);
+            let pause_ms = i64::try_from(segment.size.0 / RETRY_BYTES_PER_MS).unwrap_or(i64::MAX);
+            let retry_at = Timestamp(now.0.saturating_add(pause_ms));
+            segment.trust.unwritten = wrong.last().map(|it| (*it, retry_at)).filter(|_| may_pass);
             segment.trust.is_compared = result.is_err();
         }
         result.is_err().then_some(Phase::Undo)

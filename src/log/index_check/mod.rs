@@ -35,8 +35,8 @@ pub(super) struct IndexTrust {
     is_compared: bool,
     /// Whether the files have changed since the load in flight was planned.
     pub is_load_stale: bool,
-    /// A wrong index whose replacement found no room. Each retention pass tries again.
-    unwritten: Option<FileKind>,
+    /// A wrong index whose replacement found no room, and from when a retention pass tries again.
+    unwritten: Option<(FileKind, Timestamp)>,
     /// Why the last check was given up.
     failure: Option<DiskError>,
 }
@@ -137,9 +137,9 @@ impl PartitionLog {
 
     /// With each retention pass: repeats rebuilds that found no room, and confirms the timestamps
     /// that may keep a round from beginning at all.
-    pub(super) fn renew_index_checks(&mut self) {
+    pub(super) fn renew_index_checks(&mut self, now: Timestamp) {
         for number in 0..self.sealed.len() {
-            if let Some(kind) = self.sealed[number].trust.unwritten.take() {
+            if let Some((kind, _)) = self.sealed[number].trust.unwritten.take_if(|it| it.1 <= now) {
                 self.rebuild_indexes(self.sealed[number].base, &[kind]);
             }
         }

@@ -10,7 +10,7 @@ use uringlog::Timestamp;
 use super::bits::Flip;
 use super::consumer::{self, EARLIEST, LATEST, patiently};
 use super::history::{EXPIRED, directory};
-use super::hit::Hit;
+use super::hit::{Hit, Place};
 use super::image::{Image, split};
 use super::judge::Judge;
 use super::model::{METADATA, Model, Record, Topic};
@@ -104,7 +104,7 @@ fn refusal(stopped: &Stopped, hit: &Hit, image: &Image, root: &Path) -> Verdict<
     let (Stopped { status, output }, after) = (stopped, Image::read(root));
     let fault = if status.code().is_none() || output.contains("panicked") {
         format!("the start crashes: {status}")
-    } else if !hit.allows_refusal() {
+    } else if !matches!(hit.place, Place::Identity) {
         "the start is refused for a file that is not one of identity".to_owned()
     } else if !output.contains(split(&hit.path).1) {
         "the refusal does not name the file".to_owned()

@@ -5,7 +5,7 @@ use std::ops::Range;
 use uringlog::units::usize_of;
 
 use super::bits::{Flip, journal_records};
-use super::image::{BLOCK_BYTES, Image, has_batches, split};
+use super::image::{BLOCK_BYTES, Image, split};
 use super::model::{Commit, Fate, METADATA, OFFSETS, Record, TRANSACTIONS, Topic};
 
 /// Files that say whose the data is, or which files belong to it.
@@ -48,7 +48,7 @@ impl Hit {
     /// `image` is the directory before the flip.
     pub fn of(flip: &Flip, image: &Image) -> Hit {
         let (file, (_, name)) = (&image.files[&flip.path], split(&flip.path));
-        let place = if has_batches(name) {
+        let place = if name.ends_with(".log") {
             let batch = file.batches().into_iter().rfind(|(at, _)| *at <= flip.byte);
             let (at, header) = batch.expect("the file begins with a batch");
             let base = header.base_offset;
@@ -93,11 +93,6 @@ impl Hit {
     fn changes(&self, parts: &[&[u8]]) -> bool {
         let Place::Batch { bytes, .. } = &self.place else { return false };
         self.batch_in(METADATA).is_some() && parts.iter().all(|part| contains(bytes, part))
-    }
-
-    /// The first batch of the metadata log says which version of the format follows.
-    pub fn allows_refusal(&self) -> bool {
-        matches!(self.place, Place::Identity) || self.changes(&[b"metadata.version"])
     }
 
     /// Whether the server may have to write markers again, which take new offsets.

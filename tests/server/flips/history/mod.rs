@@ -15,9 +15,8 @@ use super::case;
 use super::image::{Image, split};
 use super::model::{CONSUMED, DAMAGED, METADATA, Model, OFFSETS};
 use crate::admin::delete_records;
-use crate::support::batch;
 use crate::support::process::Launch;
-use crate::support::wait;
+use crate::support::{batch, files, wait};
 use writer::Writer;
 
 /// The second is the first after more appends and a kill. Only its journal has those appends.
@@ -29,6 +28,7 @@ const DAY_MS: i64 = 86_400_000;
 pub const EXPIRED: i64 = RECENT - 20 * DAY_MS;
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
+const SMALL: [(&str, &str); 2] = [(SEGMENT_BYTES, "400"), ("index.interval.bytes", "1")];
 const COMPACTED: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("delete.retention.ms", "0")];
 
 pub struct Directory {
@@ -52,9 +52,14 @@ fn build() -> [Directory; 2] {
     write_first_part(&mut writer);
     let paused = writer.stop();
     clean_and_scrub(&launch);
+    take_metadata_snapshots(&idle);
 
     let mut writer = paused.resume(idle.start());
     write_second_part(&mut writer);
+    let is_deleted = |name: &str| name.ends_with("-delete");
+    wait::until("the deleted topic is gone", || {
+        files::names(launch.place(), is_deleted).is_empty()
+    });
     let paused = writer.stop();
     // A scrubber leaves this only if it is stopped within a pass.
     fs::write(launch.place().join("scrub-position"), format!("{OFFSETS} 0 0\n")).expect("room");
@@ -65,9 +70,8 @@ fn build() -> [Directory; 2] {
 
 fn create_topics(writer: &mut Writer) {
     let retention_ms = (batch::now().0 - RECENT + 10 * DAY_MS).to_string();
-    let topics: [(&'static str, &[(&str, &str)]); 8] = [
+    let topics: [(&'static str, &[(&str, &str)]); 7] = [
         ("timed", &[("retention.ms", &retention_ms)]),
-        ("sized", &[("retention.bytes", "800")]),
         ("keyed", &COMPACTED),
         ("ledger", &[]),
         ("accounts", &COMPACTED),
@@ -76,10 +80,8 @@ fn create_topics(writer: &mut Writer) {
         (DAMAGED, &[]),
     ];
     for (name, configs) in topics {
-        let small = [(SEGMENT_BYTES, "400"), ("index.interval.bytes", "1")];
-        writer.create(name, &[configs, &small].concat());
+        writer.create(name, &[configs, &SMALL].concat());
     }
-    writer.create_and_delete("dropped");
     writer.start_coordinators();
     writer.alter(OFFSETS, SEGMENT_BYTES, "400");
 }
@@ -113,7 +115,20 @@ fn clean_and_scrub(launch: &Launch) {
     broker.stop();
 }
 
+/// Later changes of metadata are only in its log.
+fn take_metadata_snapshots(launch: &Launch) {
+    let broker = launch.clone().set("metadata.log.max.record.bytes.between.snapshots=1").start();
+    let folder = launch.place().join(format!("{METADATA}-0"));
+    let count = |part: &str| files::names(&folder, |name| name.contains(part)).len();
+    wait::until("two snapshots replace a segment", || {
+        [".checkpoint", ".part", ".log"].map(count) == [2, 0, 1]
+    });
+    broker.stop();
+}
+
 fn write_second_part(writer: &mut Writer) {
+    writer.create("sized", &[("retention.bytes", "800"), SMALL[0], SMALL[1]]);
+    writer.create_and_delete("dropped");
     // The third segment begins with expired records and ends with recent ones.
     writer.time = EXPIRED;
     writer.play("timed", &"ab ".repeat(10));

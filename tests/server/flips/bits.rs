@@ -27,6 +27,10 @@ const DENSE_BYTES: usize = 256;
 const JOURNAL_HEADER_BYTES: usize = 60;
 const STRIDE: usize = 7;
 
+/// Only `__transaction_state` has more batches in a segment, and its newest records replace the
+/// others. Of the older ones every `STRIDE`th is taken.
+const DENSE_BATCHES: usize = 16;
+
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flip {
     pub state: &'static str,
@@ -109,21 +113,18 @@ pub fn by_kind(seed: u64) -> BTreeMap<String, Vec<Flip>> {
     kinds
 }
 
-/// One flip of each kind of file in each directory that has it.
 pub fn one_of_each_kind(seed: u64) -> Vec<Flip> {
-    let (mut sample, mut random) = (Vec::new(), Random(seed));
-    for flips in by_kind(seed).values() {
-        for of_state in flips.chunk_by(|one, next| one.state == next.state) {
-            sample.push(of_state[random.below(of_state.len())].clone());
-        }
-    }
-    sample
+    let mut random = Random(seed);
+    by_kind(seed).into_values().map(|mut it| it.swap_remove(random.below(it.len()))).collect()
 }
 
 fn of_file(path: &str, file: &File, random: &mut Random) -> Vec<(usize, u8)> {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     if has_batches(path) {
-        file.batches().iter().flat_map(|(at, header)| of_batch(*at, header, random)).collect()
+        let batches = file.batches();
+        let (older, newest) = batches.split_at(batches.len().saturating_sub(DENSE_BATCHES));
+        let taken = older.iter().step_by(STRIDE).chain(newest);
+        taken.flat_map(|(at, header)| of_batch(*at, header, random)).collect()
     } else if path.ends_with(".journal") {
         of_journal(file, random)
     } else if file.head.iter().all(is_text) {

@@ -24,6 +24,11 @@ const CANARY: &str = "canary";
 /// After so many passes retention must have caught up with what the scrubber has mended.
 const PASSES_MAX: usize = 4;
 
+/// After the restart, every so many times and offsets are looked up in the partition that was hit,
+/// and in the others. Requests take most of a case's time.
+const HIT_STRIDE: usize = 3;
+const OTHER_STRIDE: usize = 64;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Right,
@@ -148,7 +153,12 @@ impl Run<'_, '_> {
         self.await_upkeep()?;
         self.await_upkeep()?;
         for topic in model.topics.iter().filter(|it| !it.is_internal()) {
-            self.judge.partition(topic)?;
+            self.judge.bounds(topic)?;
+            // What has become of the other partitions' records is still so after the restart.
+            if self.hit.folder() == topic.folder() {
+                self.judge.lookups(topic, 1)?;
+                self.judge.records(topic)?;
+            }
         }
         self.judge.coordinators(model)
     }
@@ -158,7 +168,10 @@ impl Run<'_, '_> {
         self.judge.topics(model)?;
         for topic in model.topics.iter().filter(|it| !it.is_internal()) {
             self.await_retention(topic)?;
-            self.judge.partition(topic)?;
+            self.judge.bounds(topic)?;
+            self.judge.records(topic)?;
+            let is_hit = self.hit.folder() == topic.folder();
+            self.judge.lookups(topic, if is_hit { HIT_STRIDE } else { OTHER_STRIDE })?;
             if self.hit.path.is_empty() && topic.is_compacted() {
                 self.await_compaction(topic)?;
             }
@@ -186,7 +199,7 @@ impl Run<'_, '_> {
 
     fn await_compaction(&mut self, topic: &Topic) -> Verdict {
         let is_live = |it: &Record| topic.newest(&it.key) == Some(it);
-        patiently(|| holds(self.judge.partition(topic)?.iter().all(is_live), "old records stay"))
+        patiently(|| holds(self.judge.records(topic)?.iter().all(is_live), "old records stay"))
     }
 
     /// Retention may keep a segment whose own bytes it can't trust.

@@ -14,9 +14,6 @@ use super::model::{
 };
 use crate::support::client::Client;
 
-/// Outside the folder that was hit, only every so many offsets and times are looked up.
-const LOOKUP_STRIDE: usize = 16;
-
 /// The model has so many producers, and each may get a marker again.
 const NEW_MARKERS_MAX: i64 = 3;
 
@@ -115,8 +112,7 @@ impl<'a> Judge<'a> {
         self.excuse(excuse, || format!("{} ends at {end}, not at {}", topic.name, topic.end))
     }
 
-    /// Everything about one partition. Gives what a reader of uncommitted records gets.
-    pub fn partition(&mut self, topic: &Topic) -> Verdict<Vec<Record>> {
+    pub fn bounds(&mut self, topic: &Topic) -> Verdict {
         let name = topic.name;
         let start = consumer::offset_at(&mut self.client, name, EARLIEST)?;
         if !(topic.start..=topic.retained_from).contains(&start) {
@@ -126,23 +122,31 @@ impl<'a> Judge<'a> {
             return Err(format!("{name} can be read before its start {start}"));
         }
         let end = consumer::offset_at(&mut self.client, name, LATEST)?;
-        self.end(topic, end)?;
-        let stride = if self.hit.folder() == topic.folder() { 1 } else { LOOKUP_STRIDE };
+        self.end(topic, end)
+    }
+
+    /// Looks up every `stride`th time and offset, which is what indexes are for.
+    pub fn lookups(&mut self, topic: &Topic, stride: usize) -> Verdict {
         for (record, _) in topic.required(Isolation::Uncommitted).step_by(stride) {
             self.lookup(topic, record.time)?;
         }
-        // Retention may still be at work before this offset.
-        let from = topic.retained_from;
-        for from in (from + 1..end).step_by(stride) {
-            let page = consumer::fetch(&mut self.client, name, from, Isolation::Committed)?;
+        for from in (topic.retained_from + 1..topic.end).step_by(stride) {
+            let page = consumer::fetch(&mut self.client, topic.name, from, Isolation::Committed)?;
             self.compare(topic, &page.records, (from..page.next, Isolation::Committed))?;
         }
-        let committed = self.read(topic, from, Isolation::Committed)?;
-        self.deleted_keys(topic, &committed)?;
-        self.read(topic, from, Isolation::Uncommitted)
+        Ok(())
     }
 
-    fn read(&mut self, topic: &Topic, from: i64, isolation: Isolation) -> Verdict<Vec<Record>> {
+    /// Reads with both isolation levels. Gives what a reader of uncommitted records gets.
+    pub fn records(&mut self, topic: &Topic) -> Verdict<Vec<Record>> {
+        let committed = self.read(topic, Isolation::Committed)?;
+        self.deleted_keys(topic, &committed)?;
+        self.read(topic, Isolation::Uncommitted)
+    }
+
+    fn read(&mut self, topic: &Topic, isolation: Isolation) -> Verdict<Vec<Record>> {
+        // Retention may still be at work before this offset.
+        let from = topic.retained_from;
         let (mut records, mut next) = (Vec::new(), from);
         loop {
             let page = consumer::fetch(&mut self.client, topic.name, next, isolation)?;

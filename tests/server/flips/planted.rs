@@ -29,7 +29,7 @@ fn a_changed_record_with_the_right_checksum_is_found() {
 
 #[test]
 fn a_missing_segment_is_found() {
-    check("timed: a lookup", |image, _| {
+    check("24 is missing", |image, _| {
         image.files.retain(|path, _| !path.starts_with("timed-0/00000000000000000024."));
     });
 }

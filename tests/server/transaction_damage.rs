@@ -12,7 +12,7 @@ use uringlog::log::corrupt_ranges::Boundary;
 use uringlog::log::recovery::TxnIndexCheck;
 use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
 
-use crate::losses::{await_pass, folder, reported, scrubbing};
+use crate::losses::{await_pass, filled, folder, reported, scrubbing};
 use crate::support::client::{FETCH, fetch_request};
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{batch, files, wait};
@@ -296,6 +296,16 @@ fn a_fetch_trusts_no_later_index_and_confirms_only_those_that_it_needs() {
 }
 
 #[test]
+fn a_fetch_without_transactions_confirms_no_index() {
+    let (_, launch) = filled(&Launch::new("auto")).stop();
+    // An abort at offset 0, which a confirmation would remove.
+    let index = paths(&launch, ".log")[0].with_extension("txnindex");
+    fs::write(&index, [0; 34]).expect("it is ours");
+    assert_eq!(committed(&launch.start(), 0).len(), 45);
+    assert_eq!(fs::read(index).expect("it is there"), [0; 34]);
+}
+
+#[test]
 fn the_cleaner_removes_nothing_on_the_word_of_a_damaged_index() {
     let original = interleaved("compact");
     for is_missing in [false, true] {
@@ -393,6 +403,44 @@ fn without_a_witness_a_transaction_counts_as_aborted_and_is_named() {
         assert!(said.contains(&line), "{said}");
         assert!(reported(&folder(&launch)).contains(&format!("in_doubt {first} {offset}")));
         assert_eq!(committed(&launch.start(), 0), expected);
+    }
+}
+
+#[test]
+fn a_destroyed_marker_ends_only_its_own_of_two_open_transactions() {
+    let original = interleaved("delete");
+    // The markers of commit-3 and abort-4, which the long transaction spans, and its own.
+    for (offset, has_index, has_coordinator) in
+        [(6, false, true), (8, true, false), (9, false, true), (6, false, false)]
+    {
+        let within = directory();
+        let launch = original.copy(within.path());
+        damage(&launch, offset..offset + 1, |it| it.fill(0));
+        if !has_index {
+            remove_indexes(&launch);
+        }
+        if !has_coordinator {
+            remove_coordinator(&launch);
+        }
+        let (said, is_known) = (repair(&launch), has_index || has_coordinator);
+        assert_eq!(said.contains("in doubt"), !is_known, "{said}");
+        let expected = COMMITTED.into_iter().filter(|it| is_known || *it != "commit-3");
+        assert_eq!(committed(&launch.start(), 0), Vec::from_iter(expected), "{said}");
+    }
+}
+
+#[test]
+fn a_transaction_stays_aborted_when_the_segment_with_its_marker_is_gone() {
+    let original = interleaved("delete");
+    for is_repaired in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        let log = paths(&launch, ".log").swap_remove(1);
+        for extension in ["log", "index", "timeindex", "txnindex"] {
+            fs::remove_file(log.with_extension(extension)).expect("it is ours");
+        }
+        let said = if is_repaired { repair(&launch) } else { String::new() };
+        assert_eq!(committed(&launch.start(), 0), ["commit-1", "commit-7", "commit-9"], "{said}");
     }
 }
 

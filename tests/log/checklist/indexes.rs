@@ -107,6 +107,8 @@ fn aborted_transactions_are_listed_as_far_as_a_read_needs_them() {
     let folder = Folder::new();
     let mut store = folder.create();
     store.append(batch(60, 10, START));
+    // No markers bear these entries out, and a start confirms those of the active segment.
+    store.append(batch(1, 3_900, START));
     store.close();
     let all = [(0, 0, 10, 11), (1, 5, 15, 13), (2, 18, 35, 25), (3, 32, 50, 40)];
     let entries =

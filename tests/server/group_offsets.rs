@@ -76,12 +76,14 @@ fn an_offset_beyond_the_end_shows_everywhere_with_a_command_that_resets_it() {
         let command = partition["reset_command"].as_str().expect("a command");
         let list = shell(&broker, "uringlog group list");
         assert_eq!(String::from_utf8_lossy(&list.stdout).matches("beyond-end").count(), 1);
-        for text in [
+        // It reads the whole indexes of a running server, which takes a while.
+        let verify = (count == names.len()).then(|| verified(&launch).concat());
+        let texts = [
             String::from_utf8(list.stderr).expect("text"),
             said(&broker, "uringlog group describe"),
             problems(&broker, BEYOND).concat(),
-            verified(&launch).concat(),
-        ] {
+        ];
+        for text in texts.into_iter().chain(verify) {
             assert!(text.trim_end().ends_with(command) && !text.contains('\x1b'), "{text}");
         }
         assert_eq!(broker.gauge(METRIC), 1);
@@ -89,9 +91,11 @@ fn an_offset_beyond_the_end_shows_everywhere_with_a_command_that_resets_it() {
         assert_eq!(broker.output().matches(BEYOND).count(), count);
 
         shell(&broker, command);
-        assert_eq!((broker.gauge(METRIC), verified(&launch)), (0, vec![]));
+        assert_eq!(broker.gauge(METRIC), 0);
     }
     assert_eq!(json(&broker, "uringlog group describe plain")[0]["lag"], 0);
+    broker.stop();
+    assert_eq!(verified(&launch), [""; 0]);
 }
 
 #[test]

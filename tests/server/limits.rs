@@ -143,7 +143,7 @@ fn producer_ids_count_for_each_partition() {
     let mut client = broker.connect();
     let producer = client.producer_id();
     client.accepted("t", 0, batch::sequenced(producer, 0, &["b".to_owned()]));
-    assert_eq!(client.end("t", 1), 1);
+    wait::until("the snapshot is loaded", || client.list_offset("t", 1, -1) == (0, 1));
     assert_eq!(usage(&broker, "producer_ids"), [79_999, 100_000]);
     assert_eq!(problems(&broker, "limit"), [""; 0]);
     client.accepted("t", 1, batch::sequenced(producer, 0, &["b".to_owned()]));

@@ -6,8 +6,8 @@
 //!  "crc":2596069104}
 //! ```
 //!
-//! What is not known is left out. Lines are only ever added. `crc` is the CRC-32C of the line before
-//! its comma; earlier releases wrote none.
+//! What is not known is left out. Lines are only ever added. `crc` is the CRC-32C of the line
+//! before its comma; earlier releases wrote none.
 
 use std::fmt;
 

@@ -436,8 +436,8 @@ fn identity(
     }
 }
 
-/// Whether a file that sets no `directory.id` did so before one of its bytes changed. A new id would
-/// take the place of the one that the journals have.
+/// Whether a file that sets no `directory.id` did so before one of its bytes changed. A new id
+/// would take the place of the one that the journals have.
 fn has_garbled_directory_id(bytes: &[u8]) -> bool {
     const KEY: &[u8] = b"directory.id=";
     let is_commented_out =

@@ -143,11 +143,7 @@ impl Partition {
         }
         for (base, file) in others {
             if partition.segments.binary_search_by_key(&base, |it| it.base).is_err() {
-                let what = "there is no .log of this segment; the next start removes the file";
-                findings.push(match is_being_renamed(&file.with_extension("log")) {
-                    true => Finding::note(&file, what),
-                    false => Finding::damage(&file, None, what),
-                });
+                findings.push(orphan(&file));
             }
         }
         partition
@@ -299,6 +295,14 @@ impl Partition {
 
 fn lossy(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn orphan(file: &Path) -> Finding {
+    let what = "there is no .log of this segment; the next start removes the file";
+    match is_being_renamed(&file.with_extension("log")) {
+        true => Finding::note(file, what),
+        false => Finding::damage(file, None, what),
+    }
 }
 
 fn check_copy(path: &Path) -> Option<Finding> {

@@ -366,7 +366,6 @@ impl Recovery<'_> {
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka: by what is known of the start, not by the first segment that is there.
         rebuilt.epochs.truncate_from_start(wanted);
-        let has_new_epochs = on_disk.as_ref() != Some(&rebuilt.epochs);
         let parts = LogParts {
             cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
             sealed: VecDeque::from(examined.sealed),
@@ -380,7 +379,7 @@ impl Recovery<'_> {
             now: self.now,
         };
         let mut log = self.assemble(parts, (proven, deferred), &report);
-        log.housekeeping.has_new_epochs = has_new_epochs;
+        log.housekeeping.has_new_epochs = on_disk.as_ref() != Some(&log.epochs);
         rebuilt.mismatches.into_iter().for_each(|it| log.note_mismatch(it));
         Ok((log, report))
     }

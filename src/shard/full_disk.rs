@@ -14,6 +14,9 @@ use crate::units::{ByteCount, Timestamp, u64_of};
 /// other program can take these. They are renewed when half are used.
 const HEADROOM_BYTES: u64 = 128 << 10;
 
+/// A coordinator's log gets as much as it has, but at least this: most are hardly used.
+const HEADROOM_BYTES_MIN: u64 = 16 << 10;
+
 impl Core {
     /// Runs about once a second. While the disk is full, retention does not wait for its interval,
     /// nor deleted files for their delay.
@@ -31,7 +34,12 @@ impl Core {
                 self.change(cell, |log| log.roll_if_unreadable(now));
                 // `log.initial.task.delay.ms` is the time to correct a wrong retention.
                 self.delete_expired(cell, !self.background.has_retained.get(), now);
-                self.keep_writable(cell, now);
+            }
+        }
+        if let Some(reserve) = reserve.filter(|it| is_full && it.is_wanted()) {
+            let mut loan = reserve.loan(Need::Serving, "groups and transactions");
+            for cell in cells.iter().filter(|cell| cell.is_coordinators.get()) {
+                self.keep_writable(cell, &mut loan, now);
             }
         }
     }
@@ -84,14 +92,12 @@ impl Core {
     }
 
     /// A group cannot form or commit without its coordinator's log, so its consumers would stop.
-    fn keep_writable(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        if !cell.is_coordinators.get() {
-            return;
-        }
-        let Some(mut loan) = self.loan(Need::Serving, "groups and transactions") else { return };
+    /// The headroom comes before the first failure if it can: a resume writes several files, and
+    /// may lose each piece of the reserve to another program.
+    fn keep_writable(&self, cell: &Rc<PartitionCell>, loan: &mut Loan, now: Timestamp) {
         if lacks_space(cell) {
-            self.resume_on(cell, (&mut loan, ByteCount(0)), now);
-        } else if cell.headroom.get().is_some() {
+            self.resume_on(cell, (loan, ByteCount(0)), now);
+        } else if cell.log().state() == LogState::Serving {
             while !cell.allocate_headroom(ByteCount(0)) && loan.extend() {}
         }
     }
@@ -122,9 +128,13 @@ impl Core {
 impl PartitionCell {
     /// Whether the blocks for so many more bytes are allocated.
     fn allocate_headroom(&self, bytes: ByteCount) -> bool {
-        let growth = self.log().growth(ByteCount(bytes.0 + HEADROOM_BYTES));
+        let headroom = match self.is_coordinators.get() {
+            true => self.log().size().0.clamp(HEADROOM_BYTES_MIN, HEADROOM_BYTES),
+            false => HEADROOM_BYTES,
+        };
+        let growth = self.log().growth(ByteCount(bytes.0 + headroom));
         let (log, at, length) = growth[0];
-        let needed = at + ByteCount(bytes.0 + HEADROOM_BYTES / 2);
+        let needed = at + ByteCount(bytes.0 + headroom / 2);
         if self.headroom.get().is_some_and(|(base, end)| base == log.base && needed <= end) {
             return true;
         }

@@ -220,11 +220,12 @@ fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
     client.create("topic", 1, &[]);
     coordinated(&mut client);
     mount.fill("filler");
-    wait::until("a commit finds no space", || commit(&mut client, 1) != 0);
+    commit(&mut client, 1);
+    wait::until("the reserve makes room", || reserve_bytes(&mount) < reserve);
     for offset in 2..12 {
         wait::until("the commit is accepted", || commit(&mut client, offset) == 0);
     }
-    assert!(reserve_bytes(&mount) < reserve);
+    broker.await_written();
     assert_eq!(client.try_create("new", 1, &[]), KAFKA_STORAGE_ERROR);
     fs::remove_file(mount.outside("filler")).expect("it is ours");
     wait::until("the reserve is taken back", || reserve_bytes(&mount) == reserve);

@@ -11,6 +11,8 @@ use crate::client::{Client, ClientError, GroupDescription, GroupListing, GroupOf
 
 /// Groups in one request. With names of 32 KiB it still fits `socket.request.max.bytes`.
 const BATCH_GROUPS_MAX: usize = 1_000;
+/// A batch is waited for once more for so many groups: asking for each alone is much slower.
+const GROUPS_PER_WAIT: usize = 200;
 
 /// What could be learnt.
 #[derive(Default)]
@@ -21,7 +23,7 @@ pub(in crate::cli) struct Listed {
     pub failures: Vec<ClientError>,
 }
 
-/// Waits for each answer for `wait`. Once a single group has had none, the rest is left out.
+/// Once a single group has had no answer within `wait`, the rest is left out.
 pub(in crate::cli) async fn lags(
     client: &Client,
     listed: &[GroupListing],
@@ -50,7 +52,9 @@ impl Listed {
         listed.iter().for_each(|it| by_broker.entry(it.coordinator).or_default().push(&it.id));
         for (broker, names) in by_broker {
             for batch in names.chunks(BATCH_GROUPS_MAX) {
-                let answers = within(wait, "groups", client.try_group_offsets(broker, batch)).await;
+                let waits = u32::try_from(1 + batch.len() / GROUPS_PER_WAIT).expect("it is short");
+                let asking = client.try_group_offsets(broker, batch);
+                let answers = within(wait * waits, "groups", asking).await;
                 let mut answers = answers.flatten().unwrap_or_default();
                 for name in batch {
                     let outcome = match answers.remove(*name) {

@@ -57,7 +57,8 @@ impl OffsetCopies {
     }
 
     /// Compares the lines of a partition that is about to be opened with its folder, and brings the
-    /// copy up to date.
+    /// copy up to date if there is one. A first copy comes with the next checkpoints, many at a
+    /// time: after Kafka or an upgrade each partition would wait here for the syncs of all others.
     ///
     /// # Errors
     /// The folder or the copy can't be read.
@@ -67,13 +68,16 @@ impl OffsetCopies {
         lines: Lines,
     ) -> Result<Confirmed, DirectoryError> {
         let folder = self.folder(key);
-        if lines.is_empty() && read(&folder)?.is_none() {
+        let has_copy = read(&folder)?.is_some();
+        if lines.is_empty() && !has_copy {
             return Ok(Confirmed::default());
         }
         // The checkpoints' writer, if it comes in between, makes the same copy of the same lines.
         let (confirmed, copy, is_due) = compare(&folder, topic, lines)?;
-        let mut written = self.written();
-        written.insert(key.clone(), (!is_due || write(&folder, copy)).then_some(copy));
+        if has_copy {
+            let mut written = self.written();
+            written.insert(key.clone(), (!is_due || write(&folder, copy)).then_some(copy));
+        }
         Ok(confirmed)
     }
 

@@ -41,9 +41,15 @@ pub struct Flip {
 }
 
 /// splitmix64.
-pub struct Random(pub u64);
+pub struct Random(u64);
 
 impl Random {
+    /// Each file and kind has a sequence of its own, so the random ids in one don't move the bits
+    /// that are picked in the others.
+    pub fn new(seed: u64, name: &str) -> Random {
+        Random(seed ^ u64::from(crc32c::crc32c(name.as_bytes())).rotate_left(32))
+    }
+
     pub fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let value = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -95,13 +101,13 @@ impl fmt::Display for Flip {
 
 /// The full sweep, by kind of file. Where one bit stands for its byte or field, the seed picks it.
 pub fn by_kind(seed: u64) -> BTreeMap<String, Vec<Flip>> {
-    let (mut kinds, mut random) = (BTreeMap::<String, Vec<Flip>>::new(), Random(seed));
+    let mut kinds = BTreeMap::<String, Vec<Flip>>::new();
     for state in STATES {
         // A flip in the damaged topic's other files would be the second fault there.
         let is_first =
             |path: &str| !path.starts_with(DAMAGED) || path.ends_with(reports::FILE_NAME);
         for (path, file) in directory(state).image.files.iter().filter(|it| is_first(it.0)) {
-            let mut bits = of_file(path, file, &mut random);
+            let mut bits = of_file(path, file, &mut Random::new(seed, &format!("{state}:{path}")));
             bits.sort_unstable();
             bits.dedup();
             for (byte, bit) in bits {
@@ -114,8 +120,10 @@ pub fn by_kind(seed: u64) -> BTreeMap<String, Vec<Flip>> {
 }
 
 pub fn one_of_each_kind(seed: u64) -> Vec<Flip> {
-    let mut random = Random(seed);
-    by_kind(seed).into_values().map(|mut it| it.swap_remove(random.below(it.len()))).collect()
+    let pick = |(kind, mut flips): (String, Vec<Flip>)| {
+        flips.swap_remove(Random::new(seed, &kind).below(flips.len()))
+    };
+    by_kind(seed).into_iter().map(pick).collect()
 }
 
 fn of_file(path: &str, file: &File, random: &mut Random) -> Vec<(usize, u8)> {

@@ -28,14 +28,15 @@ pub fn chosen() -> Vec<Flip> {
     let percent: usize = variable("FLIPS_PERCENT").unwrap_or(100);
     let most = variable("FLIPS_PER_KIND").unwrap_or(usize::MAX);
     let part: String = variable("FLIPS_FILES").unwrap_or_default();
-    let (mut chosen, mut random) = (Vec::new(), Random(seed));
+    let mut chosen = Vec::new();
     for (kind, mut flips) in bits::by_kind(seed) {
         flips.retain(|it| part.is_empty() || kind == part || it.to_string().contains(&part));
         let count = (flips.len() * percent.min(100)).div_ceil(100).min(most);
-        println!("{kind}: {count} of {} cases", flips.len());
+        let mut random = Random::new(seed, &kind);
         chosen.extend((0..count).map(|_| flips.swap_remove(random.below(flips.len()))));
     }
     assert!(!chosen.is_empty(), "no case is chosen");
+    println!("{} cases", chosen.len());
     chosen
 }
 

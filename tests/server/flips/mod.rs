@@ -54,15 +54,10 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
     }
 }
 
+/// A sample, unless the variables of `scripts/bit-flips` choose the cases.
 #[test]
-fn a_sample_of_flips_in_every_kind_of_file_costs_no_sound_record() {
-    let mut flips: Vec<Flip> = AIMED.iter().map(|it| Flip::parse(it)).collect();
-    flips.extend(bits::one_of_each_kind(1));
-    sweep::run(&flips);
-}
-
-#[test]
-#[ignore = "it takes hours; scripts/bit-flips runs it"]
-fn in_full() {
-    sweep::run(&sweep::chosen());
+fn no_flip_costs_a_sound_record() {
+    let aimed = AIMED.iter().map(|it| Flip::parse(it));
+    let sample = || aimed.chain(bits::one_of_each_kind(1)).collect();
+    sweep::run(&sweep::chosen().unwrap_or_else(sample));
 }

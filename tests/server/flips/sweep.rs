@@ -19,12 +19,12 @@ pub fn variable<T: FromStr>(name: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} can't be {text}")))
 }
 
-/// The cases that the variables ask for.
-pub fn chosen() -> Vec<Flip> {
+/// The cases that the variables ask for; `None` without a case or a seed.
+pub fn chosen() -> Option<Vec<Flip>> {
     if let Some(cases) = variable::<String>("FLIPS_CASE") {
-        return cases.split_whitespace().map(Flip::parse).collect();
+        return Some(cases.split_whitespace().map(Flip::parse).collect());
     }
-    let seed = variable("FLIPS_SEED").unwrap_or(1);
+    let seed = variable("FLIPS_SEED")?;
     let percent: usize = variable("FLIPS_PERCENT").unwrap_or(100);
     let most = variable("FLIPS_PER_KIND").unwrap_or(usize::MAX);
     let part: String = variable("FLIPS_FILES").unwrap_or_default();
@@ -37,7 +37,7 @@ pub fn chosen() -> Vec<Flip> {
     }
     assert!(!chosen.is_empty(), "no case is chosen");
     println!("{} cases", chosen.len());
-    chosen
+    Some(chosen)
 }
 
 pub fn run(flips: &[Flip]) {

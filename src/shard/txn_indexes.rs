@@ -116,9 +116,8 @@ impl Partition {
         let Some(check) = self.cell.log().txn_index_check(segment) else {
             return Ok(self.cell.log().check_readable()?);
         };
-        let found = self.run_index_check(check.clone()).await;
-        // Retention or the cleaner may have been at the segment meanwhile.
-        if self.cell.log().txn_index_check(segment).is_none_or(|it| it.end != check.end) {
+        let found = self.run_index_check(&check).await;
+        if self.is_outdated(&check) {
             return Ok(());
         }
         let found = found?;
@@ -132,15 +131,22 @@ impl Partition {
         Ok(())
     }
 
+    /// Whether retention or the cleaner has been at the segment since a check began.
+    fn is_outdated(&self, check: &TxnIndexCheck) -> bool {
+        self.cell.log().txn_index_check(check.segment).is_none_or(|it| it.end != check.end)
+    }
+
     /// Does the work on another thread, and reports the transactions that it finds in doubt.
-    async fn run_index_check(&self, check: TxnIndexCheck) -> Result<Confirmation, ReadError> {
-        let found = match on(&self.core.confirmers, move || run(&check)).await {
+    async fn run_index_check(&self, check: &TxnIndexCheck) -> Result<Confirmation, ReadError> {
+        let work = check.clone();
+        let found = match on(&self.core.confirmers, move || run(&work)).await {
             Ok(found) => found,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
         };
         let mut doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
-        if !doubts.is_empty() {
+        // A file that was swapped during the check looks damaged.
+        if !doubts.is_empty() && !self.is_outdated(check) {
             // The cleaner would remove records that a restored segment may yet show as committed.
             self.cell.is_uncleanable.set(true);
             let directory = self.cell.directory.clone();

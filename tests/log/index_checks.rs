@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use uringlog::disk::Step;
 use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
+use uringlog::disk::uncached::Uncached;
 use uringlog::format::batch::Codec;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
 use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
+use uringlog::log::recovery::Scrub;
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
 use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
@@ -269,5 +271,20 @@ fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
             let bound = store.log.offset_bound((slice.segment, slice.file), to);
             assert!(Offset(count) <= bound, "bit {bit}, {count} batches: {bound}");
         }
+    }
+}
+
+#[test]
+fn a_check_may_begin_at_an_entry_for_several_batches() {
+    let case = Case::rising();
+    let admit = |_: ByteCount| true;
+    let (mut file, length) = Uncached::open(&case.path(0, "log"), &admit).expect("it is there");
+    let start = Boundary { at: Position(0), offset: Offset(0) };
+    let end = Boundary { at: Position(length.0), offset: Offset(COUNT.unsigned_abs()) };
+    let fifth = Boundary { at: Position(u64_of(4 * case.batch_bytes)), offset: Offset(4) };
+    for (last_offset, reached) in [(3, start), (4, fifth), (7, fifth), (12, start)] {
+        let mut scrub = Scrub::new(&mut file, start, end);
+        assert_eq!(scrub.skip_to(fifth.at, Offset(last_offset)), Ok(reached == fifth));
+        assert_eq!(scrub.reached, reached, "{last_offset}");
     }
 }

@@ -97,14 +97,26 @@ impl<'a> Scrub<'a> {
         Ok(())
     }
 
-    /// Goes on to the batch of an index entry, if a header there agrees with the entry.
+    /// Goes on to the batch of an index entry, if the headers there agree with the entry.
     ///
     /// # Errors
     /// A read failed.
     pub fn skip_to(&mut self, at: Position, last_offset: Offset) -> Result<bool, OpenError> {
         let offsets = self.reached.offset..self.end.offset;
-        let agrees = |it: &Claim| it.end.offset == last_offset + 1 && offsets.contains(&it.first);
-        let Some(claim) = self.claim(at)?.filter(agrees) else { return Ok(false) };
+        let Some(claim) = self.claim(at)?.filter(|it| offsets.contains(&it.first)) else {
+            return Ok(false);
+        };
+        // Older versions of Kafka wrote one entry for several batches, with the last one's offset.
+        let mut end = claim.end;
+        while end.offset <= last_offset {
+            match self.claim(end.at)? {
+                Some(next) if end.offset <= next.first => end = next.end,
+                _ => return Ok(false),
+            }
+        }
+        if end.offset != last_offset + 1 {
+            return Ok(false);
+        }
         self.reached = Boundary { at, offset: claim.first };
         Ok(true)
     }

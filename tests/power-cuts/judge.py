@@ -77,10 +77,7 @@ def verify(binary, data, names):
     command = [binary, "verify", "--threads", "1", data]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     findings = re.findall(r"^finding .*", done.stdout, re.MULTILINE)
-    # The workload's group commits a counter, which runs ahead of its topic.
-    others = [it for it in findings if f"Group {GROUP} has committed offset" not in it]
-    is_clean = done.returncode == 0 or (done.returncode == 1 and bool(findings) and not others)
-    expect(is_clean, f"verify: {others[:3]} {done.stderr}")
+    expect(done.returncode == 0, f"verify: {findings[:3]} {done.stderr}")
 
 
 def recovery_points(data):

@@ -45,13 +45,13 @@ fn json(broker: &Broker, line: &str) -> Value {
     serde_json::from_str(&said(broker, &format!("{line} --json"))).expect("JSON")
 }
 
-/// The findings of `verify` about offsets.
+/// The notes of `verify` about offsets.
 fn verified(launch: &Launch) -> Vec<String> {
     let output = launch.command(&["verify"]).arg(launch.place()).output().expect("it starts");
     let text = String::from_utf8(output.stdout).expect("text");
     assert!(!text.contains("unchecked"), "{text}");
     let found = Vec::from_iter(text.lines().filter(|it| it.contains(BEYOND)).map(str::to_owned));
-    assert!(found.is_empty() || output.status.code() == Some(1), "{text}");
+    assert!(found.iter().all(|it| it.starts_with("note ")), "{text}");
     found
 }
 

@@ -49,7 +49,7 @@ impl Committed {
         read().map_err(|error| findings.push(note(error))).ok()?
     }
 
-    /// One finding for each offset beyond the end of one of these logs.
+    /// One note for each offset beyond the end of one of these logs.
     pub fn check<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) -> Vec<Finding> {
         let reached = Reached::read(&self.root);
         let logs =
@@ -81,7 +81,8 @@ impl Committed {
         let findings = found.into_iter().map(|(path, end, (group, at, committed))| {
             let (group, (topic, partition)) = (group.clone(), at.clone());
             let it = BeyondEnd { group, topic, partition, committed, end };
-            Finding::damage(path, None, it.sentence(usize::MAX))
+            // The files are sound, and a client may commit any offset.
+            Finding::note(path, it.sentence(usize::MAX))
         });
         findings.collect()
     }

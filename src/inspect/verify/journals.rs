@@ -47,10 +47,11 @@ impl Journals {
     /// The entries that continue a log from its end without a gap: where each ends, and its bytes.
     pub fn after(&self, name: PartitionName, mut end: i64) -> impl Iterator<Item = (i64, &[u8])> {
         self.0.get(&name).into_iter().flatten().filter_map(move |(first, piece)| {
-            (*first <= end && end < piece.end).then(|| {
-                end = piece.end;
-                (end, piece.bytes.as_slice())
-            })
+            if !(*first..piece.end).contains(&end) {
+                return None;
+            }
+            end = piece.end;
+            Some((end, piece.bytes.as_slice()))
         })
     }
 

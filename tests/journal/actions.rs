@@ -63,6 +63,10 @@ impl World {
             0 => {
                 self.rest();
                 self.retention(slot);
+                // The repeated pass would decide by how far the disk has come.
+                if self.log(slot).is_some_and(PartitionLog::is_retention_waiting) {
+                    self.rest();
+                }
             }
             1..7 => self.appends(slot),
             _ => self.work(),

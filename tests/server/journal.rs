@@ -188,6 +188,7 @@ fn after_a_power_cut_the_journal_brings_back_what_was_acknowledged() {
         let mut random = Random::new(seed);
         // Nothing is given back to the journal in this test, so that all of it is unsynced.
         let launch = Launch::new(engine).shards(2).journal(true).set("journal.bytes=33554432");
+        let launch = launch.set("uringlog.sync.interval.ms=0");
         let mut broker = launch.start();
         let mut load = Load::create(&broker, ("topic", 4), 700);
         for _ in 0..6 {

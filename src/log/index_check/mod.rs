@@ -104,6 +104,11 @@ impl PartitionLog {
         self.confirm(numbers).map(|(_, last)| self.sealed[last].base)
     }
 
+    /// Whether a retention pass waits for a confirmation, and will be repeated.
+    pub fn is_retention_waiting(&self) -> bool {
+        self.index_checks.retention_awaits.is_some()
+    }
+
     /// How the check of a segment has ended; `None` while it is wanted or running.
     pub(crate) fn index_check_outcome(&self, base: Offset) -> Option<Result<(), DiskError>> {
         let failure = self.sealed_number(base).and_then(|it| self.sealed[it].trust.failure);

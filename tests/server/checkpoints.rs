@@ -176,6 +176,32 @@ fn a_log_start_holds_when_its_copy_cannot_be_written() {
 }
 
 #[test]
+fn a_copy_that_cannot_be_written_is_logged_once_and_costs_no_other_folder_records() {
+    let launch = filled(&launch()).stop().1;
+    shell(&launch, "tar cf backup topic-0");
+    let broker = launch.start();
+    broker.connect().create("other", 1, &[]);
+    broker.connect().accepted("other", 0, batch::of(&["one", "two"]));
+    shell(&launch, "mkdir other-0/uringlog-offsets.tmp");
+    delete_records(&mut broker.connect(), ("other", 0), 1);
+    delete_records(&mut broker.connect(), ("topic", 0), 12);
+    let output = broker.stop().0.output;
+    assert_eq!(output.matches("until it can be written").count(), 1, "{output}");
+    shell(&launch, "rm -r topic-0; tar xf backup; rmdir other-0/uringlog-offsets.tmp");
+    assert_says(&assert_starts_at(&launch, 0), &[STARTS, "after a restore"]);
+    assert_eq!(launch.start().connect().list_offset("other", 0, -2), (0, 1));
+}
+
+#[test]
+fn a_copy_that_the_device_cannot_read_is_written_anew() {
+    let launch = trimmed().stop().1;
+    // Reading this at offset 0 fails with EIO.
+    shell(&launch, &format!("ln -sf /proc/self/mem {COPY}"));
+    assert_says(&assert_starts_at(&launch, 12), &["uringlog-offsets", "is damaged"]);
+    assert_is_quiet(&assert_starts_at(&launch, 12));
+}
+
+#[test]
 fn a_raised_recovery_point_reports_no_loss() {
     let launch = trimmed().stop().1;
     for raised in [" 65", " 99"] {

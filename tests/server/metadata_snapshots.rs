@@ -29,6 +29,7 @@ use crate::support::{batch, wait};
 const FOLDER: &str = "__cluster_metadata-0";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const AT_EVERY_CHANGE: &str = "metadata.log.max.record.bytes.between.snapshots=1";
+const NO_PAUSE: &str = "uringlog.metadata.loss.pause.ms=0";
 
 /// Config changes of more than 256 KiB.
 const CHANGES: usize = 8_000;
@@ -220,13 +221,30 @@ fn a_log_that_ends_before_its_snapshot_goes_on_after_it() {
         let folder = folder(&launch);
         let segment = folder.join(&segments(&folder)[0]);
         if is_removed { fs::remove_file(segment) } else { fs::write(segment, "") }.expect("ours");
-        let broker = launch.start();
+        let broker = launch.clone().set(NO_PAUSE).start();
         broker.connect().create("new", 1, &[]);
         await_pair(&folder, &pair);
         assert_serves(&broker.kill().start(), &launch, &["kept", "new"]);
         let losses = reported(&folder);
         assert!(losses.len() == 1 && losses[0].starts_with("truncated"), "{losses:?}");
     }
+}
+
+#[test]
+fn no_snapshot_is_taken_during_the_pause_after_a_loss() {
+    let (launch, pair) = with_pair();
+    let folder = folder(&launch);
+    let before = segments(&folder);
+    fs::write(folder.join(&before[0]), "").expect("it is ours");
+    let broker = launch.clone().set(AT_EVERY_CHANGE).start();
+    for name in ["one", "two", "three"] {
+        broker.connect().create(name, 1, &[]);
+    }
+    broker.stop();
+    assert_eq!((&snapshots(&folder), &segments(&folder)[0]), (&pair, &before[0]));
+    let broker = launch.clone().set(AT_EVERY_CHANGE).set(NO_PAUSE).start();
+    await_pair(&folder, &pair);
+    assert_serves(&broker, &launch, &["kept", "one", "three", "two"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What the checkpoint files of a data directory say about its partitions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use crate::format::checksums::OffsetCopy;
 use crate::format::names::TopicName;
@@ -18,6 +18,8 @@ pub struct Checkpoints {
     pub(super) first_dirty: HashMap<PartitionKey, Offset>,
     pub(super) are_starts_confirmed: bool,
     pub(super) is_dirty_confirmed: bool,
+    /// The folders to which those two don't apply.
+    pub(super) lacking_copies: HashSet<String>,
 }
 
 /// The two lines of a partition that may remove records.
@@ -70,11 +72,12 @@ impl Checkpoints {
 
     /// Its log start and first dirty offset, before its folder has confirmed them.
     pub fn lines(&self, key: &PartitionKey) -> Lines {
+        let has_copy = !self.lacking_copies.contains(&format!("{}-{}", key.0, key.1));
         Lines {
             log_start: self.log_start(key),
             first_dirty: self.first_dirty(key),
-            is_start_confirmed: self.are_starts_confirmed,
-            is_dirty_confirmed: self.is_dirty_confirmed,
+            is_start_confirmed: self.are_starts_confirmed && has_copy,
+            is_dirty_confirmed: self.is_dirty_confirmed && has_copy,
         }
     }
 

@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::offset_copies;
 use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS};
@@ -37,9 +38,16 @@ pub struct Verdict {
     pub is_own: bool,
     /// Whether it has changed since.
     pub is_damaged: bool,
-    /// Whether each partition that has a line has a copy of it in its folder.
+    /// Whether each partition that has a line has a copy of it in its folder, except those that
+    /// are noted as lacking theirs.
     pub is_confirmed: bool,
 }
+
+/// Before a folder's name, among the checksums: its copy could not be written.
+const LACKING_PREFIX: &str = "lacking:";
+
+/// What the lines of such folders may take of [`checksums::BYTES_MAX`].
+const LACKING_BYTES_MAX: usize = 3_500;
 
 /// A checkpoint file that is about to be written.
 #[derive(Clone, Debug)]
@@ -97,7 +105,44 @@ impl<'a> Known<'a> {
     /// # Errors
     /// The file that could not be written; the checkpoints must stay as they are then.
     pub fn announce(&self, files: &[Replacement]) -> Result<(), DirectoryError> {
-        let mut checksums = self.checksums.clone();
+        self.announce_among(files, self.checksums.clone())
+    }
+
+    /// The same, and notes anew which partitions lack their copies. If they are too many to name,
+    /// no line counts as confirmed.
+    pub(super) fn announce_lacking(
+        &self,
+        files: &[Replacement],
+        lacking: &[PartitionKey],
+    ) -> Result<(), DirectoryError> {
+        let empty = Checksum::of(b"");
+        let versions = Versions { is_confirmed: false, new: empty, old: empty };
+        let name =
+            |(topic, partition): &PartitionKey| format!("{LACKING_PREFIX}{topic}-{partition}");
+        let named: checksums::Checksums = lacking.iter().map(|it| (name(it), versions)).collect();
+        let mut all = self.checksums.clone();
+        all.retain(|name, _| !name.starts_with(LACKING_PREFIX));
+        let mut files = files.to_vec();
+        if checksums::print(&named).len() <= LACKING_BYTES_MAX {
+            all.extend(named);
+        } else {
+            for file in &mut files {
+                file.is_confirmed = false;
+            }
+        }
+        self.announce_among(&files, all)
+    }
+
+    /// The names of the folders that lacked their copies.
+    pub(super) fn lacking(&self) -> impl Iterator<Item = &str> {
+        self.checksums.keys().filter_map(|it| it.strip_prefix(LACKING_PREFIX))
+    }
+
+    fn announce_among(
+        &self,
+        files: &[Replacement],
+        mut checksums: checksums::Checksums,
+    ) -> Result<(), DirectoryError> {
         for &Replacement { name, ref text, is_confirmed } in files {
             // A damaged file must not pass for the old version.
             let mut found = self.read(name);

@@ -223,6 +223,7 @@ impl DataDirectory {
             first_dirty,
             are_starts_confirmed,
             is_dirty_confirmed,
+            lacking_copies: known.lacking().map(str::to_owned).collect(),
         }
     }
 
@@ -281,15 +282,17 @@ impl DataDirectory {
     /// # Errors
     /// The file that could not be replaced; the old one is still there.
     pub fn write_checkpoints(&self, reports: &[PartitionReport]) -> Result<(), DirectoryError> {
-        let is_confirmed = self.copies.write_all(reports);
-        let file = |name, text| Replacement { name, text, is_confirmed };
-        self.replace_checkpoints(&[
+        let lacking = self.copies.write_all(reports);
+        let file = |name, text| Replacement { name, text, is_confirmed: true };
+        let files = [
             // First: a recovery point follows the log start without a sync, and beside an older
             // start it would vouch for records that never reached the device.
             file(LOG_STARTS, print(reports, |report| report.log_start)),
             file(RECOVERY_POINTS, print(reports, |report| Some(report.recovery_point))),
             file(FIRST_DIRTY, print(reports, |report| report.first_dirty)),
-        ])?;
+        ];
+        Known::load(&self.path).announce_lacking(&files, &lacking)?;
+        self.replace_checkpoints(&files)?;
         let text = print(reports, |report| Some(report.high_watermark));
         replace(&self.path.join(HIGH_WATERMARKS), text.as_bytes())
     }
@@ -309,15 +312,16 @@ impl DataDirectory {
             (FIRST_DIRTY, all.first_dirty, all.is_dirty_confirmed),
             (LOG_STARTS, all.log_starts, all.are_starts_confirmed),
         ];
-        self.replace_checkpoints(&files.map(|(name, lines, is_confirmed)| {
+        let files = files.map(|(name, lines, is_confirmed)| {
             let entry = |((topic, partition), offset)| PartitionOffset { topic, partition, offset };
             let entries = Vec::from_iter(BTreeMap::from_iter(lines).into_iter().map(entry));
             Replacement { name, text: checkpoint::print_offsets(&entries), is_confirmed }
-        }))
+        });
+        Known::load(&self.path).announce(&files)?;
+        self.replace_checkpoints(&files)
     }
 
     fn replace_checkpoints(&self, files: &[Replacement]) -> Result<(), DirectoryError> {
-        Known::load(&self.path).announce(files)?;
         files.iter().try_for_each(|it| replace(&self.path.join(it.name), it.text.as_bytes()))
     }
 

@@ -76,7 +76,8 @@ impl OffsetCopies {
         let (confirmed, copy, is_due) = compare(&folder, topic, lines)?;
         if has_copy {
             let mut written = self.written();
-            written.insert(key.clone(), (!is_due || write(&folder, copy)).then_some(copy));
+            let result = if is_due { write(&folder, copy) } else { Ok(()) };
+            note(&mut written, (key, copy), result);
         }
         Ok(confirmed)
     }
@@ -84,16 +85,16 @@ impl OffsetCopies {
     /// A folder begins anew, or is taken over: no earlier offset is about its records.
     pub fn forget(&self, key: &PartitionKey, topic: TopicId) {
         let (none, mut written) = (OffsetCopy::none(topic), self.written());
-        written.insert(key.clone(), write(&self.folder(key), none).then_some(none));
+        note(&mut written, (key, none), write(&self.folder(key), none));
     }
 
-    /// Makes the copies durable that have changed. Says whether all folders have theirs.
-    pub(super) fn write_all(&self, reports: &[PartitionReport]) -> bool {
+    /// Makes the copies durable that have changed. Returns the partitions that lack theirs.
+    pub(super) fn write_all(&self, reports: &[PartitionReport]) -> Vec<PartitionKey> {
         let mut written = self.written();
         let keys: HashSet<&PartitionKey> = reports.iter().map(|it| &it.key).collect();
         // A partition that is being opened may be in no report yet.
         written.retain(|key, _| keys.contains(key) || self.folder(key).join(COPY_NAME).exists());
-        let (mut due, mut is_complete) = (Vec::new(), true);
+        let (mut due, mut lacking) = (Vec::new(), Vec::new());
         for PartitionReport { key, folder, .. } in reports {
             match (*folder, written.get(key)) {
                 (Folder::Open(copy), None) if copy.is_none() => {}
@@ -103,15 +104,15 @@ impl OffsetCopies {
                 (Folder::Unopened(_, lines), _) if !lines.has_unconfirmed() => {}
                 (Folder::Unopened(topic, lines), _) => match self.copy_of(key, topic, lines) {
                     Some(copy) => due.push((key, copy)),
-                    None => is_complete = false,
+                    None => lacking.push(key.clone()),
                 },
             }
         }
-        for ((key, copy), is_written) in due.iter().zip(self.write_in_parallel(&due)) {
-            written.insert((*key).clone(), is_written.then_some(*copy));
-            is_complete &= is_written;
+        for (&(key, copy), result) in due.iter().zip(self.write_in_parallel(&due)) {
+            lacking.extend(result.is_err().then(|| key.clone()));
+            note(&mut written, (key, copy), result);
         }
-        is_complete
+        lacking
     }
 
     /// Whether the last write of some copy has failed.
@@ -125,7 +126,10 @@ impl OffsetCopies {
         compare(&folder, topic, lines).ok().map(|(_, copy, _)| copy)
     }
 
-    fn write_in_parallel(&self, due: &[(&PartitionKey, OffsetCopy)]) -> Vec<bool> {
+    fn write_in_parallel(
+        &self,
+        due: &[(&PartitionKey, OffsetCopy)],
+    ) -> Vec<Result<(), DirectoryError>> {
         let write_share = |share: &[(&PartitionKey, OffsetCopy)]| {
             Vec::from_iter(share.iter().map(|(key, copy)| write(&self.folder(key), *copy)))
         };
@@ -249,13 +253,18 @@ impl Segments {
     }
 }
 
+/// A copy that the device can't read counts as damaged. After another error, such as a restore with
+/// the wrong owner, it may be sound and say less than the lines.
 fn read(folder: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
     let path = folder.join(COPY_NAME);
-    read_small(&path).map_err(|error| DirectoryError::File { path, error })
+    match read_small(&path) {
+        Err(error) if error.raw_os_error() == Some(libc::EIO) => Ok(Some(Vec::new())),
+        read => read.map_err(|error| DirectoryError::File { path, error }),
+    }
 }
 
-/// Whether it is durable, or its folder is gone with its topic.
-fn write(folder: &Path, copy: OffsetCopy) -> bool {
+/// Succeeds if it is durable, or its folder is gone with its topic.
+fn write(folder: &Path, copy: OffsetCopy) -> Result<(), DirectoryError> {
     let path = folder.join(COPY_NAME);
     let written = match copy.is_none() {
         true => fs::remove_file(&path)
@@ -263,11 +272,19 @@ fn write(folder: &Path, copy: OffsetCopy) -> bool {
             .and_then(|()| sync_directory(folder)),
         false => replace(&path, copy.print().as_bytes()),
     };
-    match written {
-        Err(error) if !error.is_not_found() => {
-            tracing::warn!("{error}; until it can be written the checkpoints count without it");
-            false
-        }
-        Ok(()) | Err(_) => true,
+    written.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+}
+
+/// Keeps the result of a write, and logs the first of a row of failures.
+fn note(
+    written: &mut HashMap<PartitionKey, Option<OffsetCopy>>,
+    (key, copy): (&PartitionKey, OffsetCopy),
+    result: Result<(), DirectoryError>,
+) {
+    let before = written.insert(key.clone(), result.is_ok().then_some(copy));
+    if let Err(error) = result
+        && before != Some(None)
+    {
+        tracing::warn!("{error}; until it can be written the checkpoints count without it");
     }
 }

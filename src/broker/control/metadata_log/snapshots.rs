@@ -178,6 +178,10 @@ impl Snapshots {
     /// Writing a snapshot costs about what the changes since the last have cost, and a start reads
     /// about twice the state.
     fn due_at(&self, image: &Image) -> Option<Instant> {
+        // A snapshot would make a loss permanent while the operator may still restore the log.
+        if Some(now()) < image.keep_all_until {
+            return None;
+        }
         let config = self.upkeep.config;
         let enough = config.snapshot_bytes.unwrap_or(self.bytes.max(SNAPSHOT_AFTER_BYTES_MIN));
         // One small record can delete most of the state.

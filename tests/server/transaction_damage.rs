@@ -500,3 +500,41 @@ fn a_hidden_marker_changes_the_end_of_no_transaction() {
         assert_eq!(reported(&folder(&launch)), hidden);
     }
 }
+
+#[test]
+fn records_that_are_torn_at_the_length_of_a_marker_end_no_transaction() {
+    let original = Original::written(&[], |cluster| {
+        let mut writer = Writer::new(cluster, "one", false);
+        ["first", "second"].into_iter().for_each(|word| writer.write(word));
+    });
+    let within = directory();
+    let launch = original.copy(within.path());
+    edit(&paths(&launch, ".log")[0], |bytes| {
+        let at = batches(bytes)[1].1.start;
+        // The last offset delta and the count of a batch of three records.
+        (bytes[at + 26], bytes[at + 60]) = (2, 3);
+        bytes.truncate(at + 78);
+    });
+    paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+    remove_coordinator(&launch);
+    let said = repair(&launch);
+    let left = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
+    assert_eq!(batches(&left).len(), 1, "{said}");
+}
+
+#[test]
+fn a_torn_marker_that_the_coordinator_will_write_again_is_not_taken_for_an_abort() {
+    let within = directory();
+    let launch = five(false).copy(within.path());
+    damage(&launch, 9..10, |it| it[61..].fill(0));
+    // The coordinator has decided the commit, and not heard of its marker.
+    for name in files::names(launch.place(), |it| it.starts_with("__transaction_state")) {
+        let log = launch.place().join(name).join("00000000000000000000.log");
+        edit(&log, |bytes| {
+            let at = batches(bytes).last().map_or(0, |it| it.1.start);
+            bytes.truncate(at);
+        });
+    }
+    let said = repair(&launch);
+    assert!(!said.contains("in doubt"), "{said}");
+}

@@ -323,11 +323,14 @@ impl Case {
         let listed_at = self.aborted_at.filter(|it| lost.contains(it));
         let next_commits = self.neighbours.next_marker.map(|it| it.commits);
         let is_unlisted = is_index_right && self.aborted_at.is_none();
+        let is_last = next_commits.is_none() && self.neighbours.next_epoch.is_none();
         let (commits, basis) = match (self.has_ended, decision) {
             _ if listed_at.is_some() => (false, Basis::Index),
             (Some(false), _) | (None, Decision::Continues) => return None,
             (_, Decision::Ended { commits, .. }) => (commits, Basis::Coordinator),
             (Some(true), _) if is_unlisted => (true, Basis::Index),
+            // The coordinator has yet to write the marker, and an abort would come before its own.
+            (Some(true), Decision::Continues) if is_last => return None,
             // Whichever marker is its own, it was committed.
             (None, _) if is_unlisted && next_commits == Some(true) => return None,
             (None, _) if !hole.is_loss => return None,

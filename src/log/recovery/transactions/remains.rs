@@ -42,9 +42,15 @@ pub(super) fn examine(
     }
     let has_records = match correct(files, window, from.at)? {
         Some((header, _)) => !header.is_control(),
-        None => !super::is_marker_like(&header) && header.record_count == 1,
+        None => !super::is_marker_like(&header) && has_plausible_count(&header),
     };
     Ok(if has_records { Remains::NoMarker } else { Remains::MarkerSized(header.producer_id) })
+}
+
+/// Tells the header of records from garbage. A batch of any size may be torn at a marker's length.
+fn has_plausible_count(header: &BatchHeader) -> bool {
+    let count = header.record_count;
+    count == 1 || (1 < count && count - 1 == header.last_offset_delta)
 }
 
 /// The batch of a marker's size that stood at a position, if no more than one of the bits that its

@@ -538,3 +538,21 @@ fn a_torn_marker_that_the_coordinator_will_write_again_is_not_taken_for_an_abort
     let said = repair(&launch);
     assert!(!said.contains("in doubt"), "{said}");
 }
+
+#[test]
+fn a_restored_marker_without_a_time_places_no_decision() {
+    let (original, within) = (five(false), directory());
+    let launch = original.copy(within.path());
+    // The marker of commit-3 comes back from the index alone.
+    damage(&launch, 5..6, |it| it.fill(0xee));
+    remove_coordinator(&launch);
+    repair(&launch);
+    let mended = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
+    let within = directory();
+    let launch = original.copy(within.path());
+    fs::write(&paths(&launch, ".log")[0], mended).expect("it is ours");
+    damage(&launch, 7..8, |it| it.fill(0xee));
+    remove_indexes(&launch);
+    let said = repair(&launch);
+    assert_eq!(committed(&launch.start(), 0), ODD, "{said}");
+}

@@ -112,6 +112,8 @@ fn find_previous(
         })?;
         gaps.extend((next < span.end.min(last)).then_some(next));
     }
+    // A restored marker may have no time, and then places no decision of the coordinator.
+    markers.retain(|_, it| it.1 != Timestamp::NONE);
     for (producer, (offset, time)) in markers {
         let between = offset..open.by_producer[&producer].first;
         let its = found.get_mut(&producer).expect("each open transaction has an entry");

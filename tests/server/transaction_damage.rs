@@ -556,3 +556,16 @@ fn a_restored_marker_without_a_time_places_no_decision() {
     let said = repair(&launch);
     assert_eq!(committed(&launch.start(), 0), ODD, "{said}");
 }
+
+#[test]
+fn a_transaction_stays_aborted_when_a_compacted_segment_has_lost_its_last_marker() {
+    let original = interleaved("compact");
+    for is_repaired in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        // The marker of abort-8.
+        edit(&paths(&launch, ".log")[2], |it| it.truncate(it.len() - 78));
+        let said = if is_repaired { repair(&launch) } else { String::new() };
+        assert_eq!(committed(&launch.start(), 0), COMMITTED, "{said}");
+    }
+}

@@ -162,7 +162,9 @@ fn confirm(
         }
         Ok(is_whole)
     })?;
-    let is_cut = |it: &Tracker| !is_compacted && !it.has_gaps && it.next < span.end;
+    let is_cut = |it: &Tracker| {
+        (!is_compacted && !it.has_gaps && it.next < span.end) || it.lacks_marker(span.end)
+    };
     let mut lost = Vec::new();
     if !is_whole || is_cut(&tracker) || !tracker.finish(span.end) {
         tracker = Tracker::new(span.base, open, &index);

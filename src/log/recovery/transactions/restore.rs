@@ -80,7 +80,9 @@ impl Examination<'_, '_> {
         let mut tracker = Tracker::new(span.base, open_at(self.files, span.base, None)?, &index);
         track(self.files, span, &mut tracker)?;
         // Gaps elsewhere show a topic that was compacted once.
-        if from.at == window.length && tracker.has_gaps {
+        let is_compacted =
+            tracker.has_gaps || (self.config.cleanup_policy.compact && broken.next_base.is_some());
+        if from.at == window.length && is_compacted && !tracker.lacks_marker(hole.range.to.offset) {
             return Ok(false);
         }
         let mut lost = lost::markers_in(self.files, hole, &tracker)?;
@@ -106,8 +108,9 @@ impl Examination<'_, '_> {
     fn may_lack_end(&self, broken: &Broken<'_>) -> bool {
         let next = broken.walked.next;
         let is_salvage = !self.clean && self.synced == Offset::MAX;
+        let has_aborts = broken.segment.txn_index_bytes.is_some();
         let ends_early = match broken.next_base {
-            Some(base) => next < base && !self.config.cleanup_policy.compact,
+            Some(base) => next < base && (!self.config.cleanup_policy.compact || has_aborts),
             None => next < self.recovery_point || (is_salvage && self.rebuilt.has_transactions),
         };
         ends_early

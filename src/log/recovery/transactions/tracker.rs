@@ -135,6 +135,15 @@ impl Tracker {
         self.listed.range(self.next..).map(|(_, it)| it)
     }
 
+    /// Whether the file has an open transaction aborted before `end`, though no batch is left. The
+    /// cleaner leaves no such gap: it keeps a marker as long as its records.
+    pub(super) fn lacks_marker(&self, end: Offset) -> bool {
+        self.listed().any(|it| {
+            let begun = self.open.by_producer.get(&it.producer_id);
+            it.last_offset < end && begun.is_some_and(|begun| begun.first == it.first_offset)
+        })
+    }
+
     /// Takes a marker that stood at an offset which is lost.
     pub(super) fn take_lost(&mut self, producer_id: ProducerId, offset: Offset, commits: bool) {
         self.skip_to(offset);

@@ -10,7 +10,7 @@ use uringlog::units::{u64_of, usize_of};
 
 use super::history::{STATES, directory};
 use super::image::{BLOCK_BYTES, File, has_batches, split};
-use super::model::DAMAGED;
+use super::model::{DAMAGED, METADATA};
 use super::reports;
 use crate::support::ENGINES;
 
@@ -78,6 +78,13 @@ impl Flip {
 
     pub fn engine(&self) -> &'static str {
         ENGINES[(self.byte + usize::from(self.bit)) % ENGINES.len()]
+    }
+
+    /// The folder to which its effect must be confined, if there is one. Others bear on all.
+    pub fn confined_to(&self) -> Option<&str> {
+        let (folder, name) = split(&self.path);
+        let is_metadata = folder.starts_with(METADATA) && name.ends_with(".log");
+        (!folder.is_empty() && !is_metadata).then_some(folder)
     }
 
     /// The name without its numbers. The internal topics' segments are kinds of their own.

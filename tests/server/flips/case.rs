@@ -10,10 +10,11 @@ use uringlog::Timestamp;
 use super::bits::Flip;
 use super::consumer::{self, EARLIEST, LATEST, patiently};
 use super::history::{EXPIRED, directory};
-use super::hit::{Hit, Place};
+use super::hit::{Hit, Hits, Place};
 use super::image::{Image, split};
 use super::judge::Judge;
 use super::model::{METADATA, Model, Record, Topic};
+use super::sweep::variable;
 use super::{Verdict, reports};
 use crate::support::batch;
 use crate::support::process::{Broker, Launch, Stopped};
@@ -65,47 +66,49 @@ fn upkeeping(launch: Launch) -> Launch {
     launch.set("log.cleaner.min.cleanable.ratio=0")
 }
 
-pub fn flipped(flip: &Flip) -> Verdict<Outcome> {
-    let directory = directory(flip.state);
+/// The outcome of each flip. All have one state and one engine.
+pub fn flipped(flips: &[Flip]) -> Verdict<Vec<Outcome>> {
+    let directory = directory(flips[0].state);
     let mut image = directory.image.clone();
-    image.file(&flip.path).flip(flip.byte, flip.bit);
-    run(&image, &directory.model, &Hit::of(flip, &directory.image), flip.engine())
+    flips.iter().for_each(|it| image.file(&it.path).flip(it.byte, it.bit));
+    let hits = Hits(flips.iter().map(|it| Hit::of(it, &directory.image)).collect());
+    run(&image, &directory.model, &hits, flips[0].engine())
 }
 
 /// Without any excuse. Compaction must have done its work too.
-pub fn control(image: &Image, model: &Model, engine: &str) -> Verdict<Outcome> {
-    run(image, model, &Hit::default(), engine)
+pub fn control(image: &Image, model: &Model, engine: &str) -> Verdict {
+    run(image, model, &Hits::default(), engine).map(drop)
 }
 
-fn run(image: &Image, before: &Model, hit: &Hit, engine: &str) -> Verdict<Outcome> {
+fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> Verdict<Vec<Outcome>> {
     // Syncs cost nothing on tmpfs.
     let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let root = root.expect("a temporary directory");
     let (root, mut model) = (root.path(), before.clone());
     image.write(root);
     let launch = configured(Launch::at(engine, root));
+    let launch = variable("FLIPS_BINARY").into_iter().fold(launch, Launch::binary);
     let first = upkeeping(launch.clone()).set("uringlog.scrub.bytes.per.second=0");
     let broker = match first.try_start() {
         Ok(broker) => broker,
-        Err(stopped) => return refusal(&stopped, hit, image, root),
+        Err(stopped) => return refusal(&stopped, hits, image, root).map(|it| vec![it]),
     };
-    let mut judge = Judge::new(hit, broker.connect());
+    let mut judge = Judge::new(hits, broker.connect());
     let mut log = String::new();
-    let verdict = Run { broker: &broker, root, hit, judge: &mut judge }.first(&mut model);
+    let verdict = Run { broker: &broker, root, hits, judge: &mut judge }.first(&mut model);
     stop(broker, verdict, &mut log)?;
 
     let broker = working(launch).try_start().map_err(|it| format!("no restart\n{}", it.output))?;
     judge.client = broker.connect();
-    let verdict = Run { broker: &broker, root, hit, judge: &mut judge }.second(&mut model);
+    let verdict = Run { broker: &broker, root, hits, judge: &mut judge }.second(&mut model);
     stop(broker, verdict.map_err(|it| format!("after the scrubber: {it}")), &mut log)?;
-    match reports::check(root, hit, before, &judge.debts) {
-        Ok(true) => Ok(Outcome::ReportedLoss),
-        Ok(false) => Ok(Outcome::Right),
-        Err(fault) => Err(format!("{fault}\n{log}")),
-    }
+    let losses = reports::check(root, hits, before, &judge.debts);
+    let losses = losses.map_err(|fault| format!("{fault}\n{log}"))?.into_iter();
+    Ok(losses.map(|it| if it { Outcome::ReportedLoss } else { Outcome::Right }).collect())
 }
 
-fn refusal(stopped: &Stopped, hit: &Hit, image: &Image, root: &Path) -> Verdict<Outcome> {
+fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> Verdict<Outcome> {
+    let [hit] = &hits.0[..] else { return Err(format!("no start\n{}", stopped.output)) };
     let (Stopped { status, output }, after) = (stopped, Image::read(root));
     let fault = if status.code().is_none() || output.contains("panicked") {
         format!("the start crashes: {status}")
@@ -133,7 +136,7 @@ fn stop(broker: Broker, verdict: Verdict, log: &mut String) -> Verdict {
 struct Run<'a, 'hit> {
     broker: &'a Broker,
     root: &'a Path,
-    hit: &'a Hit,
+    hits: &'a Hits,
     judge: &'a mut Judge<'hit>,
 }
 
@@ -155,7 +158,7 @@ impl Run<'_, '_> {
         for topic in model.topics.iter().filter(|it| !it.is_internal()) {
             self.judge.bounds(topic)?;
             // What has become of the other partitions' records is still so after the restart.
-            if self.hit.folder() == topic.folder() {
+            if self.hits.of(topic.name).is_in(topic.name) {
                 self.judge.lookups(topic, 1)?;
                 self.judge.records(topic)?;
             }
@@ -170,9 +173,9 @@ impl Run<'_, '_> {
             self.await_retention(topic)?;
             self.judge.bounds(topic)?;
             self.judge.records(topic)?;
-            let is_hit = self.hit.folder() == topic.folder();
+            let is_hit = self.hits.of(topic.name).is_in(topic.name);
             self.judge.lookups(topic, if is_hit { HIT_STRIDE } else { OTHER_STRIDE })?;
-            if self.hit.path.is_empty() && topic.is_compacted() {
+            if self.hits.0.is_empty() && topic.is_compacted() {
                 self.await_compaction(topic)?;
             }
         }
@@ -204,7 +207,7 @@ impl Run<'_, '_> {
 
     /// Retention may keep a segment whose own bytes it can't trust.
     fn await_retention(&mut self, topic: &Topic) -> Verdict {
-        if self.is_paused() || self.hit.batch_in(topic.name).is_some() {
+        if self.is_paused() || self.hits.of(topic.name).batch_in(topic.name).is_some() {
             return Ok(());
         }
         for _ in 0..PASSES_MAX {

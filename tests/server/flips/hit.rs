@@ -11,16 +11,17 @@ use super::model::{Commit, Fate, METADATA, OFFSETS, Record, TRANSACTIONS, Topic}
 /// Files that say whose the data is, or which files belong to it.
 const IDENTITY: [&str; 3] = ["meta.properties", "partition.metadata", "commit-journals"];
 
+/// The flips of one case: at most one in each folder, or one that bears on all folders.
 #[derive(Default)]
+pub struct Hits(pub Vec<Hit>);
+
 pub struct Hit {
     pub path: String,
     pub place: Place,
 }
 
-#[derive(Default)]
 pub enum Place {
     /// No record is stored there, so nothing may be lost.
-    #[default]
     Elsewhere,
     /// The server may refuse to start.
     Identity,
@@ -42,6 +43,22 @@ pub struct Debt {
     pub folder: String,
     /// An offset that the line must cover.
     pub offset: Option<i64>,
+}
+
+impl Hits {
+    /// The only one that can excuse something in a topic.
+    pub fn of(&self, topic: &str) -> &Hit {
+        static NONE: Hit = Hit { path: String::new(), place: Place::Elsewhere };
+        self.0.iter().find(|it| it.is_in(topic) || it.is_journal()).unwrap_or(&NONE)
+    }
+
+    /// Whether the server may have to write markers again, which take new offsets.
+    pub fn may_add_markers(&self, topic: &Topic) -> bool {
+        let hit = self.of(topic.name);
+        let is_coordinator_hit = self.of(TRANSACTIONS).batch_in(TRANSACTIONS).is_some();
+        matches!(hit.place, Place::Batch { is_marker: true, .. } | Place::Journal { .. })
+            || (is_coordinator_hit && topic.records.iter().any(|it| it.1 != Fate::Plain))
+    }
 }
 
 impl Hit {
@@ -79,6 +96,10 @@ impl Hit {
         split(&self.path).0
     }
 
+    pub fn is_in(&self, topic: &str) -> bool {
+        self.folder().strip_suffix("-0") == Some(topic)
+    }
+
     pub fn is_journal(&self) -> bool {
         matches!(self.place, Place::Journal { .. })
     }
@@ -86,20 +107,13 @@ impl Hit {
     /// The offsets of the batch, if it is one of this topic.
     pub fn batch_in(&self, topic: &str) -> Option<&Range<i64>> {
         let Place::Batch { offsets, .. } = &self.place else { return None };
-        (self.folder() == format!("{topic}-0")).then_some(offsets)
+        self.is_in(topic).then_some(offsets)
     }
 
     /// Whether it is a batch of the metadata that has all these bytes in it.
     fn changes(&self, parts: &[&[u8]]) -> bool {
         let Place::Batch { bytes, .. } = &self.place else { return false };
         self.batch_in(METADATA).is_some() && parts.iter().all(|part| contains(bytes, part))
-    }
-
-    /// Whether the server may have to write markers again, which take new offsets.
-    pub fn may_add_markers(&self) -> bool {
-        matches!(self.place, Place::Batch { is_marker: true, .. })
-            || self.batch_in(TRANSACTIONS).is_some()
-            || self.is_journal()
     }
 
     fn debt(&self, offset: Option<i64>) -> Debt {

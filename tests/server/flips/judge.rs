@@ -8,9 +8,9 @@ use uringlog::{BatchBuilder, Codec};
 use super::Verdict;
 use super::consumer::{self, EARLIEST, LATEST, OFFSET_OUT_OF_RANGE};
 use super::history::RECENT;
-use super::hit::{Debt, Hit};
+use super::hit::{Debt, Hits};
 use super::model::{
-    CONSUMED, Fate, Isolation, Model, OFFSETS, Record, TRANSACTIONS, Topic, batch_of,
+    CONSUMED, Fate, Isolation, METADATA, Model, OFFSETS, Record, TRANSACTIONS, Topic, batch_of,
 };
 use crate::support::client::Client;
 
@@ -18,15 +18,15 @@ use crate::support::client::Client;
 const NEW_MARKERS_MAX: i64 = 3;
 
 pub struct Judge<'a> {
-    hit: &'a Hit,
+    hits: &'a Hits,
     pub client: Client,
     /// The losses that it has let pass.
     pub debts: BTreeSet<Debt>,
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(hit: &'a Hit, client: Client) -> Judge<'a> {
-        Judge { hit, client, debts: BTreeSet::new() }
+    pub fn new(hits: &'a Hits, client: Client) -> Judge<'a> {
+        Judge { hits, client, debts: BTreeSet::new() }
     }
 
     fn excuse(&mut self, excuse: Option<Debt>, fault: impl FnOnce() -> String) -> Verdict {
@@ -39,7 +39,9 @@ impl<'a> Judge<'a> {
         let listed = consumer::topics(&mut self.client);
         let (name, id) = model.deleted;
         if listed.contains_key(name) {
-            self.excuse(self.hit.of_change(&[&id]), || format!("the deleted {name} is back"))?;
+            self.excuse(self.hits.of(METADATA).of_change(&[&id]), || {
+                format!("the deleted {name} is back")
+            })?;
         }
         for topic in std::mem::take(&mut model.topics) {
             let (name, id) = (topic.name, topic.id);
@@ -48,7 +50,9 @@ impl<'a> Judge<'a> {
                 model.topics.push(topic);
                 continue;
             }
-            self.excuse(self.hit.of_change(&[name.as_bytes(), &id]), || format!("{name} is gone"))?;
+            self.excuse(self.hits.of(METADATA).of_change(&[name.as_bytes(), &id]), || {
+                format!("{name} is gone")
+            })?;
             match name {
                 OFFSETS | CONSUMED => model.commits.clear(),
                 TRANSACTIONS => model.producers.clear(),
@@ -63,7 +67,7 @@ impl<'a> Judge<'a> {
         for key in
             configs.keys().chain(found.keys()).filter(|it| configs.get(*it) != found.get(*it))
         {
-            let excuse = self.hit.of_change(&[name.as_bytes(), key.as_bytes()]);
+            let excuse = self.hits.of(METADATA).of_change(&[name.as_bytes(), key.as_bytes()]);
             self.excuse(excuse, || format!("{name}: the config {key} is {:?}", found.get(key)))?;
         }
         Ok(())
@@ -77,7 +81,7 @@ impl<'a> Judge<'a> {
             if found != last.offset {
                 // Compaction may have removed the commit before it.
                 let is_earlier = found == -1 || commits.next().is_some_and(|it| it.offset == found);
-                let excuse = self.hit.of_commit(last).filter(|_| is_earlier);
+                let excuse = self.hits.of(OFFSETS).of_commit(last).filter(|_| is_earlier);
                 self.excuse(excuse, || format!("{group} is at {found}, not at {}", last.offset))?;
             }
         }
@@ -104,11 +108,11 @@ impl<'a> Judge<'a> {
     }
 
     fn end(&mut self, topic: &Topic, end: i64) -> Verdict {
-        let slack = if self.hit.may_add_markers() { NEW_MARKERS_MAX } else { 0 };
+        let slack = if self.hits.may_add_markers(topic) { NEW_MARKERS_MAX } else { 0 };
         if (topic.end..=topic.end + slack).contains(&end) {
             return Ok(());
         }
-        let excuse = self.hit.of_end(topic, end).filter(|_| end < topic.end);
+        let excuse = self.hits.of(topic.name).of_end(topic, end).filter(|_| end < topic.end);
         self.excuse(excuse, || format!("{} ends at {end}, not at {}", topic.name, topic.end))
     }
 
@@ -178,7 +182,7 @@ impl<'a> Judge<'a> {
         }
         let required = topic.required(isolation).filter(|(it, _)| offsets.contains(&it.offset));
         for missing in required.filter(|(it, _)| !found.contains(it)) {
-            let excuse = self.hit.of_record(topic, missing);
+            let excuse = self.hits.of(topic.name).of_record(topic, missing);
             let excuse = excuse.or_else(|| self.held_up(topic, missing.0.offset, isolation));
             self.excuse(excuse, || format!("{reader}: {} is missing", missing.0.offset))?;
         }
@@ -188,9 +192,9 @@ impl<'a> Judge<'a> {
     /// A transaction whose end was in the lost part of a journal is open again, and holds up
     /// readers of committed records until its timeout.
     fn held_up(&self, topic: &Topic, offset: i64, isolation: Isolation) -> Option<Debt> {
-        let applies = self.hit.is_journal() && isolation == Isolation::Committed;
+        let applies = self.hits.of(topic.name).is_journal() && isolation == Isolation::Committed;
         let earlier = topic.records.iter().filter(|it| it.0.offset < offset && it.1 != Fate::Plain);
-        earlier.filter(|_| applies).find_map(|it| self.hit.of_record(topic, it))
+        earlier.filter(|_| applies).find_map(|it| self.hits.of(topic.name).of_record(topic, it))
     }
 
     /// Compaction may remove a tombstone only with the older records of its key.
@@ -199,7 +203,7 @@ impl<'a> Judge<'a> {
             let newest = topic.newest(&record.key).expect("it was compared");
             if !found.contains(newest) {
                 let newest = topic.records.iter().find(|(it, _)| it == newest);
-                let excuse = newest.and_then(|it| self.hit.of_record(topic, it));
+                let excuse = newest.and_then(|it| self.hits.of(topic.name).of_record(topic, it));
                 self.excuse(excuse, || format!("{}: deleted, and back: {record:?}", topic.name))?;
             }
         }
@@ -211,12 +215,14 @@ impl<'a> Judge<'a> {
         let found = consumer::offset_at(&mut self.client, topic.name, time)?;
         let fault = || format!("{}: a lookup of the time {time} finds {found}", topic.name);
         let there = topic.records.iter().rfind(|(it, _)| it.offset == found);
-        if there.is_some_and(|it| it.0.time < time && self.hit.of_record(topic, it).is_none()) {
+        if there.is_some_and(|it| {
+            it.0.time < time && self.hits.of(topic.name).of_record(topic, it).is_none()
+        }) {
             return Err(fault());
         }
         let is_skipped = |it: &Record| time <= it.time && (found == -1 || it.offset < found);
         for skipped in topic.required(Isolation::Uncommitted).filter(|(it, _)| is_skipped(it)) {
-            self.excuse(self.hit.of_record(topic, skipped), fault)?;
+            self.excuse(self.hits.of(topic.name).of_record(topic, skipped), fault)?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! No flipped bit in any file of a data directory costs sound records. A case copies a directory
-//! whose contents are known, flips one bit, runs a server on it and compares what clients get with
-//! a model. docs/dev/testing.md has the allowed outcomes and the variables.
+//! whose contents are known, flips single bits, runs a server on it and compares what clients get
+//! with a model. docs/dev/testing.md has the allowed outcomes and the variables.
 
 mod bits;
 mod case;
@@ -15,7 +15,6 @@ mod reports;
 mod sweep;
 
 use bits::Flip;
-use case::Outcome;
 use history::{STATES, directory};
 
 use crate::support::ENGINES;
@@ -50,7 +49,7 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
     for (state, engine) in STATES.into_iter().zip(ENGINES) {
         let directory = directory(state);
         let outcome = case::control(&directory.image, &directory.model, engine);
-        assert_eq!(outcome, Ok(Outcome::Right), "{state}");
+        assert_eq!(outcome, Ok(()), "{state}");
     }
 }
 
@@ -58,6 +57,6 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
 #[test]
 fn no_flip_costs_a_sound_record() {
     let aimed = AIMED.iter().map(|it| Flip::parse(it));
-    let sample = || aimed.chain(bits::one_of_each_kind(1)).collect();
+    let sample = || sweep::into_cases(aimed.chain(bits::one_of_each_kind(1)).collect());
     sweep::run(&sweep::chosen().unwrap_or_else(sample));
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::Verdict;
-use super::hit::{Debt, Hit, Place};
+use super::hit::{Debt, Hit, Hits, Place};
 use super::model::{DAMAGED, Isolation, Model};
 use crate::support::files;
 
@@ -21,10 +21,16 @@ struct Line {
     text: String,
 }
 
-/// Whether a loss is reported. `model` is the one of the directory before the flip.
-pub fn check(root: &Path, hit: &Hit, model: &Model, debts: &BTreeSet<Debt>) -> Verdict<bool> {
+/// For each hit, whether a loss is reported. `model` is the one of the directory before the flips.
+pub fn check(
+    root: &Path,
+    hits: &Hits,
+    model: &Model,
+    debts: &BTreeSet<Debt>,
+) -> Verdict<Vec<bool>> {
     let lines = read(root);
-    if let Some(Line { folder, text, .. }) = lines.iter().find(|it| !is_due(it, hit, model)) {
+    let is_undue = |line: &&Line| !hits.0.iter().any(|hit| is_due(line, hit, model));
+    if let Some(Line { folder, text, .. }) = lines.iter().find(is_undue) {
         return Err(format!("{folder}/{FILE_NAME} reports more than was hit: {text}"));
     }
     let tells = |line: &Line, debt: &Debt| {
@@ -33,7 +39,9 @@ pub fn check(root: &Path, hit: &Hit, model: &Model, debts: &BTreeSet<Debt>) -> V
     };
     match debts.iter().find(|debt| !lines.iter().any(|line| tells(line, debt))) {
         Some(debt) => Err(format!("a loss is not reported: {debt:?}")),
-        None => Ok(!lines.is_empty()),
+        None => {
+            Ok(hits.0.iter().map(|hit| lines.iter().any(|it| is_due(it, hit, model))).collect())
+        }
     }
 }
 

@@ -11,7 +11,13 @@ use super::bits::{self, Flip, Random};
 use super::case::{self, Outcome};
 
 /// A case mostly waits for the server's next retention pass.
-const CASES_PER_CORE: usize = 3;
+const CASES_PER_CORE: usize = 5;
+
+/// A line of progress is printed after so many cases.
+const PROGRESS_EVERY: usize = 1_000;
+
+/// The flips that one server meets.
+type Case = Vec<Flip>;
 
 /// `None` if it is not set or empty.
 pub fn variable<T: FromStr>(name: &str) -> Option<T> {
@@ -20,9 +26,10 @@ pub fn variable<T: FromStr>(name: &str) -> Option<T> {
 }
 
 /// The cases that the variables ask for; `None` without a case or a seed.
-pub fn chosen() -> Option<Vec<Flip>> {
+pub fn chosen() -> Option<Vec<Case>> {
     if let Some(cases) = variable::<String>("FLIPS_CASE") {
-        return Some(cases.split_whitespace().map(Flip::parse).collect());
+        let parse = |case: &str| case.split('+').map(Flip::parse).collect();
+        return Some(cases.split_whitespace().map(parse).collect());
     }
     let seed = variable("FLIPS_SEED")?;
     let percent: usize = variable("FLIPS_PERCENT").unwrap_or(100);
@@ -36,49 +43,88 @@ pub fn chosen() -> Option<Vec<Flip>> {
         chosen.extend((0..count).map(|_| flips.swap_remove(random.below(flips.len()))));
     }
     assert!(!chosen.is_empty(), "no case is chosen");
-    println!("{} cases", chosen.len());
-    Some(chosen)
+    let (flips, cases) = (chosen.len(), into_cases(chosen));
+    println!("{flips} flips in {} cases", cases.len());
+    Some(cases)
 }
 
-pub fn run(flips: &[Flip]) {
+/// Starting and stopping servers takes most of the time, so flips in different folders share them.
+pub fn into_cases(flips: Vec<Flip>) -> Vec<Case> {
+    let (mut alone, mut shared) = (Vec::new(), BTreeMap::<_, Case>::new());
+    let mut counts = BTreeMap::<_, usize>::new();
+    for flip in flips {
+        let Some(folder) = flip.confined_to() else {
+            alone.push(vec![flip]);
+            continue;
+        };
+        let count = counts.entry((flip.state, flip.engine(), folder.to_owned())).or_default();
+        *count += 1;
+        shared.entry((*count, flip.state, flip.engine())).or_default().push(flip);
+    }
+    shared.into_values().chain(alone).collect()
+}
+
+pub fn run(cases: &[Case]) {
     let next = AtomicUsize::new(0);
-    let work = || {
-        let taken = std::iter::from_fn(|| flips.get(next.fetch_add(1, Ordering::Relaxed)));
-        taken.map(|flip| (flip, run_one(flip))).collect::<Vec<_>>()
+    let take = || {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        let case = cases.get(index)?;
+        if (index + 1).is_multiple_of(PROGRESS_EVERY) {
+            println!("at case {}", index + 1);
+        }
+        Some(case)
     };
+    let work = || std::iter::from_fn(take).flat_map(|it| judged(it)).collect::<Vec<_>>();
     let threads = CASES_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
     let mut verdicts: Vec<_> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|it| it.join().expect("panics are caught")).collect()
     });
-    verdicts.sort_by_key(|(flip, _)| *flip);
+    verdicts.sort_by_key(|(flips, _)| *flips);
     print_table(&verdicts);
+    let failed = verdicts.iter().filter_map(|(flips, it)| Some((flips, it.as_ref().err()?)));
     let mut failures = 0;
-    for (flip, fault) in verdicts.iter().filter_map(|(flip, it)| Some((flip, it.as_ref().err()?))) {
+    for (flips, fault) in failed {
         let fault = fault.lines().next().unwrap_or_default();
-        println!("FLIPS_CASE={flip} scripts/bit-flips  # {fault}");
+        println!("FLIPS_CASE={} scripts/bit-flips  # {fault}", name(flips));
         failures += 1;
     }
-    assert!(failures == 0, "{failures} of {} cases failed", flips.len());
+    assert!(failures == 0, "{failures} failures in {} cases", cases.len());
 }
 
-fn run_one(flip: &Flip) -> Verdict<Outcome> {
-    let verdict = catch_unwind(|| case::flipped(flip)).unwrap_or_else(|panic| {
+/// A verdict for each flip. If the case fails they are tried one by one, to find the guilty one;
+/// if none is, the case as a whole has failed.
+fn judged(case: &[Flip]) -> Vec<(&[Flip], Verdict<Outcome>)> {
+    let verdict = catch_unwind(|| case::flipped(case)).unwrap_or_else(|panic| {
         Err(panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "a panic".to_owned()))
     });
-    verdict.inspect_err(|fault| println!("{flip}, {}: {fault}", flip.engine()))
+    let fault = match verdict {
+        Ok(outcomes) => return case.chunks(1).zip(outcomes.into_iter().map(Ok)).collect(),
+        Err(fault) => fault,
+    };
+    let mut singly = Vec::from_iter(case.chunks(1).filter(|_| 1 < case.len()).flat_map(judged));
+    if singly.iter().all(|(_, it)| matches!(it, Ok(Outcome::Right | Outcome::ReportedLoss))) {
+        println!("{}, {}: {fault}", name(case), case[0].engine());
+        singly.push((case, Err(fault)));
+    }
+    singly
 }
 
-fn print_table(verdicts: &[(&Flip, Verdict<Outcome>)]) {
+fn name(case: &[Flip]) -> String {
+    case.iter().map(Flip::to_string).collect::<Vec<_>>().join("+")
+}
+
+fn print_table(verdicts: &[(&[Flip], Verdict<Outcome>)]) {
     let mut rows = BTreeMap::<String, [usize; 4]>::new();
-    for (flip, verdict) in verdicts {
+    for (flips, verdict) in verdicts {
         let column = match verdict {
             Ok(Outcome::Right) => 0,
             Ok(Outcome::ReportedLoss) => 1,
             Ok(Outcome::Refusal) => 2,
             Err(_) => 3,
         };
-        rows.entry(flip.kind()).or_default()[column] += 1;
+        let kind = if let [flip] = flips { flip.kind() } else { "several at once".to_owned() };
+        rows.entry(kind).or_default()[column] += 1;
     }
     println!("{:<36}{:>8}{:>15}{:>9}{:>8}", "file", "right", "reported loss", "refusal", "failed");
     for (kind, [right, loss, refusal, failed]) in rows {

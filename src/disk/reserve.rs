@@ -138,7 +138,8 @@ impl Reserve {
         Loan { reserve: self.clone(), need, purpose, has_piece: false }
     }
 
-    /// Takes back what was given up, as far as there is room. Returns whether that was all of it.
+    /// Takes back what was given up, as far as there is room. Returns whether nothing is left
+    /// to wait for.
     pub fn take_back(&self) -> bool {
         if !self.is_given_up.load(Ordering::Relaxed) {
             return true;
@@ -151,7 +152,12 @@ impl Reserve {
             Ok(()) => tracing::warn!("{FILE_NAME} has its space back"),
             // Somebody has removed it to free space, and the next `hold` begins anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
-            Err(_) => return false,
+            Err(error) if is_passing(&error) => return false,
+            // Producers must not wait for what may never come. `hold` goes on trying.
+            Err(error) => {
+                tracing::warn!("{FILE_NAME} stays smaller for now: {error}");
+                state.whole -= std::mem::take(&mut state.given_up);
+            }
         }
         self.is_given_up.store(false, Ordering::Relaxed);
         true
@@ -242,11 +248,11 @@ impl State {
 }
 
 impl Loan {
-    /// Gives up one more piece; `false` when this need may have no more.
+    /// Gives up one more piece; `false` when this need may have no more, or has no use for it.
     pub fn extend(&mut self) -> bool {
         let mut state = self.reserve.state();
         let bytes = state.available(self.need).min(PIECE_BYTES);
-        if bytes == 0 {
+        if bytes == 0 || lacks_only_inodes(&self.reserve.root) {
             return false;
         }
         if state.given_up == 0 {
@@ -298,6 +304,16 @@ fn remove(root: &Path) {
 
 fn is_out_of_space(error: &io::Error) -> bool {
     errors::of_io(error) == Some(DiskError::NoSpace)
+}
+
+fn is_passing(error: &io::Error) -> bool {
+    errors::of_io(error).is_some_and(|it| it.is_shortage() || matches!(it, DiskError::Transient(_)))
+}
+
+/// The kernel says "no space" for that too, but more free blocks would not help.
+fn lacks_only_inodes(root: &Path) -> bool {
+    rustix::fs::statvfs(root)
+        .is_ok_and(|it| 0 < it.f_files && it.f_ffree == 0 && FREE_BYTES_MIN <= available_bytes(&it))
 }
 
 fn free_bytes(root: &Path) -> u64 {

@@ -232,6 +232,43 @@ fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
 }
 
 #[test]
+fn writing_resumes_although_the_reserve_cannot_be_refilled() {
+    let mount = Mount::ext4(96);
+    let broker = started("uring", &mount);
+    let (mut client, reserve) = (broker.connect(), reserve_bytes(&mount));
+    client.create("topic", 1, &[]);
+    coordinated(&mut client);
+    std::os::unix::fs::symlink("nowhere", mount.outside("link")).expect("room");
+    mount.fill("filler");
+    let end = produce_until_refused(&mut client, "topic");
+    commit(&mut client, 0);
+    wait::until("the reserve makes room", || reserve_bytes(&mount) < reserve);
+    // The open file keeps its blocks, and its name gives ELOOP from now on.
+    let name = mount.outside("data/uringlog-reserve");
+    let _held = File::open(&name).expect("it is held");
+    fs::rename(mount.outside("link"), name).expect("the entry exists");
+    fs::remove_file(mount.outside("filler")).expect("it is ours");
+    assert_eq!(resumed_at(&mut client, "topic"), end);
+    client.create("new", 1, &[]);
+}
+
+#[test]
+fn the_reserve_is_not_given_up_for_lack_of_inodes() {
+    let mount = Mount::image(96, "mkfs.ext4 -qF -b 4096 -m 0 -N 128", "defaults");
+    let broker = started("uring", &mount);
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    (0..2).for_each(|_| _ = client.accepted("topic", 0, of(&["one"])));
+    let is_made = |number: &u32| File::create(mount.outside(&number.to_string())).is_ok();
+    assert!((0..1_000).take_while(is_made).count() < 1_000);
+    assert_eq!(delete_records(&mut client, "topic", 1), (0, 1));
+    assert_eq!(client.try_create("new", 1, &[]), KAFKA_STORAGE_ERROR);
+    wait::until("the refusal is logged", || broker.output().contains("topic new is not made"));
+    let output = broker.output();
+    assert!(!output.contains("makes room") && !output.contains("tried again"), "{output}");
+}
+
+#[test]
 fn what_cannot_be_renamed_for_lack_of_space_is_unlinked() {
     for engine in ENGINES {
         let Some(mut disk) = FaultyDisk::mount() else { return };

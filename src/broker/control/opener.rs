@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::broker::control::log_loader::{LoadFailure, LogLoader};
 use crate::broker::control::retries;
@@ -19,6 +19,10 @@ use crate::units::{LeaderEpoch, PartitionId};
 
 /// Between two tries to write leader epochs to the metadata log; the disk may be full.
 const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a partition is tried without the reserve after that has not been enough. Each piece
+/// costs a sync and another recovery, and other programs may take it.
+const BORROW_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 /// The shard's task: begins openings while there is room for them.
 pub async fn run(broker: Rc<BrokerShard>) {
@@ -60,21 +64,25 @@ impl BrokerShard {
     }
 
     /// Consumers need the partitions that have records, and those of their coordinators. For these
-    /// the reserve makes room.
+    /// the reserve makes room. Also returns from when on a retry may use it.
     async fn load_with_reserve(
         &self,
         which @ (topic, number): (&Topic, PartitionId),
         is_old: bool,
-    ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
+    ) -> (Result<(Partition, Option<RecoveryReport>), LoadFailure>, Instant) {
         let mut loan = self.shared.reserve.loan(Need::Serving, "the opening of a partition");
-        let mut is_retry = self.openings.retries.borrow().contains(&(topic.id, number));
+        let id = (topic.id, number);
+        let retry = self.openings.retries.borrow().get(&id).copied();
+        let mut borrows_at = retry.unwrap_or_else(Instant::now);
+        let may_borrow = (is_old || topic.name.is_internal()) && borrows_at <= Instant::now();
+        let mut is_retry = retry.is_some();
         loop {
             match self.load_partition(which, (is_old, is_retry)).await {
                 Err(LoadFailure::Shortage(DiskError::NoSpace, _))
-                    if (is_old || topic.name.is_internal()) && loan.extend() => {}
-                loaded => return loaded,
+                    if may_borrow && loan.extend() => {}
+                loaded => return (loaded, borrows_at),
             }
-            is_retry = true;
+            (is_retry, borrows_at) = (true, Instant::now() + BORROW_AGAIN_AFTER);
         }
     }
 
@@ -120,8 +128,8 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let unattended = openings.pending.borrow()[&id].unattended.clone();
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
-    let loaded = broker.load_with_reserve((topic, number), old.is_some()).await;
-    let is_retry = openings.retries.borrow_mut().remove(&id);
+    let (loaded, borrows_at) = broker.load_with_reserve((topic, number), old.is_some()).await;
+    let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
     let is_attended = old.is_none() && pending.unattended.is_none();
     let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
@@ -138,14 +146,15 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
             drop(openings.pending.borrow_mut().insert(id, Pending::default()))
         }
         Err(LoadFailure::Shortage(_, reason)) => {
-            let reason = format!("{reason}; it is tried again every second");
-            broker.note_opening(&key, Some(&reason));
-            openings.retries.borrow_mut().insert(id);
+            let state = format!("{reason}; it is tried again every second");
+            broker.note_opening(&key, Some(&state));
+            openings.retries.borrow_mut().insert(id, borrows_at);
             openings.has_retries.notify_one();
             if is_attended {
+                // The controller may take the topic back, and then nothing is tried again.
                 openings.applied.borrow_mut().failed.push((topic_id, number, reason));
             } else if !is_retry {
-                tracing::error!("partition {}-{number} is offline: {reason}", key.0);
+                tracing::error!("partition {}-{number} is offline: {state}", key.0);
             }
         }
         Err(LoadFailure::Failed(reason)) => {

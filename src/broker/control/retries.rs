@@ -24,7 +24,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
                 }
                 last = Some(id);
                 retry(&broker, id).await;
-                if broker.openings.retries.borrow().contains(&id) {
+                if broker.openings.retries.borrow().contains_key(&id) {
                     break;
                 }
             }
@@ -35,7 +35,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
 fn after(broker: &BrokerShard, last: Option<Id>) -> Option<Id> {
     let retries = broker.openings.retries.borrow();
     let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-    retries.range((from, Bound::Unbounded)).next().or(retries.first()).copied()
+    retries.range((from, Bound::Unbounded)).next().or(retries.first_key_value()).map(|it| *it.0)
 }
 
 async fn retry(broker: &BrokerShard, id: Id) {

@@ -4,7 +4,7 @@
 //! stop they lie dormant until retention or the cleaner would first look at them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,9 @@ pub struct Openings {
     /// Unattended partitions whose leader epoch the metadata has yet to learn.
     pub(crate) raised: RefCell<Vec<Raised>>,
     pub(crate) has_raised: Notify,
-    /// Partitions whose last opening failed for lack of space or descriptors.
-    pub(crate) retries: RefCell<BTreeSet<Id>>,
+    /// Partitions whose last opening failed for lack of space or descriptors, and from when on each
+    /// may use the reserve.
+    pub(crate) retries: RefCell<BTreeMap<Id, std::time::Instant>>,
     pub(crate) has_retries: Notify,
     /// Threads for new partitions, which give way to clients. Clients wait for a recovery anyway.
     pub(crate) makers: Option<Workers>,
@@ -139,7 +140,7 @@ impl Openings {
     pub(crate) fn forget_retries(&self, topic: TopicId) -> Vec<PartitionId> {
         let mut retries = self.retries.borrow_mut();
         let all = (topic, PartitionId(0))..=(topic, PartitionId(u32::MAX));
-        let numbers = Vec::from_iter(retries.range(all).map(|id| id.1));
+        let numbers = Vec::from_iter(retries.range(all).map(|(id, _)| id.1));
         numbers.iter().for_each(|number| _ = retries.remove(&(topic, *number)));
         numbers
     }

@@ -103,6 +103,8 @@ pub struct BackgroundTasks {
     begun: Notify,
     /// Whether there has been a retention pass.
     pub has_retained: Cell<bool>,
+    /// How many looks in a row have found the disk full.
+    pub(super) full_looks: Cell<u32>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
     pub is_opening: Cell<bool>,
     /// Until when retention and compaction pause.
@@ -379,6 +381,7 @@ mod tests {
     use crate::log::Durability;
     use crate::log::LogState;
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
+    use crate::shard::full_disk::FULL_LOOKS_MAX;
     use crate::shard::runtime::{self, RuntimeKind};
     use crate::shard::storage::EngineKind;
     use crate::units::ByteCount;
@@ -457,6 +460,30 @@ mod tests {
             drop(held);
             partition.read(Offset(2), ByteCount(100)).await.expect("readable");
             assert_eq!(loaded(), [false, false, true]);
+        });
+        run.expect("a runtime");
+    }
+
+    #[test]
+    fn a_disk_that_stays_full_ends_the_wait_for_the_first_retention_pass() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = runtime::run(RuntimeKind::Tokio, async move {
+            let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
+            let engine = Engine::start(options).expect("plain files need nothing");
+            let reserve = Reserve::new(directory.path(), ByteCount(0));
+            engine.core.background.reserve.set(reserve.clone()).expect("it has none");
+            let has_retained_after = |looks, is_full| {
+                if is_full {
+                    reserve.note_no_space();
+                }
+                assert_eq!(reserve.look(), is_full);
+                (0..looks).for_each(|_| engine.core.relieve_full_disk(now()));
+                engine.core.background.has_retained.get()
+            };
+            assert!(!has_retained_after(FULL_LOOKS_MAX - 1, true));
+            assert!(!has_retained_after(FULL_LOOKS_MAX, false));
+            assert!(!has_retained_after(FULL_LOOKS_MAX - 1, true));
+            assert!(has_retained_after(1, true));
         });
         run.expect("a runtime");
     }

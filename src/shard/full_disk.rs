@@ -17,6 +17,10 @@ const HEADROOM_BYTES: u64 = 128 << 10;
 /// A coordinator's log gets as much as it has, but at least this: most are hardly used.
 const HEADROOM_BYTES_MIN: u64 = 16 << 10;
 
+/// After so many looks at a full disk, retention no longer waits for `log.initial.task.delay.ms`.
+/// That is the time to correct a wrong retention, which a short lack of space must not end.
+pub(super) const FULL_LOOKS_MAX: u32 = 10;
+
 impl Core {
     /// Runs about once a second. While the disk is full, retention does not wait for its interval,
     /// nor deleted files for their delay.
@@ -27,12 +31,16 @@ impl Core {
             reserve.note_no_space();
         }
         let is_full = has_run_out || reserve.is_some_and(|it| it.is_disk_full());
+        let looks = if is_full { self.background.full_looks.get().saturating_add(1) } else { 0 };
+        self.background.full_looks.set(looks);
+        if FULL_LOOKS_MAX <= looks && !self.background.has_retained.get() {
+            self.retain(now);
+        }
         for cell in &cells {
             cell.log_mut().skip_delete_delay(is_full);
             self.finish_swap(cell);
             if is_full {
                 self.change(cell, |log| log.roll_if_unreadable(now));
-                // `log.initial.task.delay.ms` is the time to correct a wrong retention.
                 self.delete_expired(cell, !self.background.has_retained.get(), now);
             }
         }

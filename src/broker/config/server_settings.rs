@@ -198,7 +198,7 @@ const BROKER: &[Setting] = &[
         "log.initial.task.delay.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("30000"),
-        "Time from the start to the first of these looks.",
+        "Time from the start to the first of these looks. A disk that stays full ends it early.",
     ),
     of(
         "log.cleanup.policy",

@@ -24,6 +24,9 @@ const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// costs a sync and another recovery, and other programs may take it.
 const BORROW_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
+/// How often unopened partitions look whether a full disk has made retention begin early.
+const RETENTION_LOOK_EVERY: Duration = Duration::from_secs(1);
+
 /// The shard's task: begins openings while there is room for them.
 pub async fn run(broker: Rc<BrokerShard>) {
     broker.served().await;
@@ -223,8 +226,12 @@ async fn open_deferred(broker: Rc<BrokerShard>) {
     let config = &broker.shared.config;
     let all_ms = config.first_task_delay_ms;
     for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
-        let left = Duration::from_millis(after_ms).saturating_sub(broker.shared.started.elapsed());
-        tokio::time::sleep(left).await;
+        let after = Duration::from_millis(after_ms);
+        while let Some(left) = after.checked_sub(broker.shared.started.elapsed())
+            && !broker.engine.core.background.has_retained.get()
+        {
+            tokio::time::sleep(left.min(RETENTION_LOOK_EVERY)).await;
+        }
         for topic in broker.image().topics() {
             let mut pending =
                 topic.partitions().filter(|it| broker.is_pending(topic.id, *it)).peekable();

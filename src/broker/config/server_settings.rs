@@ -493,7 +493,8 @@ const BROKER: &[Setting] = &[
         "uringlog.metadata.loss.pause.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
-        "How long retention and compaction pause after a loss in the metadata log. 0 ends it.",
+        "How long a loss in the metadata log pauses its snapshots, retention and compaction. 0 \
+         ends it.",
     ),
     of(
         "uringlog.splice.bytes.min",

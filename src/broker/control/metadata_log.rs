@@ -341,8 +341,9 @@ fn keep_all_until(lost: Timestamp, pause_ms: u64) -> Option<Timestamp> {
     let until = Timestamp(lost.min(now()).0.saturating_add_unsigned(pause_ms));
     (now() < until).then_some(until).inspect(|_| {
         tracing::warn!(
-            "changes of topics, configs or ACLs are lost, so retention and compaction pause for \
-             {} s. Check them; uringlog.metadata.loss.pause.ms=0 ends the pause",
+            "changes of topics, configs or ACLs are lost, so metadata snapshots, retention and \
+             compaction pause for {} s. Check them; uringlog.metadata.loss.pause.ms=0 ends the \
+             pause",
             (until.0 - now().0) / 1000
         );
     })

@@ -113,7 +113,10 @@ groups:
           description: They keep growing. The log names them and the cause.
 
       - alert: UringlogOpenFilesNearLimit
-        expr: process_open_fds / process_max_fds >= 0.8 and uringlog_ready
+        # The cache of open segment files may take three quarters on purpose.
+        expr: >
+          process_open_fds / process_max_fds >= 0.8 and uringlog_ready
+          unless ignoring (limit) uringlog_limit_used{limit="descriptors"} / uringlog_limit_max < 0.8
         for: 5m
         labels: {severity: warning}
         annotations:

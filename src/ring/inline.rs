@@ -100,6 +100,11 @@ impl RingDisk {
             self.inline.pool.take().or_else(|| Pool::new(files_max, sync_range).ok());
     }
 
+    /// How many files of the table have a descriptor, for that or because the kernel needs one.
+    pub fn cached_descriptors(&self) -> usize {
+        self.inline.descriptors.len() + self.descriptors.len()
+    }
+
     /// Whether the plan is for [`RingDisk::run_inline`]; its files have descriptors then.
     pub(super) fn prepare_inline(&mut self, plan: &Plan) -> bool {
         if self.inline.descriptors_max == 0 {

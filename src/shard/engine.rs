@@ -341,6 +341,12 @@ impl Engine {
         self.core.stats.snapshot(ring, self.core.journal_stats())
     }
 
+    /// How many descriptors its cache of open files has.
+    #[cfg(feature = "server")]
+    pub(crate) fn cached_descriptors(&self) -> usize {
+        self.core.storage.borrow_mut().below().cached_descriptors()
+    }
+
     /// Clean stop: what is staged is written, then every log is trimmed, synced and closed. The
     /// engine is of no further use.
     ///

@@ -79,6 +79,15 @@ impl Storage {
         }
     }
 
+    /// Descriptors that are kept for open files, up to a share of the process's.
+    #[cfg(feature = "server")]
+    pub fn cached_descriptors(&self) -> usize {
+        match self {
+            Storage::Ring(ring) => ring.cached_descriptors(),
+            Storage::Plain(plain) => plain.files_open(),
+        }
+    }
+
     /// The ring, when this is one and splices are to be had.
     pub fn ring(&mut self) -> Option<&mut RingDisk> {
         match self {

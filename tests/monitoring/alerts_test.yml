@@ -155,6 +155,11 @@ tests:
       - {series: 'process_open_fds{instance="ill"}', values: 80x60}
       - {series: 'process_max_fds{instance="ill"}', values: 100x60}
       - {series: 'uringlog_ready{instance="ill"}', values: 1x60}
+      - {series: 'process_open_fds{instance="cached"}', values: 81x60}
+      - {series: 'process_max_fds{instance="cached"}', values: 100x60}
+      - {series: 'uringlog_ready{instance="cached"}', values: 1x60}
+      - {series: 'uringlog_limit_used{instance="cached", limit="descriptors"}', values: 6x60}
+      - {series: 'uringlog_limit_max{instance="cached", limit="descriptors"}', values: 25x60}
       - {series: 'process_open_fds{instance="well"}', values: 79x60}
       - {series: 'process_max_fds{instance="well"}', values: 100x60}
       - {series: 'uringlog_ready{instance="well"}', values: 1x60}

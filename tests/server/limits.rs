@@ -120,6 +120,17 @@ fn descriptors_are_counted() {
 }
 
 #[test]
+fn cached_files_are_left_out_of_many_descriptors() {
+    let broker = Launch::new("plain-file").wrapped(["prlimit", "--nofile=8192"]).start();
+    let [used_before, max_before] = usage(&broker, "descriptors");
+    broker.connect().create("topic", 20, &[]);
+    wait::until("the 60 files count neither as used nor as free", || {
+        let [used, max] = usage(&broker, "descriptors");
+        used < used_before + 20 && max + 60 <= max_before
+    });
+}
+
+#[test]
 fn producer_ids_count_for_each_partition() {
     let broker = Launch::new("uring").start();
     let mut client = broker.connect();

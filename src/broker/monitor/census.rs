@@ -23,6 +23,8 @@ pub struct Census {
     pub image: Arc<Image>,
     /// Of the limits of its coordinators.
     pub usages: Vec<Usage>,
+    /// Descriptors of its cache of open files.
+    pub cached_descriptors: usize,
     pub mismatches: Vec<Mismatches>,
     pub partitions: Vec<(TopicId, PartitionId, Figures)>,
     pub groups: Vec<Progress>,
@@ -124,6 +126,7 @@ pub async fn take(broker: &BrokerShard) -> Census {
         stats,
         image,
         usages: limits::of_coordinators(broker),
+        cached_descriptors: broker.engine.cached_descriptors(),
         mismatches: mismatches(broker, &mut pace).await,
         partitions,
         groups,

@@ -24,6 +24,8 @@ const WARN_PERCENT: u64 = 80;
 const REARM_PERCENT: u64 = 75;
 /// Places of one limit that the log has named and that are still near it.
 const WARNED_MAX: usize = 100;
+/// Of so many descriptors the cache of open files takes half; of more, up to three quarters.
+const CACHE_COUNTS_UP_TO: u64 = 4096;
 
 /// One limit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,9 +178,7 @@ impl Usages {
         }
         all.add_metadata(survey);
         all.add_connections(survey);
-        if let Some(descriptors) = survey.host.descriptors.zip(survey.host.descriptors_max) {
-            all.add(DESCRIPTORS, descriptors, || Place::Broker);
-        }
+        all.add_descriptors(survey);
         all
     }
 
@@ -234,6 +234,19 @@ impl Usages {
                 Scope::Address(None) => self.add(ADDRESS_CONNECTIONS, counts, || Place::Broker),
             }
         }
+    }
+
+    /// The cache of open files fills its share on purpose, and refuses nothing when it is full.
+    /// Where that share alone would come near the warning, only the other descriptors count.
+    fn add_descriptors(&mut self, survey: &Survey) {
+        let host = &survey.host;
+        let Some((open, max)) = host.descriptors.zip(host.descriptors_max) else { return };
+        let cached = match CACHE_COUNTS_UP_TO < max {
+            true => u64_of(survey.censuses().map(|(.., it)| it.cached_descriptors).sum::<usize>()),
+            false => 0,
+        };
+        let others = (open.saturating_sub(cached), max.saturating_sub(cached));
+        self.add(DESCRIPTORS, others, || Place::Broker);
     }
 
     fn count(&mut self, limit: Limit, (used, max): (usize, usize), place: impl FnOnce() -> Place) {

@@ -55,7 +55,7 @@ pub struct Openings {
     pub(crate) has_raised: Notify,
     /// Partitions whose last opening failed for lack of space or descriptors, and from when on each
     /// may use the reserve.
-    pub(crate) retries: RefCell<BTreeMap<Id, std::time::Instant>>,
+    pub(crate) retries: RefCell<BTreeMap<Id, Instant>>,
     pub(crate) has_retries: Notify,
     /// Threads for new partitions, which give way to clients. Clients wait for a recovery anyway.
     pub(crate) makers: Option<Workers>,

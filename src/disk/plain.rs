@@ -23,6 +23,7 @@ use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
+pub(crate) use self::listing::entry_length;
 pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
@@ -414,6 +415,10 @@ impl Disk for PlainDisk {
 
     fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
         listing::list_with(directory, part)
+    }
+
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        entry_length(directory, name)
     }
 
     fn sample(

@@ -336,6 +336,15 @@ pub trait Disk {
         Ok(self.list(directory)?.into_iter().filter(|it| it.name.contains(part)).collect())
     }
 
+    /// The length of one entry, 0 if there is none. A disk need not list the others.
+    ///
+    /// # Errors
+    /// As [`Disk::list`].
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        let listed = self.list_with(directory, name)?;
+        Ok(listed.iter().find(|it| it.name == name).map_or(ByteCount(0), |it| it.length))
+    }
+
     /// Reads `length` bytes at a position of each of these files, if the disk can do that faster
     /// than with a plan for each. For a `None` the caller uses a plan, which reports any error. It
     /// blocks.

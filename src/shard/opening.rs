@@ -14,7 +14,7 @@ use crate::shard::create::left_open;
 use crate::shard::engine::{Engine, PartitionSpec, now, on};
 use crate::shard::error::EngineError;
 use crate::shard::partition::Partition;
-use crate::units::Position;
+use crate::units::{ByteCount, Position};
 
 /// Partitions that one shard opens at a time. They mostly wait for the device.
 pub const OPENINGS_MAX: usize = 32;
@@ -85,6 +85,10 @@ impl Disk for Interruptible<'_> {
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         self.0.list(directory)
+    }
+
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        self.0.length(directory, name)
     }
 
     fn sample(

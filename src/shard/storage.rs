@@ -5,11 +5,11 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::disk::plain::{PlainDisk, read_at};
+use crate::disk::plain::{PlainDisk, entry_length, read_at};
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::{RingDisk, sync_range};
-use crate::units::Position;
+use crate::units::{ByteCount, Position};
 
 /// Which engine runs the plans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -139,6 +139,10 @@ impl Disk for Storage {
             Storage::Plain(plain) => plain.list(directory),
         }
     }
+
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        entry_length(directory, name)
+    }
 }
 
 /// The disk as straight-line code uses it (opening a log, recovering one) while plans of other
@@ -189,5 +193,9 @@ impl Disk for Aside<'_> {
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
         self.storage.list(directory)
+    }
+
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        self.storage.length(directory, name)
     }
 }

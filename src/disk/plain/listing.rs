@@ -40,6 +40,14 @@ pub(super) fn list_with(directory: &Path, part: &str) -> Result<Vec<Listed>, Dis
     list(directory, part).map_err(|errno| errors::classify(errno.raw_os_error()))
 }
 
+/// As [`Disk::length`](crate::disk::Disk::length).
+pub(crate) fn entry_length(directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+    let entry = [(0, Name::from_slice(name.as_bytes()))];
+    let found = open(CWD, directory).and_then(|it| look_at(it.as_fd(), &entry));
+    let found = found.map_err(|errno| errors::classify(errno.raw_os_error()))?;
+    Ok(found.first().map_or(ByteCount(0), |it| it.length))
+}
+
 /// As [`Disk::sample`](crate::disk::Disk::sample).
 pub(super) fn sample(
     directory: &Path,

@@ -18,7 +18,7 @@ use crate::disk::plan::Steps;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
-use crate::units::{Position, u64_of, usize_of};
+use crate::units::{ByteCount, Position, u64_of, usize_of};
 use table::{FileIds, Obstacle, Table};
 
 /// At most one file in so many is held for work that is no plan: that may last for ever.
@@ -251,5 +251,9 @@ impl<D: Disk> Disk for Reopening<D> {
 
     fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
         self.below.list_with(directory, part)
+    }
+
+    fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
+        self.below.length(directory, name)
     }
 }

@@ -48,10 +48,9 @@ pub(super) fn read_whole(
     kind: FileKind,
 ) -> Result<BytesMut, OpenError> {
     let name = SegmentFile::new(base, kind).to_string();
-    let listed = files.disk.list_with(&files.directory, &name);
-    let listed = listed.map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
-    let length = listed.iter().find(|it| it.name == name).map_or(0, |it| it.length.0);
-    files.read_range(&name, 0, length.min(TXN_INDEX_BYTES_MAX))
+    let length = files.disk.length(&files.directory, &name);
+    let length = length.map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
+    files.read_range(&name, 0, length.0.min(TXN_INDEX_BYTES_MAX))
 }
 
 /// The open transactions of the snapshot at an offset, if that is there and whole.

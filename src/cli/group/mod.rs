@@ -137,7 +137,11 @@ async fn list<W: Write>(
         (one, total)
     };
     let groups = Vec::from_iter(groups.into_iter().map(with_total));
-    output.show(out, &groups_table(&groups), &groups_json(&groups, &brokers(client).await?))?;
+    // Only the form that is shown is built: there may be 100,000 groups.
+    match output.json {
+        true => output.line(out, "", &groups_json(&groups, &brokers(client).await?))?,
+        false => output.show(out, &groups_table(&groups), &Value::Null)?,
+    }
     warn(found.failures.iter().map(|error| format!("warning: a lag is unknown: {error}")));
     warn(lag::warnings(&found.groups));
     Ok(())

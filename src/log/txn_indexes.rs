@@ -11,12 +11,13 @@ use super::mismatches::Mismatch;
 use super::partition::PartitionLog;
 use super::producers::Ended;
 use super::recovery::{Confirmation, OpenError, OpenTransactions, TxnIndexCheck};
+use super::retention::SegmentInfo;
 use super::segment::SealedSegment;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{Offset, Position};
 
 /// What a log knows of them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct TxnIndexes {
     /// The segments from here on need no confirmation.
     own_from: Offset,
@@ -45,6 +46,11 @@ impl PartitionLog {
             }
         }
         None
+    }
+
+    /// The sealed segment after this one, if the log was opened with it.
+    pub fn inherited_after(&self, segment: Offset) -> Option<Offset> {
+        self.inherited_from(segment + 1).next().map(|it| it.base)
     }
 
     /// The first segment from `base` on that is not confirmed.
@@ -109,6 +115,22 @@ impl PartitionLog {
             file: SegmentFile::new(segment, FileKind::TxnIndex).to_string(),
             finding: format!("disagreed with the transaction markers in the log, and {outcome}"),
         });
+    }
+
+    /// After a resume: keeps the confirmations if the sealed segments are the same. The entries
+    /// come along, because a full disk may have kept a wrong file from being rewritten.
+    pub(super) fn inherit_txn_indexes(&mut self, before: &PartitionLog) {
+        let bounds = |it: SegmentInfo| (it.base, it.next_base, it.size);
+        let (count, active) = (self.sealed.len(), self.active.base);
+        let (new, old) = (self.segments().take(count), before.segments().take(count));
+        if !new.map(bounds).eq(old.map(bounds)) {
+            return;
+        }
+        let sealed = self.aborted.partition_point(|it| it.last_offset < active);
+        let known = before.aborted.iter().copied().take_while(|it| it.last_offset < active);
+        self.aborted.splice(..sealed, known);
+        self.txn_indexes = before.txn_indexes.clone();
+        self.txn_indexes.own_from = self.txn_indexes.own_from.min(active);
     }
 
     /// The sealed segments from `base` on that the log was opened with.

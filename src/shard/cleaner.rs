@@ -4,6 +4,9 @@
 //! One round at a time, the filthiest log first. A round's slices are plans of its log's
 //! housekeeping lane, so that a turn of everybody else's lies between two of them; see
 //! [`crate::log::cleaning`].
+//!
+//! A log's transaction indexes are confirmed before its first round, one log at a time. If that
+//! takes long, rounds over confirmed logs go on meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -11,9 +14,11 @@ use std::time::{Duration, Instant};
 
 use crate::log::LogState;
 use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
-use crate::shard::engine::Core;
+use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::reader::ReadError;
+use crate::shard::runtime;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// Slices are no longer, whatever `log.cleaner.io.buffer.size` says: appends wait for what is made
@@ -87,6 +92,8 @@ impl CleanerOptions {
 #[derive(Default)]
 pub(crate) struct Cleaner {
     round: RefCell<Option<InFlight>>,
+    /// Whether it is confirming the transaction indexes of a log.
+    is_confirming: Cell<bool>,
     not_before: Cell<Option<Instant>>,
     /// When old segments of all compacted logs were looked for.
     retained: Cell<Option<Instant>>,
@@ -132,16 +139,33 @@ impl Core {
             return;
         }
         match self.filthiest(now) {
-            // A round removes records and markers on the word of the transaction indexes.
-            Some((cell, _)) if cell.log().first_unconfirmed(Offset(0)).is_some() => {
-                Partition::new(self.clone(), cell).confirm_for_cleaning();
-            }
+            Some((cell, _)) if !is_confirmed(&cell) => self.begin_confirming(cell),
             Some((cell, cleanable)) => self.begin_cleaning(&cell, &cleanable, now),
+            // A pause would delay the round that waits for the confirmation.
+            None if self.cleaner.is_confirming.get() => {}
             None => {
                 self.retain_compacted(now);
                 self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
             }
         }
+    }
+
+    /// Confirms a log's transaction indexes, and looks for a round as soon as that is done.
+    fn begin_confirming(self: &Rc<Self>, cell: Rc<PartitionCell>) {
+        self.cleaner.is_confirming.set(true);
+        let partition = Partition::new(self.clone(), cell);
+        runtime::spawn(async move {
+            let (confirmed, core) = (partition.confirm_all().await, &partition.core);
+            core.cleaner.is_confirming.set(false);
+            match confirmed {
+                Ok(()) => core.keep_clean(now()),
+                Err(ReadError::Disk(error)) => {
+                    core.not_cleaned(&partition.cell, &CleanError::Disk(error));
+                }
+                // The log no longer serves, so it is not chosen again.
+                Err(ReadError::Log(_) | ReadError::Corrupt { .. }) => {}
+            }
+        });
     }
 
     /// Time between two looks for something to clean.
@@ -180,7 +204,8 @@ impl Core {
         log.is_cleaning() && !matches!(log.state(), LogState::Offline(_))
     }
 
-    /// The compacted log with the largest dirty part, if one is dirty enough or late.
+    /// The compacted log with the largest dirty part, if one is dirty enough or late. During a
+    /// confirmation only confirmed logs count.
     fn filthiest(&self, now: Timestamp) -> Option<(Rc<PartitionCell>, Cleanable)> {
         if self.background.keeps_all(now) {
             return None;
@@ -198,7 +223,8 @@ impl Core {
             let ratio = cell.log().config().cleanable_ratio_millionths;
             let is_worse =
                 |it: &(_, Cleanable)| cleanable.ratio_millionths() <= it.1.ratio_millionths();
-            if cleanable.is_due(ratio) && !best.as_ref().is_some_and(is_worse) {
+            let is_best = cleanable.is_due(ratio) && !best.as_ref().is_some_and(is_worse);
+            if is_best && (!self.cleaner.is_confirming.get() || is_confirmed(&cell)) {
                 best = Some((cell, cleanable));
             }
         }
@@ -261,7 +287,7 @@ impl Core {
     }
 
     /// Says and counts why a log was not cleaned.
-    pub(super) fn not_cleaned(&self, cell: &PartitionCell, error: &CleanError) {
+    fn not_cleaned(&self, cell: &PartitionCell, error: &CleanError) {
         let partition = cell.directory.display();
         if error.is_passing() {
             self.stats.cleaner_aborted.add(1);
@@ -301,4 +327,9 @@ impl Core {
             self.keep_clean(now);
         }
     }
+}
+
+/// A round removes records and markers on the word of the transaction indexes.
+fn is_confirmed(cell: &PartitionCell) -> bool {
+    cell.log().first_unconfirmed(Offset(0)).is_none()
 }

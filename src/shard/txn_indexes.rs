@@ -7,7 +7,6 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
-use crate::log::clean::CleanError;
 use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{OpenError, PartitionLog};
 use crate::shard::engine::on;
@@ -16,7 +15,7 @@ use crate::shard::partition::Partition;
 use crate::shard::reader::ReadError;
 use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
-use crate::units::{ByteCount, Offset};
+use crate::units::{ByteCount, Offset, Position};
 
 /// Segments of one shard that are confirmed at a time.
 pub(super) const CONFIRMATIONS_MAX: usize = 2;
@@ -38,9 +37,15 @@ impl Partition {
     ) -> Result<Option<ReadSlice>, ReadError> {
         loop {
             let slice = self.locate_before(offsets, bytes_max, at_least_one).await?;
-            let Some(segment) = slice.as_ref().and_then(|it| self.unconfirmed_in(it)) else {
-                return Ok(slice);
-            };
+            let Some(slice) = slice else { return Ok(None) };
+            let segment = slice.pin().expect("a slice of this partition").segment;
+            if self.cell.log().unconfirmed_for(segment).is_none() {
+                self.confirm_ahead(segment, &slice);
+                return Ok(Some(slice));
+            }
+            if self.lacks_transactions(&slice).await {
+                return Ok(Some(slice));
+            }
             drop(slice);
             let guard = self.cell.confirming.clone().lock_owned().await;
             let confirmed = self.confirm(guard, move |log| log.unconfirmed_for(segment));
@@ -48,20 +53,7 @@ impl Partition {
         }
     }
 
-    /// Begins to confirm all segments, unless a confirmation is under way.
-    pub(super) fn confirm_for_cleaning(&self) {
-        let Ok(guard) = self.cell.confirming.clone().try_lock_owned() else { return };
-        let confirmed = self.confirm(guard, |log| log.first_unconfirmed(Offset(0)));
-        let partition = self.clone();
-        runtime::spawn(async move {
-            if let Ok(Err(ReadError::Disk(error))) = confirmed.await {
-                partition.core.not_cleaned(&partition.cell, &CleanError::Disk(error));
-            }
-        });
-    }
-
     /// Confirms all segments.
-    #[cfg(feature = "server")]
     pub(crate) async fn confirm_all(&self) -> Result<(), ReadError> {
         let guard = self.cell.confirming.clone().lock_owned().await;
         let confirmed = self.confirm(guard, |log| log.first_unconfirmed(Offset(0)));
@@ -83,13 +75,17 @@ impl Partition {
         });
     }
 
-    /// The slice's segment, if the slice depends on an index that is not confirmed. Its batches
-    /// were just checked, so a partition without transactions reads nothing more.
-    fn unconfirmed_in(&self, slice: &ReadSlice) -> Option<Offset> {
-        let pin = slice.pin()?;
-        self.cell.log().unconfirmed_for(pin.segment)?;
-        let range = slice.at..slice.at + slice.length;
-        (!self.cell.trust.borrow().lacks_transactions(pin.file, range)).then_some(pin.segment)
+    /// A reader that goes on within a segment with transactions will probably need the next one.
+    fn confirm_ahead(&self, segment: Offset, slice: &ReadSlice) {
+        let next = self.cell.log().inherited_after(segment).filter(|_| Position(0) < slice.at);
+        let next = next.filter(|it| self.cell.log().unconfirmed_for(*it).is_some());
+        let Some(next) = next.filter(|_| !self.is_known_to_lack_transactions(slice)) else {
+            return;
+        };
+        if let Ok(guard) = self.cell.confirming.clone().try_lock_owned() {
+            // After a failure the reader tries again when it gets there.
+            drop(self.confirm(guard, move |log| log.unconfirmed_for(next)));
+        }
     }
 
     /// Confirms segments as long as `next` names one. In a task of its own, so that the work is not

@@ -14,6 +14,7 @@ use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usi
 
 use crate::losses::{await_pass, filled, folder, reported, scrubbing};
 use crate::support::client::{FETCH, fetch_request};
+use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{batch, files, wait};
 use crate::transactions::client::{Cluster, Producer};
@@ -303,6 +304,69 @@ fn a_fetch_without_transactions_confirms_no_index() {
     fs::write(&index, [0; 34]).expect("it is ours");
     assert_eq!(committed(&launch.start(), 0).len(), 45);
     assert_eq!(fs::read(index).expect("it is there"), [0; 34]);
+}
+
+#[test]
+fn a_fetch_without_transactions_needs_no_further_descriptor() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let broker = disk.launch("auto", "data").shards(1).journal(false).start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[("internal.segment.bytes", "400000")]);
+    for bytes in [300_000, 10, 300_000] {
+        client.accepted("topic", 0, batch::large(1, bytes));
+    }
+    let broker = broker.stop().1.start();
+    let mut client = broker.connect();
+    // This opens the segment, and checks only its first batch.
+    assert_eq!(client.fetch("topic", 0, 0, 1).error_code, 0);
+    let mut fault = disk.fail("EMFILE open topic-0/ 0");
+    let request = fetch_request("topic", 0, 1, 1).with_isolation_level(1);
+    let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
+    assert_eq!(answer.error_code, 0);
+    assert_eq!(batch::records(&answer.records.unwrap_or_default()).len(), 1);
+    assert!(0 < fault.strikes());
+}
+
+#[test]
+fn the_next_index_is_confirmed_ahead_of_a_reader_and_without_a_listing() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let path = &paths(&interleaved("delete").copy(disk.below()), ".txnindex")[2];
+    let right = edit(path, |it| it[9] ^= 4);
+    let broker = disk.launch("auto", "data").shards(1).journal(false).start();
+    let mut client = broker.connect();
+    assert_eq!(client.end("topic", 0), 22);
+    let _fault = disk.fail("EIO readdir topic-0 0");
+    // The second segment's base, then its middle.
+    for offset in [5, 7] {
+        assert!(fs::read(path).is_ok_and(|it| it != right));
+        let request = fetch_request("topic", 0, offset, 1).with_isolation_level(1);
+        assert_eq!(client.call(&request, FETCH).responses[0].partitions[0].error_code, 0);
+    }
+    wait::until("it is rebuilt", || fs::read(path).is_ok_and(|it| it == right));
+}
+
+#[test]
+fn a_slow_confirmation_keeps_the_cleaner_from_no_other_log() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    interleaved("compact").copy(disk.below());
+    let launch = disk.launch("auto", "data").shards(1).journal(false);
+    // The fault must be dropped first, or the server could not end.
+    let (broker, mut fault);
+    fault = disk.fail("stall open topic-0/0+5.snapshot 0");
+    broker = launch.set("log.cleaner.backoff.ms=50").start();
+    wait::until("the confirmation stalls", || 0 < fault.strikes());
+    let mut client = broker.connect();
+    client.create("new", 1, &[("internal.segment.bytes", "1024"), ("cleanup.policy", "compact")]);
+    for _ in 0..3 {
+        client.accepted("new", 0, batch::keyed(b"key", &[0; 600]));
+    }
+    let is_cleaned = |folder| {
+        broker.output().lines().any(|it| it.contains("cleaned from") && it.contains(folder))
+    };
+    wait::until("the new log is cleaned", || is_cleaned("new-0"));
+    assert!(!is_cleaned("topic-0"));
+    drop(fault);
+    wait::until("the old one follows", || is_cleaned("topic-0"));
 }
 
 #[test]

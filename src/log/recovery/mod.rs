@@ -274,6 +274,7 @@ impl PartitionLog {
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_corrupt_ranges(&before);
         self.inherit_index_trust(&before);
+        self.inherit_txn_indexes(&before);
         self.inherit_mismatches(&before);
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::ReadError;
+use super::{HeaderWalk, ReadError};
 use crate::disk::uncached::Uncached;
 use crate::disk::{DiskError, FileId};
 use crate::format::loss_report::LossKind;
@@ -24,6 +24,7 @@ use crate::shard::engine::on;
 use crate::shard::losses::is_whole;
 use crate::shard::partition::Partition;
 use crate::shard::runtime;
+use crate::shard::slice::ReadSlice;
 use crate::units::{ByteCount, Offset, Position};
 
 /// Checks of one shard that run at a time. They mostly wait for the device.
@@ -89,6 +90,29 @@ impl Partition {
     /// What the files have now is checked before it is served again.
     pub(in crate::shard) fn distrust(&self) {
         self.cell.trust.borrow_mut().begin_at(self.cell.log().written_end());
+    }
+
+    /// Whether a check has found no batch of a transaction in or around a slice.
+    pub(in crate::shard) fn is_known_to_lack_transactions(&self, slice: &ReadSlice) -> bool {
+        let range = slice.at..slice.at + slice.length;
+        slice.pin().is_some_and(|it| self.cell.trust.borrow().lacks_transactions(it.file, range))
+    }
+
+    /// Whether no batch of a slice belongs to a transaction; `false` if that can't be learnt. A
+    /// check mostly knows. If none could run, the open file has the headers that a client goes by.
+    pub(in crate::shard) async fn lacks_transactions(&self, slice: &ReadSlice) -> bool {
+        if self.is_known_to_lack_transactions(slice) {
+            return true;
+        }
+        let file = slice.pin().expect("a slice of this partition").file;
+        let mut walk = HeaderWalk::new(&self.core, file, slice.at, slice.at + slice.length);
+        loop {
+            match walk.next().await {
+                Ok(Some((header, _))) if !header.is_transactional() => {}
+                Ok(None) => return true,
+                Ok(Some(_)) | Err(_) => return false,
+            }
+        }
     }
 
     /// Checks the batches that begin in a range, if they need it.

@@ -58,6 +58,28 @@ fn a_marker_has_the_bytes_of_kafkas() {
     }
 }
 
+#[test]
+fn a_resume_keeps_what_is_known_of_the_transaction_indexes() {
+    let folder = Folder::new();
+    let mut store = folder.create();
+    begin(&mut store, 7, 0, 1);
+    end(&mut store, 7, false);
+    for _ in 0..3 {
+        store.append(batch(1, 3_000, START));
+        store.settle();
+    }
+    std::fs::remove_file(folder.file(0, FileKind::TxnIndex)).expect("it exists");
+    folder.faults.short_write(1, 0, libc::ENOSPC);
+    store.append(batch(1, 10, START));
+    let finished = store.step().expect("staged");
+    store.log.complete(finished, START);
+    store.log.resume(&mut store.disk, START).expect("there is room again");
+    assert_eq!(bases(&store), [0, 3, 4]);
+    assert_eq!(store.log.first_unconfirmed(Offset(0)), None);
+    let aborted = store.log.confirmed_aborted(Offset(0), Offset(0), Offset(3));
+    assert_eq!(Vec::from_iter(aborted.iter().map(|it| it.last_offset)), [Offset(1)]);
+}
+
 /// Item 79.
 #[test]
 fn markers_of_old_epochs_and_of_old_coordinators_are_refused() {

@@ -39,7 +39,8 @@ pub(super) fn read(
         let from = reached;
         let item = match good_batch(files, &mut window, (span, from), (checksums, ahead))? {
             Some((header, end)) => {
-                let is_large = WINDOW_BYTES / 16 < header.size.0 && checksums != Checksums::All;
+                // Up to this size, reading all bytes in sequence is faster than a read a header.
+                let is_large = WINDOW_BYTES / 8 < header.size.0 && checksums != Checksums::All;
                 ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
                 reached = end;
                 Item::Batch(header, commits(files, &mut window, from.at, &header)?)

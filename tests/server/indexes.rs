@@ -6,6 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use uringlog::Timestamp;
+use uringlog::format::batch::BatchHeader;
+use uringlog::format::index::{OffsetEntry, TimeEntry};
+use uringlog::format::names::FileKind;
+use uringlog::log::{Durability, IndexComparison, LogConfig, SegmentInfo};
+use uringlog::units::{ByteCount, Offset, Position};
 
 use crate::losses::{await_pass, filled, folder, offsets, reported, scrubbing};
 use crate::support::process::{Broker, Launch};
@@ -125,4 +130,35 @@ fn the_scrubber_has_wrong_indexes_rebuilt() {
         assert_eq!(offsets(&broker, 0), Vec::from_iter(0..45));
         assert_eq!(reported(&folder(&launch)), [""; 0]);
     }
+}
+
+#[test]
+fn entries_as_older_versions_of_kafka_wrote_them_are_no_mismatch() {
+    // Twenty batches of four records and 5,000 bytes; all have one time.
+    let wrong = |offsets: &[(u32, u32)], newest: u32| {
+        let (base, time) = (Offset(0), Timestamp(9));
+        let (size, next_base) = (ByteCount(100_000), Offset(80));
+        let segment =
+            SegmentInfo { base, size, largest_timestamp: time, modified_ms: 0, next_base };
+        let entry = |&(relative_offset, position): &_| OffsetEntry { relative_offset, position };
+        let offsets = Vec::from_iter(offsets.iter().map(entry).flat_map(OffsetEntry::encode));
+        let times = TimeEntry { timestamp: time.0, relative_offset: newest }.encode();
+        let config = LogConfig::defaults(Durability::Device);
+        let both = [Some(&offsets[..]), Some(&times[..])];
+        let mut comparison = IndexComparison::new(segment, &config, both);
+        let header = BatchHeader::decode(&batch::at(time, &["v"; 4])).expect("a batch");
+        for number in 0..20 {
+            let base_offset = Offset(4 * number).to_wire();
+            let header = BatchHeader { base_offset, size: ByteCount(5_000), ..header };
+            comparison.take(Position(5_000 * number), &header);
+        }
+        comparison.wrong().expect("the batches fill the segment")
+    };
+    // One append of all batches; a second append with all but the first; a record within a batch.
+    for (offsets, newest) in [(&[][..], 3), (&[(79, 5_000)], 3), (&[(79, 95_000)], 0)] {
+        assert_eq!(wrong(offsets, newest), [], "{offsets:?}");
+    }
+    assert_eq!(wrong(&[(7, 5_000)], 3), [FileKind::Index]);
+    assert_eq!(wrong(&[(78, 95_000)], 3), [FileKind::Index]);
+    assert_eq!(wrong(&[(79, 95_000)], 4), [FileKind::TimeIndex]);
 }

@@ -38,6 +38,8 @@ struct Tally {
     is_wrong: bool,
     /// Entries that are good for a lookup, but don't name the last offset of their batch.
     inexact: usize,
+    /// Whether one of those is a bit away from that offset.
+    may_be_flipped: bool,
 }
 
 impl IndexComparison {
@@ -125,7 +127,12 @@ impl IndexComparison {
             let offset = entry.offset(self.segment.base);
             let is_usable = u64::from(entry.position) == at.0
                 && (self.next..self.segment.next_base).contains(&offset);
-            self.offsets.pass(OFFSET_ENTRY_BYTES, is_usable, offset == last);
+            let exact = relative(self.segment.base, last);
+            self.offsets.pass(
+                OFFSET_ENTRY_BYTES,
+                is_usable,
+                exact.map(|it| it ^ entry.relative_offset),
+            );
         }
     }
 
@@ -133,20 +140,34 @@ impl IndexComparison {
         let (base, largest) = (self.segment.base, self.largest);
         let left = index::time_entries(&self.existing.times[self.times.passed..]);
         for entry in left.take_while(|it| it.offset(base) <= last) {
-            let is_usable = entry.timestamp == largest.timestamp.0;
-            self.times.pass(TIME_ENTRY_BYTES, is_usable, entry.offset(base) == largest.offset);
+            let is_usable =
+                entry.timestamp == largest.timestamp.0 && entry.offset(base) <= largest.offset;
+            let exact = relative(base, largest.offset);
+            self.times.pass(
+                TIME_ENTRY_BYTES,
+                is_usable,
+                exact.map(|it| it ^ entry.relative_offset),
+            );
         }
     }
 
     /// The interval may have been larger once, so the end is also measured against the distances
-    /// between the entries that are there.
+    /// between the entries that are there. Kafka up to 4.0 wrote at most one entry for an append of
+    /// many batches, with the last offset of them all, and none for a segment's first append.
     fn is_offset_index_cut(&self) -> bool {
+        let IndexBytes { offsets, times } = &self.existing;
+        let Some(newest) = index::offset_entries(offsets).next_back() else {
+            // Each entry brings one of the time index, and so does the segment's end.
+            let count = index::offset_entries(&self.rebuilt.offsets).count();
+            return MISSING_ENTRIES_MAX < count && times.len() != TIME_ENTRY_BYTES;
+        };
         let (mut last, mut widest) = (0, 0);
-        for entry in index::offset_entries(&self.existing.offsets) {
+        for entry in index::offset_entries(offsets) {
             widest = widest.max(entry.position.saturating_sub(last));
             last = entry.position;
         }
-        let missing = index::offset_entries(&self.rebuilt.offsets).filter(|it| last < it.position);
+        let missing = index::offset_entries(&self.rebuilt.offsets)
+            .filter(|it| newest.relative_offset < it.relative_offset);
         MISSING_ENTRIES_MAX < missing.count()
             && u64::from(last) + 2 * u64::from(widest) < self.end.0
     }
@@ -159,15 +180,17 @@ impl IndexComparison {
 }
 
 impl Tally {
-    fn pass(&mut self, entry_bytes: usize, is_usable: bool, is_exact: bool) {
+    /// `difference` has the bits in which the entry's offset differs from the exact one.
+    fn pass(&mut self, entry_bytes: usize, is_usable: bool, difference: Option<u32>) {
         self.passed += entry_bytes;
         self.is_wrong |= !is_usable;
-        self.inexact += usize::from(!is_exact);
+        self.inexact += usize::from(difference != Some(0));
+        self.may_be_flipped |= difference.is_some_and(u32::is_power_of_two);
     }
 
     /// Older versions of Kafka wrote one entry for several batches, or named a record within a
-    /// batch. So several inexact entries are no fault, but a single one is.
+    /// batch. So inexact entries are no fault, but for a single one that a flipped bit explains.
     fn disagrees(&self, entries: &[u8]) -> bool {
-        self.is_wrong || self.passed < entries.len() || self.inexact == 1
+        self.is_wrong || self.passed < entries.len() || (self.inexact == 1 && self.may_be_flipped)
     }
 }

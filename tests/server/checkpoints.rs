@@ -162,6 +162,57 @@ fn another_programs_log_start_counts_and_is_confirmed_from_then_on() {
     assert_says(&assert_starts_at(&launch, 14), &[STARTS]);
 }
 
+/// What Kafka and earlier releases leave has neither checksums nor copies.
+fn disown(launch: &Launch) {
+    shell(launch, &format!("rm -f {COPY} checkpoint-checksums {STARTS}.tmp"));
+}
+
+#[test]
+fn another_programs_log_start_removes_no_segment_against_the_folder() {
+    let launch = trimmed().stop().1;
+    for (wrong, is_clean) in [(" 32", true), (" 41", true), (" 32", false), (" 99", false)] {
+        disown(&launch);
+        shell(&launch, if is_clean { ":" } else { "rm .kafka_cleanshutdown" });
+        edit(&launch, STARTS, " 12", wrong);
+        assert_says(&assert_starts_at(&launch, 12), &[STARTS, "does not confirm"]);
+    }
+    disown(&launch);
+    edit(&launch, STARTS, " 12", " 92");
+    let within = crate::support::process::directory();
+    let copy = within.path().join("copy");
+    let repair = launch.command(&["repair", "--to"]).args([&copy, launch.place()]).output();
+    assert_eq!(repair.expect("it runs").status.code(), Some(0));
+    assert_starts_at(&launch.in_directory(&copy), 12);
+}
+
+#[test]
+fn another_programs_deletion_counts_before_its_segments_are_gone() {
+    let launch = trimmed().stop().1;
+    // A kill has kept the leader epochs from following.
+    write_as_kafka(&launch, "topic 0 25");
+    shell(&launch, "rm .kafka_cleanshutdown");
+    assert_is_quiet(&assert_starts_at(&launch, 25));
+    write_as_kafka(&launch, "topic 0 41");
+    edit(&launch, "topic-0/leader-epoch-checkpoint", " 25", " 41");
+    assert_is_quiet(&assert_starts_at(&launch, 41));
+}
+
+#[test]
+fn a_restored_folder_keeps_its_records_without_the_marker_or_the_checksums() {
+    for (appended, gone) in [(0, format!("{STARTS}.tmp")), (1, "checkpoint-checksums".to_owned())] {
+        let launch = filled(&launch()).stop().1;
+        shell(&launch, "tar cf backup topic-0");
+        let broker = launch.start();
+        for _ in 0..appended {
+            broker.connect().accepted("topic", 0, batch::of(&["later"]));
+        }
+        delete_records(&mut broker.connect(), ("topic", 0), 5);
+        broker.stop();
+        shell(&launch, &format!("rm -r topic-0 {gone}; tar xf backup"));
+        assert_says(&assert_starts_at(&launch, 0), &[STARTS, "after a restore"]);
+    }
+}
+
 #[test]
 fn a_log_start_holds_when_its_copy_cannot_be_written() {
     let broker = filled(&launch());

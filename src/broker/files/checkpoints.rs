@@ -29,6 +29,8 @@ pub struct Lines {
     pub log_start: Option<Offset>,
     /// See [`Checkpoints::first_dirty`].
     pub first_dirty: Option<Offset>,
+    /// See [`Checkpoints::recovery_point`]. It removes nothing, but shows a folder that is older.
+    pub recovery_point: Option<Offset>,
     /// Whether the folder had a copy of the log start when its file was written.
     pub is_start_confirmed: bool,
     /// The same for the first dirty offset.
@@ -76,6 +78,7 @@ impl Checkpoints {
         Lines {
             log_start: self.log_start(key),
             first_dirty: self.first_dirty(key),
+            recovery_point: self.recovery_point(key),
             is_start_confirmed: self.are_starts_confirmed && has_copy,
             is_dirty_confirmed: self.is_dirty_confirmed && has_copy,
         }

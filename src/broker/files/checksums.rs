@@ -4,7 +4,7 @@
 //! before. That alone is not enough: Kafka's DeleteRecords may change one digit, just as damage
 //! does. But Kafka and earlier releases write the log starts through
 //! `log-start-offset-checkpoint.tmp`. We leave an empty file of that name, the *marker*, and once
-//! it is gone the checksums say nothing about the checkpoints.
+//! it is gone the checksums vouch only for files that are unchanged.
 
 use std::fs::{self, File};
 use std::io;
@@ -77,7 +77,12 @@ impl<'a> Known<'a> {
     /// Judges the bytes of a checkpoint file, and puts damaged ones right: a flipped bit is turned
     /// back, and otherwise the partitions' folders say what they know.
     pub fn check(&self, name: &str, bytes: &mut Vec<u8>) -> Verdict {
-        let Some(versions) = self.versions(name) else { return Verdict::default() };
+        let Some(&versions) = self.checksums.get(name) else { return Verdict::default() };
+        if !self.has_marker {
+            // A backup may have skipped it. Whoever wrote the same lines, the copies confirm them.
+            let is_confirmed = versions.is_confirmed && versions.new == Checksum::of(bytes);
+            return Verdict { is_confirmed, ..Verdict::default() };
+        }
         let own = Verdict { is_own: true, is_damaged: false, is_confirmed: versions.is_confirmed };
         let written = [versions.new, versions.old];
         if written.contains(&Checksum::of(bytes)) {
@@ -186,10 +191,6 @@ impl<'a> Known<'a> {
 
     fn correct_identity(&self, bytes: &mut [u8]) -> bool {
         self.checksums.get(properties::FILE_NAME).is_some_and(|it| correct(bytes, it.new))
-    }
-
-    fn versions(&self, name: &str) -> Option<Versions> {
-        self.checksums.get(name).copied().filter(|_| self.has_marker)
     }
 
     /// Nothing for what is no regular file or can't be read.

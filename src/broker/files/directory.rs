@@ -168,7 +168,7 @@ impl DataDirectory {
         let path = path.to_owned();
         let directory = DataDirectory {
             checkpointing: Default::default(),
-            copies: OffsetCopies::new(&path),
+            copies: OffsetCopies::new(&path, was_clean),
             mismatches: Mutex::default(),
             path,
             identity,

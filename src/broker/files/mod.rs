@@ -8,6 +8,8 @@ pub mod checkpoints;
 
 pub mod checksums;
 
+pub(crate) mod foreign_start;
+
 pub mod offset_copies;
 
 pub mod directory;

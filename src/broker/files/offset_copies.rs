@@ -3,10 +3,11 @@
 //! Both offsets remove records, and the checkpoint files have them by name only. The copy has a
 //! checksum and the topic id, and travels with the folder into a backup and back. It is durable
 //! before the checkpoints are written. So where we wrote those last, a line that the folder doesn't
-//! confirm is about other files. Where Kafka or an earlier release wrote them, the lines count, and
-//! are copied into the folders.
+//! confirm is about other files. Where Kafka or an earlier release wrote them, the lines count
+//! unless the folder speaks against them, and are copied into the folders.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io, thread};
@@ -14,23 +15,33 @@ use std::{fs, io, thread};
 use crate::broker::files::checkpoints::{Folder, Lines, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{DirectoryError, is_of_topic, replace, sync_directory};
+use crate::broker::files::foreign_start::{self, Claim};
 use crate::disk::plain::list_directory;
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, PartitionOffset};
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
 use crate::log::Mismatch;
-use crate::units::{ByteCount, Offset, TopicId};
+use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
 /// Copies that are written at a time. Each takes two syncs, and one request may move many starts.
 const WRITERS_MAX: usize = 8;
+
+/// Folders share so many locks. An opening waits for the write of a copy with the same lock.
+const FOLDER_LOCKS: usize = 64;
+
+type Written = HashMap<PartitionKey, Option<OffsetCopy>>;
 
 /// The copies of a data directory. Everything here blocks.
 #[derive(Debug)]
 pub struct OffsetCopies {
     root: PathBuf,
+    /// Whether the last run ended in order.
+    was_clean: bool,
     /// What folders are known to have; `None` after a failed write. An open partition that is not
-    /// in here has no copy. Held while copies are written.
-    written: Mutex<HashMap<PartitionKey, Option<OffsetCopy>>>,
+    /// in here has no copy. Never held across a sync.
+    written: Mutex<Written>,
+    /// One is held while a folder's copy is compared and written. It is taken before `written`.
+    folder_locks: [Mutex<()>; FOLDER_LOCKS],
 }
 
 /// The offsets that a partition is opened with.
@@ -52,8 +63,9 @@ struct Segments {
 }
 
 impl OffsetCopies {
-    pub(super) fn new(root: &Path) -> OffsetCopies {
-        OffsetCopies { root: root.to_owned(), written: Mutex::default() }
+    pub(super) fn new(root: &Path, was_clean: bool) -> OffsetCopies {
+        let folder_locks = std::array::from_fn(|_| Mutex::default());
+        OffsetCopies { root: root.to_owned(), was_clean, written: Mutex::default(), folder_locks }
     }
 
     /// Compares the lines of a partition that is about to be opened with its folder, and brings the
@@ -73,19 +85,20 @@ impl OffsetCopies {
             return Ok(Confirmed::default());
         }
         // The checkpoints' writer, if it comes in between, makes the same copy of the same lines.
-        let (confirmed, copy, is_due) = compare(&folder, topic, lines)?;
-        if has_copy {
-            let mut written = self.written();
-            let result = if is_due { write(&folder, copy) } else { Ok(()) };
-            note(&mut written, (key, copy), result);
+        let _alone = has_copy.then(|| self.lock_folder(key));
+        let (confirmed, copy, has_changed) = compare(&folder, topic, lines, self.was_clean)?;
+        if has_copy && has_changed {
+            self.store(key, copy);
+        } else if has_copy {
+            self.written().insert(key.clone(), Some(copy));
         }
         Ok(confirmed)
     }
 
     /// A folder begins anew, or is taken over: no earlier offset is about its records.
     pub fn forget(&self, key: &PartitionKey, topic: TopicId) {
-        let (none, mut written) = (OffsetCopy::none(topic), self.written());
-        note(&mut written, (key, none), write(&self.folder(key), none));
+        let _alone = self.lock_folder(key);
+        self.store(key, OffsetCopy::none(topic));
     }
 
     /// Makes the copies durable that have changed. Returns the partitions that lack theirs.
@@ -94,47 +107,13 @@ impl OffsetCopies {
         let keys: HashSet<&PartitionKey> = reports.iter().map(|it| &it.key).collect();
         // A partition that is being opened may be in no report yet.
         written.retain(|key, _| keys.contains(key) || self.folder(key).join(COPY_NAME).exists());
-        let (mut due, mut lacking) = (Vec::new(), Vec::new());
-        for PartitionReport { key, folder, .. } in reports {
-            match (*folder, written.get(key)) {
-                (Folder::Open(copy), None) if copy.is_none() => {}
-                (Folder::Open(copy), Some(Some(known))) if copy == *known => {}
-                (Folder::Open(copy), _) => due.push((key, copy)),
-                (Folder::Unopened(..), Some(Some(_))) => {}
-                (Folder::Unopened(_, lines), _) if !lines.has_unconfirmed() => {}
-                (Folder::Unopened(topic, lines), _) => match self.copy_of(key, topic, lines) {
-                    Some(copy) => due.push((key, copy)),
-                    None => lacking.push(key.clone()),
-                },
-            }
-        }
-        for (&(key, copy), result) in due.iter().zip(self.write_in_parallel(&due)) {
-            lacking.extend(result.is_err().then(|| key.clone()));
-            note(&mut written, (key, copy), result);
-        }
-        lacking
-    }
-
-    /// Whether the last write of some copy has failed.
-    pub fn has_failed_write(&self) -> bool {
-        self.written().values().any(Option::is_none)
-    }
-
-    /// What the folder of a partition that is not open should have, if it can be told.
-    fn copy_of(&self, key: &PartitionKey, topic: TopicId, lines: Lines) -> Option<OffsetCopy> {
-        let folder = Some(self.folder(key)).filter(|it| is_of_topic(it, topic))?;
-        compare(&folder, topic, lines).ok().map(|(_, copy, _)| copy)
-    }
-
-    fn write_in_parallel(
-        &self,
-        due: &[(&PartitionKey, OffsetCopy)],
-    ) -> Vec<Result<(), DirectoryError>> {
-        let write_share = |share: &[(&PartitionKey, OffsetCopy)]| {
-            Vec::from_iter(share.iter().map(|(key, copy)| write(&self.folder(key), *copy)))
+        let due = Vec::from_iter(reports.iter().filter(|it| is_due(&written, it)));
+        drop(written);
+        let write_share = |share: &[&PartitionReport]| {
+            Vec::from_iter(share.iter().filter(|it| !self.update(it)).map(|it| it.key.clone()))
         };
         if due.len() <= 1 {
-            return write_share(due);
+            return write_share(&due);
         }
         thread::scope(|scope| {
             let begun = Vec::from_iter(due.chunks(due.len().div_ceil(WRITERS_MAX)).map(|share| {
@@ -148,11 +127,56 @@ impl OffsetCopies {
         })
     }
 
+    /// Whether the last write of some copy has failed.
+    pub fn has_failed_write(&self) -> bool {
+        self.written().values().any(Option::is_none)
+    }
+
+    /// Whether the folder has its copy afterwards.
+    fn update(&self, report: &PartitionReport) -> bool {
+        let key = &report.key;
+        let _alone = self.lock_folder(key);
+        // The partition may have been opened meanwhile.
+        if !is_due(&self.written(), report) {
+            return true;
+        }
+        let copy = match report.folder {
+            Folder::Open(copy) => Some(copy),
+            Folder::Unopened(topic, lines) => self.copy_of(key, topic, lines),
+        };
+        copy.is_some_and(|it| self.store(key, it))
+    }
+
+    /// What the folder of a partition that is not open should have, if it can be told.
+    fn copy_of(&self, key: &PartitionKey, topic: TopicId, lines: Lines) -> Option<OffsetCopy> {
+        let folder = Some(self.folder(key)).filter(|it| is_of_topic(it, topic))?;
+        compare(&folder, topic, lines, self.was_clean).ok().map(|(_, copy, _)| copy)
+    }
+
+    /// Writes a copy, keeps the result, and logs the first of a row of failures. The caller has
+    /// locked the folder.
+    fn store(&self, key: &PartitionKey, copy: OffsetCopy) -> bool {
+        let result = write(&self.folder(key), copy);
+        let before = self.written().insert(key.clone(), result.is_ok().then_some(copy));
+        if let Err(error) = &result
+            && before != Some(None)
+        {
+            tracing::warn!("{error}; until it can be written the checkpoints count without it");
+        }
+        result.is_ok()
+    }
+
+    fn lock_folder(&self, key: &PartitionKey) -> MutexGuard<'_, ()> {
+        let hash = self.written().hasher().hash_one(key);
+        let lock = &self.folder_locks[usize_of(hash % u64_of(FOLDER_LOCKS))];
+        lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn folder(&self, (topic, partition): &PartitionKey) -> PathBuf {
         self.root.join(format!("{topic}-{partition}"))
     }
 
-    fn written(&self) -> MutexGuard<'_, HashMap<PartitionKey, Option<OffsetCopy>>> {
+    fn written(&self) -> MutexGuard<'_, Written> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -169,17 +193,34 @@ pub(super) fn lines(root: &Path, offset: fn(&OffsetCopy) -> Offset) -> Vec<Parti
     fs::read_dir(root).into_iter().flatten().flatten().filter_map(line).collect()
 }
 
+/// Whether the folder may have another copy than the report calls for.
+fn is_due(written: &Written, report: &PartitionReport) -> bool {
+    match (report.folder, written.get(&report.key)) {
+        (Folder::Open(copy), None) => !copy.is_none(),
+        (Folder::Open(copy), Some(known)) => Some(copy) != *known,
+        (Folder::Unopened(..), Some(Some(_))) => false,
+        (Folder::Unopened(_, lines), _) => lines.has_unconfirmed(),
+    }
+}
+
 /// The offsets that hold, their copy, and whether that has to be written.
 fn compare(
     folder: &Path,
     topic: TopicId,
     lines: Lines,
+    was_clean: bool,
 ) -> Result<(Confirmed, OffsetCopy, bool), DirectoryError> {
     let segments = Segments::list(folder)?;
     let none = OffsetCopy::none(topic);
     let found = read(folder)?.map_or(Some(none), |bytes| OffsetCopy::parse(&bytes));
     let own = found.map(|it| if it.topic == topic { it } else { none });
-    let confirmed = decide(lines, own, &segments);
+    let copied = own.filter(|it| segments.fit(it)).map(|it| it.log_start);
+    let unconfirmed = lines.log_start.filter(|it| !lines.is_start_confirmed && copied < Some(*it));
+    let refuted = unconfirmed.and_then(|start| {
+        let claim = Claim { start, recovery_point: lines.recovery_point, was_clean };
+        foreign_start::refute(folder, &segments.bases, claim)
+    });
+    let confirmed = decide((lines, refuted), own, &segments);
     let offsets = (confirmed.log_start, confirmed.first_dirty);
     let copy = OffsetCopy::new(topic, offsets, segments.first(), segments.lengths());
     let says_the_same = |it: &OffsetCopy| {
@@ -190,21 +231,25 @@ fn compare(
     Ok((confirmed, kept.unwrap_or(copy), kept.is_none()))
 }
 
-/// `copy` is `None` when it is damaged: the lines are all there is then.
-fn decide(lines: Lines, copy: Option<OffsetCopy>, segments: &Segments) -> Confirmed {
+/// `copy` is `None` when it is damaged: the lines are all there is then. `refuted` is the log start
+/// that the folder has in place of an unconfirmed line.
+fn decide(
+    (lines, refuted): (Lines, Option<Offset>),
+    copy: Option<OffsetCopy>,
+    segments: &Segments,
+) -> Confirmed {
     const RESTORED: &str = "which the folder does not confirm, as after a restore";
     let mut mismatches = Vec::new();
     let mut tell =
         |file: &str, finding| mismatches.push(Mismatch { file: file.to_owned(), finding });
     let (mut log_start, mut first_dirty) = (lines.log_start, lines.first_dirty);
+    if let Some(own) = refuted {
+        log_start = Some(own).filter(|it| segments.first() < *it);
+    }
     if let Some(copy) = copy {
-        let is_current = segments.bases.first().is_none_or(|it| copy.first_segment <= *it);
-        let copied = Some(copy.log_start).filter(|it| is_current && Offset(0) < *it);
+        let copied = Some(copy.log_start).filter(|it| segments.fit(&copy) && Offset(0) < *it);
         log_start = if lines.is_start_confirmed { copied } else { copied.max(log_start) };
         let start = log_start.unwrap_or_default().max(segments.first());
-        if let Some(line) = lines.log_start.filter(|it| start < *it) {
-            tell(LOG_STARTS, format!("has {line}, {RESTORED}; the log starts at {start}"));
-        }
         let clean = if segments.are_restored(&copy) { start } else { copy.first_dirty.max(start) };
         if let Some(line) = first_dirty.filter(|it| lines.is_dirty_confirmed && clean < *it) {
             tell(FIRST_DIRTY, format!("has {line}, {RESTORED}; cleaning goes on at {clean}"));
@@ -212,6 +257,10 @@ fn decide(lines: Lines, copy: Option<OffsetCopy>, segments: &Segments) -> Confir
         }
     } else {
         tell(COPY_NAME, "is damaged, and is written anew from the checkpoints".to_owned());
+    }
+    let start = log_start.unwrap_or_default().max(segments.first());
+    if let Some(line) = lines.log_start.filter(|it| start < *it) {
+        tell(LOG_STARTS, format!("has {line}, {RESTORED}; the log starts at {start}"));
     }
     // The cleaner never enters the last segment.
     let limit = segments.bases.last().copied().max(log_start);
@@ -246,6 +295,11 @@ impl Segments {
         self.lengths.iter().map(|(base, length)| (*base, *length))
     }
 
+    /// Whether the copy's log start is about these segments: none lies before its first.
+    fn fit(&self, copy: &OffsetCopy) -> bool {
+        self.bases.first().is_none_or(|it| copy.first_segment <= *it)
+    }
+
     /// Whether records that were gone are there again: a backup was copied over the folder.
     fn are_restored(&self, copy: &OffsetCopy) -> bool {
         self.bases.first().is_some_and(|it| *it < copy.first_segment)
@@ -273,18 +327,4 @@ fn write(folder: &Path, copy: OffsetCopy) -> Result<(), DirectoryError> {
         false => replace(&path, copy.print().as_bytes()),
     };
     written.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
-}
-
-/// Keeps the result of a write, and logs the first of a row of failures.
-fn note(
-    written: &mut HashMap<PartitionKey, Option<OffsetCopy>>,
-    (key, copy): (&PartitionKey, OffsetCopy),
-    result: Result<(), DirectoryError>,
-) {
-    let before = written.insert(key.clone(), result.is_ok().then_some(copy));
-    if let Err(error) = result
-        && before != Some(None)
-    {
-        tracing::warn!("{error}; until it can be written the checkpoints count without it");
-    }
 }

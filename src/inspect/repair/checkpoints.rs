@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::RepairError;
 use crate::broker::files::checksums::{Known, Replacement};
+use crate::broker::files::foreign_start::noted_start;
 use crate::format::checkpoint::{self, LOG_STARTS, PartitionOffset};
 use crate::format::names::PartitionDirectory;
 use crate::inspect::log_file::read_whole;
@@ -50,7 +51,9 @@ pub fn clamp_all(
         };
         let known = Known::load(root);
         let verdict = known.check(name, &mut bytes);
-        let parsed = checkpoint::parse_offsets(&bytes).map(|lines| clamped(name, lines, repaired));
+        let unconfirmed_in = (name == LOG_STARTS && !verdict.is_own).then_some(root);
+        let parsed = checkpoint::parse_offsets(&bytes)
+            .map(|lines| clamped((name, unconfirmed_in), lines, repaired));
         if verdict.is_damaged {
             said.push(format!("{name}: it did not match its checksum, and is rebuilt"));
         } else if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
@@ -82,9 +85,10 @@ pub fn clamp_all(
     Ok(said)
 }
 
-/// The lines with offsets that lie in their logs, and what was changed of them.
+/// The lines with offsets that lie in their logs, and what was changed of them. A log start
+/// beyond the end that no checksum confirms would remove all records, so the folder's is taken.
 fn clamped(
-    name: &str,
+    (name, unconfirmed_in): (&str, Option<&Path>),
     mut lines: Vec<PartitionOffset>,
     repaired: &[Repaired],
 ) -> (Vec<PartitionOffset>, Vec<String>) {
@@ -95,7 +99,9 @@ fn clamped(
         };
         let Some(now) = repaired.iter().find(is_it) else { continue };
         let first = if name == LOG_STARTS { now.start } else { Offset(0) };
-        let offset = line.offset.clamp(first, now.end.max(first));
+        let root = unconfirmed_in.filter(|_| now.end < line.offset);
+        let noted = root.and_then(|it| noted_start(&it.join(now.partition.to_string())));
+        let offset = noted.unwrap_or(line.offset).clamp(first, now.end.max(first));
         if offset != line.offset {
             let PartitionOffset { topic, partition, offset: before } = line;
             changes.push(format!("{name}: {topic}-{partition} {before} is {offset} now"));

@@ -25,6 +25,7 @@ pub mod schema;
 pub mod checkpoint;
 pub mod checksums;
 pub mod clean_shutdown;
+pub mod flipped_batch;
 pub mod flipped_bit;
 pub mod id;
 pub mod java_properties;

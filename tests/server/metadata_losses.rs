@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use uringlog::units::{Timestamp, u64_of, usize_of};
+use uringlog::format::flipped_batch;
+use uringlog::format::flipped_bit::flip;
+use uringlog::units::{Offset, Timestamp, u64_of, usize_of};
 
 use crate::admin::delete_records;
 use crate::losses::{await_pass, repaired, reported, scrubbing};
@@ -39,6 +41,56 @@ fn kinds(launch: &Launch) -> Vec<String> {
 }
 
 #[test]
+fn every_flipped_bit_of_a_batch_is_turned_back_and_no_two_are() {
+    let launch = Launch::new("auto");
+    let (_, [_, second]) = changed(&launch, [("first", 1), ("second", 1)]);
+    let log = fs::read(folder(&launch).join("00000000000000000000.log")).expect("it is there");
+    let sound = &log[usize_of(second)..];
+    let base = Offset(u64::from_be_bytes(*sound.first_chunk().expect("a batch")));
+    let is_of_epoch = |bit: &usize| (12..16).contains(&(bit / 8));
+    for bit in (0..8 * sound.len()).filter(|it| !is_of_epoch(it)) {
+        let mut bytes = sound.to_vec();
+        flip(&mut bytes, bit);
+        let whole = flipped_batch::correct(&mut bytes, base);
+        assert_eq!((whole.and_then(|it| it.flipped), &bytes[..]), (Some(bit), sound));
+    }
+    let mut bytes = sound.to_vec();
+    bytes[70] ^= 3;
+    assert_eq!(flipped_batch::correct(&mut bytes, base), None);
+}
+
+#[test]
+fn a_flipped_bit_costs_no_change_and_no_start() {
+    let (launch, within) =
+        (Launch::new("auto").set("auto.create.topics.enable=false"), directory());
+    let (file, [first, _, last]) = changed(&launch, [("first", 1), ("wide", 70), ("last", 1)]);
+    let path = folder(&launch).join("00000000000000000000.log");
+    let sound = fs::read(&path).expect("it is there");
+    let damage = |at: u64| file.write_all_at(&[sound[usize_of(at)] ^ 2], at).expect("it is ours");
+    let check = |launch: &Launch| {
+        let broker = launch.start();
+        for topic in ["first", "last"] {
+            assert_eq!(broker.connect().list_offset(topic, 0, -1), (0, 0), "{}", broker.output());
+        }
+        let log = fs::read(folder(launch).join("00000000000000000000.log")).expect("it is there");
+        assert!(log.starts_with(&sound) && kinds(launch).is_empty(), "{}", broker.output());
+        broker
+    };
+    // Records, a length, an offset and a magic. The second start follows a kill.
+    for places in [[64, first + 64, last + 10], [7, first + 16, last + 64]] {
+        places.into_iter().for_each(damage);
+        let broker = check(&launch);
+        wait::until("it is told", || broker.output().matches("had a flipped bit").count() == 3);
+        broker.kill();
+    }
+    damage(first + 64);
+    let copy = within.path().join("copy");
+    let repair = launch.command(&["repair", "--to"]).args([&copy, launch.place()]).output();
+    assert_eq!(repair.expect("it runs").status.code(), Some(0));
+    check(&launch.in_directory(&copy));
+}
+
+#[test]
 fn later_topics_outlive_an_empty_sector() {
     let launch = Launch::new("auto").set("auto.create.topics.enable=false");
     let (file, [wide, _]) = changed(&launch, [("wide", 30), ("later", 1)]);
@@ -47,6 +99,7 @@ fn later_topics_outlive_an_empty_sector() {
     let broker = launch.start();
     assert_eq!(broker.connect().list_offset("later", 0, -1), (0, 0));
     assert_eq!(kinds(&launch), ["quarantined"]);
+    wait::until("it is told", || broker.output().contains("more rights than before"));
 }
 
 #[test]

@@ -24,6 +24,7 @@ use state::State;
 use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::metadata_segments;
 use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
@@ -34,6 +35,7 @@ use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::format::kraft::{KraftError, MetadataRecord};
 use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::loss_report::LossKind;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, TopicName};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::config::{CleanupPolicy, Durability};
@@ -155,7 +157,7 @@ impl MetadataLog {
         let point = shared.startup_state().points.found(NAME).iter().map(|it| it.next).max();
         let has_records = shared.root.metadata_log()?.is_some_and(|it| it.has_records);
         let directory = shared.directory.join(format!("{CLUSTER_METADATA}-0"));
-        let mut replay = engine.spawn_blocking(move || Replay::of_snapshot(&directory)).await?;
+        let mut replay = engine.spawn_blocking(move || prepare(&directory, clean)).await?;
         let SnapshotId { end, epoch } = replay.snapshot.unwrap_or_default();
         // A snapshot shows how far the log was synced, too.
         let reached = point.max(Some(end).filter(|it| Offset(0) < *it));
@@ -186,11 +188,11 @@ impl MetadataLog {
         let newest = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
         let mut snapshots = Snapshots::new(engine, &partition, settings, newest);
         snapshots.replayed(replay.take_log(&partition, losses.newest().is_some()).await?);
-        let Replay { mut state, damaged, put_off, .. } = replay;
+        let Replay { mut state, damaged, mended, put_off, .. } = replay;
         if !damaged.is_empty() || report.as_ref().is_some_and(|it| it.log_end < end) {
             snapshots.want();
         }
-        damaged.into_iter().for_each(|it| partition.cell.log_mut().note_mismatch(it));
+        damaged.into_iter().chain(mended).for_each(|it| partition.cell.log_mut().note_mismatch(it));
         state.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
         begin().await?;
         let mut log = MetadataLog { partition, state, snapshots, reserve };
@@ -302,6 +304,15 @@ impl MetadataLog {
     }
 }
 
+/// Reads the newest snapshot, and turns flipped bits back in the segments that will be read: after
+/// a crash all of them. Blocks.
+fn prepare(directory: &Path, is_clean: bool) -> Result<Replay, MetadataError> {
+    let mut replay = Replay::of_snapshot(directory)?;
+    let from = replay.snapshot.filter(|_| is_clean).map_or(Offset(0), |it| it.end);
+    replay.mended = metadata_segments::mend(directory, from);
+    Ok(replay)
+}
+
 /// Opens the log. If it has lost its end and a snapshot has not, it goes on at the snapshot's
 /// `end`: records before that offset would never be replayed.
 fn open_up_to(
@@ -332,6 +343,12 @@ fn report_losses(
 ) -> Result<LossReport, OpenError> {
     let mut losses = LossReport::load(directory);
     losses.add_recovered(found, evidence, None);
+    if losses.added().any(|it| it.kind != LossKind::Torn) {
+        tracing::error!(
+            "{CLUSTER_METADATA}-0 has lost changes. Clients may have more rights than before: \
+             check ACLs, users and quotas, and also topics and configs"
+        );
+    }
     let is_short = Some(found.log_end) < evidence.point;
     shared.startup_state().points.opened(NAME, is_short).map(|()| losses)
 }

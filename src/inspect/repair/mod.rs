@@ -18,11 +18,12 @@ use std::sync::Arc;
 use checkpoints::Repaired;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
+use crate::broker::files::metadata_segments;
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
 use crate::format::loss_report::LossKind;
-use crate::format::names::DirectoryState;
+use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::{clean_shutdown, partition_metadata};
 use crate::inspect::explain;
 use crate::inspect::holder;
@@ -227,6 +228,11 @@ fn repair(
     let name = folder.display();
     if options.to.is_none() {
         writeln!(out, "{name}: copied to {} first", backup_of(folder).display())?;
+    }
+    if partition_of(folder).is_some_and(|it| it.topic.as_str() == CLUSTER_METADATA) {
+        for it in metadata_segments::mend(folder, Offset(0)) {
+            writeln!(out, "{name}: {} {}", it.file, it.finding)?;
+        }
     }
     let coordinator = coordinator_log::of(root, &named(folder));
     match open_and_close(folder, (reached, &coordinator), Timestamp(options.now)) {

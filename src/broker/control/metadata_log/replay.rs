@@ -12,14 +12,14 @@ use super::snapshot_files::{self, Sound};
 use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
 use crate::format::batch::RecordBatch;
-use crate::format::codec;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
+use crate::format::{codec, flipped_batch};
 use crate::log::Mismatch;
 use crate::shard::Partition;
-use crate::units::{ByteCount, Offset};
+use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// How much of the log is read at a time when it is replayed.
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
@@ -33,6 +33,8 @@ pub struct Replay {
     pub snapshot_bytes: ByteCount,
     /// The newer ones.
     pub damaged: Vec<Mismatch>,
+    /// The segments that had a flipped bit.
+    pub mended: Vec<Mismatch>,
     /// The values of the records since a beginning that has no end yet, with their offsets.
     pub put_off: Option<Vec<(i64, Vec<u8>)>>,
     /// The offset after the last batch.
@@ -50,6 +52,10 @@ impl Replay {
     pub fn of_snapshot(directory: &Path) -> Result<Replay, MetadataError> {
         let (mut sound, damaged) = snapshot_files::newest(directory, 1, Offset::MAX)
             .map_err(|error| MetadataError::Snapshot { path: directory.to_owned(), error })?;
+        // Kafka's snapshots don't come in pairs, and the log before one may be gone.
+        if let [only] = &damaged[..] {
+            sound.extend(snapshot_files::corrected(directory, &only.file));
+        }
         let mut replay = Replay { damaged, ..Replay::default() };
         let Some(Sound { id, bytes, snapshot }) = sound.pop() else { return Ok(replay) };
         (replay.snapshot, replay.snapshot_bytes) = (Some(id), bytes);
@@ -199,7 +205,10 @@ pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, Metadata
     if !path.exists() {
         return Ok(Vec::new());
     }
-    let read = fs::read(&path).and_then(|it| Snapshot::decode(&it).map_err(io::Error::other));
+    let read = fs::read(&path).and_then(|mut bytes| {
+        flipped_batch::correct_snapshot(&mut bytes, LeaderEpoch(0));
+        Snapshot::decode(&bytes).map_err(io::Error::other)
+    });
     let snapshot = read.map_err(|error| MetadataError::Snapshot { path, error })?;
     let records = snapshot.values.iter().map(|it| decode(0, it));
     let mut records = records.collect::<Result<Vec<_>, _>>()?;
@@ -221,7 +230,7 @@ mod tests {
     use crate::format::kraft::{PartitionChange, PartitionRecord};
     use crate::format::names::TopicName;
     use crate::format::properties::DirectoryId;
-    use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
+    use crate::units::{BrokerId, PartitionId, TopicId};
 
     const ID: TopicId = TopicId([7; 16]);
 
@@ -278,6 +287,15 @@ mod tests {
         let mut replay = Replay::of_snapshot(directory.path()).expect("it is read");
         assert_eq!((replay.end_of_snapshot(), replay.damaged.len()), (Offset(9), 0));
         replay.take(&batch(&[MetadataRecord::PartitionChange(change)])).expect("both are there");
+        fs::remove_file(path("00000000000000000004-0000000001.checkpoint")).expect("removed");
+        for bit in 0..8 * bytes.len() {
+            let mut flipped = bytes.clone();
+            crate::format::flipped_bit::flip(&mut flipped, bit);
+            fs::write(&newest, flipped).expect("written");
+            let replay = Replay::of_snapshot(directory.path()).expect("it is read");
+            assert_eq!((replay.state.image.partition_count(), replay.damaged.len()), (2, 1));
+        }
+        fs::write(path("00000000000000000004-0000000001.checkpoint"), b"older").expect("written");
         fs::write(&newest, &bytes[..100]).expect("written");
         let torn = Replay::of_snapshot(directory.path()).expect("the log may be whole");
         assert_eq!((torn.snapshot, torn.damaged.len()), (None, 2));

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use crate::format::flipped_batch;
 use crate::format::kraft_snapshot::{PART_SUFFIX, SUFFIX, Snapshot, SnapshotId};
 use crate::log::Mismatch;
 use crate::shard::now;
@@ -44,12 +45,19 @@ pub fn newest(
         match decoded {
             Ok(found) => sound.push(found),
             Err(why) => {
-                let finding = format!("is damaged ({why}); it is not used, and will be replaced");
+                let finding = format!("is damaged ({why}), and will be replaced");
                 damaged.push(Mismatch { file, finding });
             }
         }
     }
     Ok((sound, damaged))
+}
+
+/// Reads a damaged snapshot, if no batch of it has more than one flipped bit. The file stays.
+pub fn corrected(directory: &Path, file: &str) -> Option<Sound> {
+    let (id, mut bytes) = (SnapshotId::parse(file)?, fs::read(directory.join(file)).ok()?);
+    flipped_batch::correct_snapshot(&mut bytes, id.epoch);
+    Some(Sound { id, bytes: byte_count(bytes.len()), snapshot: Snapshot::decode(&bytes).ok()? })
 }
 
 /// Makes the snapshot durable under both names, and gives the size of one. Afterwards no other

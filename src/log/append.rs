@@ -109,14 +109,14 @@ impl PartitionLog {
 
     /// Kafka's `maybeRoll`. Kafka creates the index files when it first checks whether they are
     /// full, so this does too.
-    fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
+    pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(&self.active, batch.header(), &self.config, now) {
             Some(_) => self.roll(now),
             None => self.active.touch_indexes(),
         }
     }
 
-    fn stage(
+    pub(super) fn stage(
         &mut self,
         batch: RecordBatch,
         (log_append_time, marker): (Timestamp, Option<&Marker>),

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::disk::Disk;
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::{self, Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
-use crate::log::recovery::{Evidence, Scrub};
-use crate::log::{Cause, LogState, PartitionLog, RecoveryReport};
+use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, LostMarker, Scrub};
+use crate::log::{Cause, LogState, OpenError, PartitionLog, RecoveryReport};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::PartitionCell;
 use crate::shard::stats::Stats;
@@ -97,7 +98,38 @@ impl LossReport {
     ) {
         let mut losses = recovery.losses(evidence, &self.entries);
         losses.retain(|loss| !self.entries.iter().any(|it| is_same_end(it, loss, epoch)));
+        // What the recovery has reported on its way still counts as added.
+        let is_its = |it: &&Entry| is_doubt(&it.loss) && losses.contains(&it.loss);
+        self.old -= self.entries[..self.old].iter().rev().take_while(is_its).count();
+        losses.retain(|loss| !(is_doubt(loss) && self.losses().any(|it| it == loss)));
         self.add(losses, epoch);
+    }
+
+    /// Reports transactions in doubt, as far as they are news.
+    pub fn add_doubts(&mut self, mut doubts: Vec<Loss>) {
+        doubts.retain(|doubt| !self.losses().any(|it| it == doubt));
+        self.add(doubts, None);
+    }
+
+    /// The same for a recovery that is under way.
+    pub fn report_doubts(directory: &Path, doubts: Vec<Loss>) {
+        LossReport::load(directory).add_doubts(doubts);
+    }
+
+    /// For a log that was just opened: ends the transactions that are open only because their
+    /// markers are lost. Those in doubt are reported first, so that a kill can't hide them.
+    pub fn end_transactions(
+        &mut self,
+        (log, disk): (&mut PartitionLog, &mut dyn Disk),
+        recovery: &mut RecoveryReport,
+        known: (EndLoss, &CoordinatorLog),
+    ) -> Result<(), OpenError> {
+        let lost = log.markers_lost_at_end(disk, known, self.entries.iter().map(|it| &it.loss))?;
+        self.add_doubts(lost.iter().filter_map(LostMarker::loss).collect());
+        log.append_lost_markers(disk, &lost, now())?;
+        recovery.lost_markers.extend(lost);
+        recovery.log_end = log.cursors().log_end;
+        Ok(())
     }
 
     /// Tells of losses that end `epoch`. The log has them even if the disk has no room; says
@@ -219,12 +251,16 @@ pub(crate) fn is_whole(
     })
 }
 
+fn is_doubt(loss: &Loss) -> bool {
+    matches!(loss.kind, LossKind::InDoubt(_))
+}
+
 /// Whether a lost end is the one that a repair or a killed start has reported: the epoch that they
-/// asked for has not begun, so its offsets were not given again.
+/// asked for has not begun, so its offsets were given again only to markers.
 fn is_same_end(known: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
     [known.loss.kind, loss.kind] == [LossKind::Truncated; 2]
         && loss.extent.is_none()
-        && known.loss.from == loss.from
+        && known.loss.from <= loss.from
         && loss.to <= known.loss.to
         && epoch.is_some()
         && epoch < known.epoch

@@ -140,16 +140,20 @@ impl Partition {
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
         };
-        let mut doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
+        let doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
         // A file that was swapped during the check looks damaged.
-        if !doubts.is_empty() && !self.is_outdated(check) {
-            // The cleaner would remove records that a restored segment may yet show as committed.
+        if !found.lost.is_empty() && !self.is_outdated(check) {
+            // The cleaner would remove records that a restored segment may yet show as committed,
+            // and take a transaction without its marker and the next one for the same.
             self.cell.is_uncleanable.set(true);
             let directory = self.cell.directory.clone();
+            let (place, count) = (directory.display(), found.lost.len());
+            tracing::warn!(
+                "{place}: transaction markers lost: {count}; no compaction until `repair`"
+            );
             let add = move || {
                 let mut report = LossReport::load(&directory);
-                doubts.retain(|doubt| !report.losses().any(|it| it == doubt));
-                report.add(doubts, None);
+                report.add_doubts(doubts);
                 report.tally()
             };
             on(&self.core.reporter, add).await.count(&self.core.stats);

@@ -633,3 +633,132 @@ fn a_transaction_stays_aborted_when_a_compacted_segment_has_lost_its_last_marker
         assert_eq!(committed(&launch.start(), 0), COMMITTED, "{said}");
     }
 }
+
+#[test]
+fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
+    for goes_on in [true, false] {
+        let original = Original::written(&[], |cluster| {
+            let mut writers = ["one", "two"].map(|name| Writer::new(cluster, name, false));
+            writers.iter_mut().for_each(|it| it.write("doubt"));
+            let [one, two] = &mut writers;
+            two.end(false);
+            one.write("doubt");
+            one.end(true);
+            if goes_on {
+                two.write("taken-along");
+                two.end(true);
+                two.transact(1..2);
+            }
+        });
+        let within = directory();
+        let launch = original.copy(within.path());
+        damage(&launch, 2..3, |it| it.fill(0));
+        paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+        remove_indexes(&launch);
+        remove_coordinator(&launch);
+        let said = repair(&launch);
+        assert_eq!(committed(&launch.start(), 0), ODD[..usize::from(goes_on)], "{said}");
+        let lines = reported(&folder(&launch));
+        for line in ["in_doubt 0 2", if goes_on { "in_doubt 1 6" } else { "in_doubt 1 5" }] {
+            assert_eq!(lines.iter().filter(|it| *it == line).count(), 1, "{lines:?}");
+        }
+    }
+}
+
+#[test]
+fn a_marker_that_a_power_cut_takes_with_the_logs_end_is_appended_again() {
+    let original = Original::written(&[], |cluster| {
+        let mut open = Writer::new(cluster, "open", false);
+        open.transact(1..2);
+        open.write("open");
+        Writer::new(cluster, "one", false).transact(3..5);
+        Writer::new(cluster, "two", true).transact(5..6);
+    });
+    // The log ends before the marker of abort-4, or that of commit-5.
+    for (end, has_coordinator, expected) in [(6, true, 2), (8, true, 3), (8, false, 2)] {
+        let within = directory();
+        let launch = original.copy(within.path()).with(&["--durability", "page-cache"]);
+        edit(&paths(&launch, ".log")[0], |it| it.truncate(batches(it)[end].1.start));
+        let synced = ["durable-points", "recovery-point-offset-checkpoint", ".kafka_cleanshutdown"];
+        let unsynced = paths(&launch, ".snapshot").into_iter().chain(paths(&launch, ".txnindex"));
+        for path in unsynced.chain(synced.map(|it| launch.place().join(it))) {
+            fs::remove_file(path).expect("it is ours");
+        }
+        let _ = fs::remove_file(folder(&launch).join("uringlog-offsets"));
+        fs::write(launch.place().join("boot-id"), "another\n").expect("it is ours");
+        if !has_coordinator {
+            remove_coordinator(&launch);
+        }
+        let cluster = Cluster::new(launch.start());
+        if has_coordinator {
+            // It was left open, and a new producer aborts it.
+            assert_eq!(cluster.committed("topic", 0).len(), 1);
+            cluster.init("open", 600_000);
+        }
+        assert_eq!(committed(&cluster.broker, 0), ODD[..expected]);
+        let doubts = if has_coordinator { &[][..] } else { &["in_doubt 2 8", "in_doubt 7 9"] };
+        assert_eq!(reported(&folder(&launch)), doubts);
+    }
+}
+
+#[test]
+fn repair_aborts_a_transaction_whose_marker_is_cut_off_without_a_witness() {
+    let within = directory();
+    let launch = five(false).copy(within.path());
+    edit(&paths(&launch, ".log")[0], |it| it.truncate(batches(it)[7].1.start + 30));
+    paths(&launch, ".snapshot").iter().for_each(|it| fs::remove_file(it).expect("it is ours"));
+    remove_indexes(&launch);
+    remove_coordinator(&launch);
+    let said = repair(&launch);
+    assert_eq!(committed(&launch.start(), 0), ODD[..2], "{said}");
+    assert_eq!(reported(&folder(&launch)), ["truncated 7 10", "in_doubt 6 7"]);
+}
+
+#[test]
+fn a_transaction_stays_aborted_when_a_compacted_topic_loses_the_segment_with_its_marker() {
+    let original = interleaved("compact");
+    for is_repaired in [false, true] {
+        let within = directory();
+        let launch = original.copy(within.path());
+        let log = paths(&launch, ".log").swap_remove(1);
+        for extension in ["log", "index", "timeindex", "txnindex", "snapshot"] {
+            fs::remove_file(log.with_extension(extension)).expect("it is ours");
+        }
+        let said = if is_repaired { repair(&launch) } else { String::new() };
+        assert_eq!(committed(&launch.start(), 0), ["commit-1", "commit-7", "commit-9"], "{said}");
+    }
+}
+
+#[test]
+fn the_index_is_a_witness_in_a_part_that_is_split_off() {
+    let within = directory();
+    let launch = five(false).copy(within.path());
+    // The marker of commit-3, and the record of commit-1.
+    for offset in [5, 0] {
+        damage(&launch, offset..offset + 1, |it| it[61..].fill(0xee));
+    }
+    remove_coordinator(&launch);
+    let said = repair(&launch);
+    assert_eq!(committed(&launch.start(), 0), ODD[1..], "{said}");
+}
+
+#[test]
+fn an_index_proves_no_commit_of_a_transaction_that_may_have_ended_in_a_later_hole() {
+    let configs = [("internal.segment.bytes", "1024")];
+    let original = Original::written(&configs, |cluster| {
+        let (mut one, mut long) =
+            (Writer::new(cluster, "one", false), Writer::new(cluster, "long", true));
+        long.write("abort-long");
+        one.transact(1..4);
+        long.end(false);
+        long.transact(5..6);
+    });
+    let within = directory();
+    let launch = original.copy(within.path());
+    // The marker of the long transaction, in the second segment, and all of commit-1.
+    damage(&launch, 7..8, |it| it.fill(0xee));
+    damage(&launch, 1..3, |it| it.fill(0xee));
+    remove_coordinator(&launch);
+    let said = repair(&launch);
+    assert_eq!(committed(&launch.start(), 0), ODD[1..], "{said}");
+}

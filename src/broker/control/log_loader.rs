@@ -12,7 +12,7 @@ use crate::broker::state::Shared;
 use crate::disk::plain::PlainDisk;
 use crate::disk::{Disk, DiskError, errors};
 use crate::format::journal::PartitionName;
-use crate::log::recovery::{CoordinatorLog, Evidence};
+use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, ReportDoubts};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::{LossReport, Tally};
 use crate::shard::{EngineError, Interruptible, coordinator_log, now};
@@ -148,15 +148,14 @@ impl LogLoader {
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let points = if is_own { startup_state.points.found(name) } else { Vec::new() };
-        let coordinator = coordinator_log::beside(&spec.directory);
-        let coordinator: Option<&CoordinatorLog> = Some(&coordinator);
-        let (mut log, report) = match arrival {
+        let history: &CoordinatorLog = &coordinator_log::beside(&spec.directory);
+        let coordinator = Some::<(_, ReportDoubts)>((history, LossReport::report_doubts));
+        let (mut log, mut report) = match arrival {
             // A folder of an old topic has only lost its topic id, and its producers are ours.
             Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
             Arrival::Adopt => PartitionLog::salvage(disk, spec, coordinator, now()),
             _ => PartitionLog::open_coordinated(disk, spec, (opening, &points, coordinator), now()),
         }?;
-        tell(key, &report);
         log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
         let mismatches = confirmed.mismatches.into_iter().chain(self.shared.root.take_mismatches());
         mismatches.for_each(|it| log.note_mismatch(it));
@@ -177,7 +176,15 @@ impl LogLoader {
             point: points.iter().map(|it| it.next).max(),
             checkpoint: opening.recovery_point,
         };
-        let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
+        let mut losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
+        let end_loss = match self.is_old {
+            true if may_have_lost => EndLoss::Likely,
+            true => report.end_loss(evidence),
+            false => EndLoss::Unlikely,
+        };
+        let ended = losses.end_transactions((&mut log, disk), &mut report, (end_loss, history));
+        tell(key, &report);
+        ended?;
         let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(may_have_lost)));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
         Ok((log, (Some(report), losses.tally())))

@@ -26,6 +26,8 @@ pub struct Inquiry<'a> {
     alike: usize,
     /// When the commit was decided that raised the transaction's epoch.
     raised: Option<Timestamp>,
+    /// Whether the last record has this very transaction ongoing, as its epoch shows.
+    is_current: bool,
     /// State and time of the producer's last record.
     state: Option<State>,
     updated: Timestamp,
@@ -44,6 +46,7 @@ impl<'a> Inquiry<'a> {
             first: None,
             alike: 0,
             raised: None,
+            is_current: false,
             state: None,
             updated: Timestamp::NONE,
         }
@@ -61,6 +64,8 @@ impl<'a> Inquiry<'a> {
             return;
         }
         (self.state, self.updated) = (Some(it.state), it.updated);
+        self.is_current = it.version.raises_epoch()
+            && (it.state, it.producer_id, it.epoch) == (State::Ongoing, producer_id, epoch);
         if it.producer_id != producer_id {
             return;
         }
@@ -89,6 +94,9 @@ impl<'a> Inquiry<'a> {
                 true => Decision::Continues,
                 false => Decision::Ended { commits: true, time },
             };
+        }
+        if self.is_current && next_marker.is_none() {
+            return Decision::Continues;
         }
         if !self.has_beginning || self.is_ambiguous {
             return Decision::Unknown;

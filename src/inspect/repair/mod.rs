@@ -31,7 +31,7 @@ use crate::inspect::log_file::read_whole;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::{CoordinatorLog, packed_segments};
+use crate::log::recovery::{CoordinatorLog, ReportDoubts, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
 use crate::shard::coordinator_log;
 use crate::shard::losses::LossReport;
@@ -239,8 +239,7 @@ fn repair(
         Ok((report, former_end)) => {
             outcome.lossy += usize::from(report.is_lossy() || former_end.is_some());
             writeln!(out, "{name}: {report}")?;
-            if let Some(to) = former_end {
-                let from = report.log_end;
+            if let Some((from, to)) = former_end {
                 writeln!(out, "{name}: offsets {from} to before {to} are gone from its end")?;
             }
             for removed in &report.removed {
@@ -257,12 +256,12 @@ fn repair(
     }
 }
 
-/// A start that trusts nothing, and a clean stop. Also says where the log had ended, if later.
+/// A start that trusts nothing, and a clean stop. Also says which offsets its end has lost.
 fn open_and_close(
     folder: &Path,
     (reached, coordinator): (&Reached, &CoordinatorLog),
     now: Timestamp,
-) -> Result<(RecoveryReport, Option<Offset>), OpenError> {
+) -> Result<(RecoveryReport, Option<(Offset, Offset)>), OpenError> {
     let server = ServerConfig::defaults();
     let overrides = explain::configs(folder).unwrap_or_default();
     let config = TopicConfigs::new(&server).resolve(&overrides);
@@ -282,10 +281,14 @@ fn open_and_close(
     // Recovery forgets an epoch that has no records.
     let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
-    let (mut log, report) = PartitionLog::salvage(&mut disk, spec, Some(coordinator), now)?;
+    let coordinated = Some::<(_, ReportDoubts)>((coordinator, LossReport::report_doubts));
+    let (mut log, mut report) = PartitionLog::salvage(&mut disk, spec, coordinated, now)?;
     let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
-    let losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
-    let former_end = losses.added().find(|it| it.kind == LossKind::Truncated).and_then(|it| it.to);
+    let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
+    let known = (report.end_loss(evidence), coordinator);
+    losses.end_transactions((&mut log, &mut disk), &mut report, known)?;
+    let truncated = losses.added().find(|it| it.kind == LossKind::Truncated);
+    let former_end = truncated.and_then(|it| it.from.zip(it.to));
     let mut plan = log.close(now);
     if topic_id.is_none() {
         // With an id that was made up, the folder would be a stray to its own topic.

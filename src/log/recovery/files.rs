@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::report::OpenError;
-use super::transactions::CoordinatorLog;
+use super::transactions::{CoordinatorLog, ReportDoubts};
 use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, PlanTag, Step};
@@ -26,6 +26,8 @@ pub(in crate::log) struct Files<'a> {
     pub has_failed_sync: bool,
     /// Who else knows how the partition's transactions ended.
     pub coordinator: Option<&'a CoordinatorLog>,
+    /// Who is told of transactions in doubt before their markers are written.
+    pub report_doubts: Option<ReportDoubts>,
     /// How many plans of [`Files::start`] are in flight, and those that are over.
     started: (usize, Vec<Finished>),
 }
@@ -42,6 +44,7 @@ impl<'a> Files<'a> {
             open,
             has_failed_sync: false,
             coordinator: None,
+            report_doubts: None,
             started: (0, Vec::new()),
         }
     }

@@ -66,8 +66,8 @@ pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
 pub use transactions::{
-    Basis, Confirmation, CoordinatorLog, Decision, LostMarker, OpenTransactions, Question, Tracker,
-    TxnIndexCheck,
+    Basis, Confirmation, CoordinatorLog, Decision, EndLoss, LostMarker, OpenTransactions, Question,
+    ReportDoubts, Tracker, TxnIndexCheck,
 };
 
 use super::config::Durability;
@@ -93,6 +93,9 @@ use walk::Rebuilt;
 
 /// Small files are read whole only up to this length; a longer one is no file of ours.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Who knows of lost markers, and who is told if nobody does.
+type Coordinated<'a> = (&'a CoordinatorLog, ReportDoubts);
 
 /// What is known of a log from outside its directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -157,11 +160,11 @@ impl PartitionLog {
     pub(crate) fn salvage(
         disk: &mut dyn Disk,
         spec: LogSpec,
-        coordinator: Option<&CoordinatorLog>,
+        coordinator: Option<Coordinated<'_>>,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        files.coordinator = coordinator;
+        (files.coordinator, files.report_doubts) = coordinator.unzip();
         let start = Start { synced: Offset::MAX, ..Start::PLAIN };
         Recovery { spec, how: Opening::UNKNOWN, now, start, points: &[] }.run(&mut files)
     }
@@ -196,12 +199,12 @@ impl PartitionLog {
     pub(crate) fn open_coordinated(
         disk: &mut dyn Disk,
         spec: LogSpec,
-        (how, points, coordinator): (Opening, &[Arc<RecoveryCheckpoint>], Option<&CoordinatorLog>),
+        (how, points, coordinator): (Opening, &[Arc<RecoveryCheckpoint>], Option<Coordinated<'_>>),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        files.coordinator = coordinator;
+        (files.coordinator, files.report_doubts) = coordinator.unzip();
         let mut open = |may_defer| {
             let start = Start { files: files.count, may_defer, ..Start::PLAIN };
             let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
@@ -318,21 +321,21 @@ impl Recovery<'_> {
         mut self,
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let mut report = RecoveryReport::default();
-        let listed = files.list()?;
+        let (mut report, listed) = (RecoveryReport::default(), files.list()?);
         report.strangers = strangers::among(&listed)?;
         let has_id = self.has_topic_id(files, &listed)?;
         let directory = Directory::tidy(files, &listed, &mut report)?;
         let on_disk = read_epochs(files, &directory)?;
         report.epochs_rebuilt = on_disk.is_none();
         let mut rebuilt = Rebuilt::new(on_disk.clone().unwrap_or_default());
-        let (snapshots, aborted_bytes) = (directory.snapshots.clone(), directory.txn_indexes());
+        let (snapshots, mut txn_indexes) = (directory.snapshots.clone(), directory.txn_indexes());
         let proven = self.prove(files, &directory, on_disk.as_ref())?;
         self.raise_synced(files, &directory)?;
         let (proven, recovered) = (proven.as_ref(), self.recovered(&directory));
         let deferred = self.deferred_tail(files, &directory, proven)?;
         let known = (directory, proven, deferred.is_some());
         let mut examined = self.examine(files, known, &mut report, &mut rebuilt)?;
+        txn_indexes.extend(rebuilt.split_txn_indexes);
         if !has_id {
             write_topic_id(files, self.spec.topic_id)?;
         }
@@ -353,7 +356,7 @@ impl Recovery<'_> {
             now: self.now,
             expiration_ms: self.spec.config.producer_expiration_ms,
         };
-        let known = rebuild.run_confirmed(snapshots, &aborted_bytes, rebuilt.has_transactions)?;
+        let known = rebuild.run_confirmed(snapshots, &txn_indexes, rebuilt.has_transactions)?;
         examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };

@@ -318,10 +318,11 @@ impl Examination<'_, '_> {
         let file = SegmentFile::new(new_base, FileKind::Log);
         let cleaned = file.with(Suffix::Cleaned).to_string();
         self.files.copy(window.file, from, window.length, &cleaned)?;
+        let txn_index_bytes = self.split_txn_index(broken, new_base)?;
         self.files.rename(&cleaned, &file.to_string())?;
         self.files.sync_directory()?;
         let (log_bytes, modified_ms) = (window.length - from, broken.segment.modified_ms);
-        seen.insert(new_base, Seen { log_bytes, modified_ms, ..Seen::default() });
+        seen.insert(new_base, Seen { log_bytes, modified_ms, txn_index_bytes, ..Seen::default() });
         if new_base == broken.base {
             // Garbage in front of the first batch: the copy has taken the segment's name.
             return Ok(Left::Replaced);

@@ -124,6 +124,8 @@ pub struct RecoveryReport {
     pub txn_indexes_rebuilt: Vec<Offset>,
     /// Transaction markers that were damaged or gone.
     pub lost_markers: Vec<LostMarker>,
+    /// Whether the damage at the log's end was one batch of records, and so no marker.
+    pub has_torn_records: bool,
     /// Names of leftovers that were removed.
     pub removed: Vec<String>,
     /// Whether the leader epochs were taken from the batches.

@@ -241,6 +241,8 @@ pub(super) struct Rebuilt {
     /// Indexes that were wrong although no crash explains it.
     pub mismatches: Vec<Mismatch>,
     pub has_transactions: bool,
+    /// Bases and lengths of the `.txnindex` files that parts have got when they were split off.
+    pub split_txn_indexes: Vec<(Offset, ByteCount)>,
 }
 
 /// What a walk found.
@@ -398,7 +400,7 @@ pub(super) fn marker_of(
 
 impl Rebuilt {
     pub fn new(epochs: LeaderEpochs) -> Rebuilt {
-        Rebuilt { epochs, mismatches: Vec::new(), has_transactions: false }
+        Rebuilt { epochs, ..Rebuilt::default() }
     }
 
     fn take(&mut self, header: &BatchHeader) {

@@ -166,11 +166,12 @@ fn confirm(
         (!is_compacted && !it.has_gaps && it.next < span.end) || it.lacks_marker(span.end)
     };
     let mut lost = Vec::new();
-    if !is_whole || is_cut(&tracker) || !tracker.finish(span.end) {
+    let is_sound = is_whole && !is_cut(&tracker) && !has_lost_end(files, &tracker, span.end)?;
+    if !is_sound || !tracker.finish(span.end) {
         tracker = Tracker::new(span.base, open, &index);
         lost = track(files, span, &mut tracker)?;
     }
-    if is_cut(&tracker) {
+    if is_cut(&tracker) || has_lost_end(files, &tracker, span.end)? {
         let [from, to] =
             [tracker.next, span.end].map(|offset| Boundary { at: Position(span.bytes.0), offset });
         let hole = Hole::new(CorruptRange { segment: span.base, from, to }, span.bytes, false);
@@ -178,6 +179,37 @@ fn confirm(
     }
     let is_index_right = tracker.finish(span.end);
     Ok(Confirmation { aborted: tracker.aborted, open: tracker.open, lost, is_index_right })
+}
+
+/// Whether a transaction has ended in the offsets that are missing before the segment at `end`,
+/// though records of it are left. The cleaner keeps a marker as long as its records, so the gap is
+/// not its work.
+pub(super) fn has_lost_end(
+    files: &mut Files<'_>,
+    tracker: &Tracker,
+    end: Offset,
+) -> Result<bool, OpenError> {
+    let mut ended = tracker.open.by_producer.clone();
+    if end <= tracker.next || ended.is_empty() {
+        return Ok(false);
+    }
+    let Some(later) = folder::snapshot(files, end)? else { return Ok(false) };
+    ended.retain(|id, _| later.by_producer.get(id).is_none_or(|it| tracker.next <= it.first));
+    let Some(first) = ended.values().map(|it| it.first).min() else { return Ok(false) };
+    let mut has_records = false;
+    for span in Folder::list(files)?.spans.into_iter().filter(|it| first < it.end && it.base < end)
+    {
+        batches::read(files, start_of(span), Checksums::Markers, |_, item| {
+            if let Item::Batch(header, _) = item
+                && let Some(begun) = ended.get(&header.producer_id)
+            {
+                let is_its = !header.is_control() && Some(begun.first) <= header.base();
+                has_records |= is_its && 0 < header.record_count;
+            }
+            Ok(!has_records)
+        })?;
+    }
+    Ok(has_records)
 }
 
 fn pass(

@@ -8,9 +8,10 @@
 //! | a later snapshot or epoch | whether the transaction had ended, but not how |
 
 use std::fmt;
+use std::path::Path;
 
 use super::folder::{self, Folder};
-use super::neighbours::{self, Neighbours};
+use super::neighbours::{self, Neighbours, NextMarker};
 use super::remains::{self, Remains};
 use super::tracker::{self, Begun, Tracker};
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
@@ -30,6 +31,9 @@ use crate::units::{
 
 /// Asks `__transaction_state` about transactions of one partition; one decision for each question.
 pub type CoordinatorLog = dyn Fn(&[Question]) -> Vec<Decision>;
+
+/// Adds transactions in doubt to the loss report of the partition in a directory.
+pub type ReportDoubts = fn(&Path, Vec<Loss>);
 
 /// A transaction that was open where a partition's log has a hole.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +80,7 @@ pub enum Basis {
     /// Nobody, so it counts as aborted.
     Doubt,
     /// Nobody, and other transactions in doubt have taken the offsets that a marker could have.
+    /// The producer's next marker becomes an abort, or else one is added at the log's end.
     NoRoom,
 }
 
@@ -98,6 +103,8 @@ pub struct LostMarker {
     pub basis: Basis,
     /// `false` if the producer's next marker aborts it anyway.
     pub needs_marker: bool,
+    /// The producer's next marker, if that was looked for.
+    pub(super) next_marker: Option<NextMarker>,
 }
 
 /// Bytes or offsets of a segment that are lost.
@@ -148,11 +155,14 @@ impl LostMarker {
     }
 
     /// The marker to stand in its place. Its epochs are the lowest possible, which fence nobody.
-    pub fn batch(&self, leader_epoch: LeaderEpoch) -> RecordBatch {
+    pub(super) fn marker(&self) -> Marker {
         let LostMarker { producer_id, epoch, commits, .. } = *self;
-        let marker =
-            Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 0, commits };
-        let mut batch = marker_batch(&marker, self.time);
+        Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 0, commits }
+    }
+
+    /// The batch of that marker.
+    pub fn batch(&self, leader_epoch: LeaderEpoch) -> RecordBatch {
+        let mut batch = marker_batch(&self.marker(), self.time);
         batch.assign(self.offset, leader_epoch);
         batch
     }
@@ -171,6 +181,7 @@ impl LostMarker {
             commits: kind == control::COMMIT,
             basis: Basis::Checksum,
             needs_marker: true,
+            next_marker: None,
         })
     }
 }
@@ -218,16 +229,20 @@ fn judge_all(
         let is_of_use = is_here || decision == Decision::Continues;
         let decision = if is_of_use { decision } else { Decision::Unknown };
         let marker = case.judge(hole, decision, is_index_right)?;
-        Some((marker, marker.basis != Basis::Doubt || case.has_ended == Some(true)))
+        let is_certain = marker.basis != Basis::Doubt || case.has_ended == Some(true);
+        Some((marker, is_certain, case.neighbours.next_epoch.is_some()))
     });
-    let mut judged: Vec<(LostMarker, bool)> = judged.collect();
-    judged.sort_by_key(|(it, is_certain)| (!is_certain, !it.needs_marker, it.offset));
+    let mut judged: Vec<(LostMarker, bool, bool)> = judged.collect();
+    // Without a marker of its own, a transaction in doubt takes later records with it.
+    judged.sort_by_key(|(it, is_certain, has_later_records)| {
+        (!is_certain, !it.needs_marker, it.offset, !has_later_records)
+    });
     // Where the certain markers fill the hole, the other transactions went on after it.
     let room = usize_of(hole.room);
-    if room <= judged.iter().filter(|(_, is_certain)| *is_certain).count() {
+    if room <= judged.iter().filter(|(_, is_certain, _)| *is_certain).count() {
         judged.truncate(room);
     }
-    judged.into_iter().map(|(marker, _)| marker).collect()
+    judged.into_iter().map(|(marker, ..)| marker).collect()
 }
 
 fn cases(
@@ -328,7 +343,10 @@ impl Case {
             _ if listed_at.is_some() => (false, Basis::Index),
             (Some(false), _) | (None, Decision::Continues) => return None,
             (_, Decision::Ended { commits, .. }) => (commits, Basis::Coordinator),
-            (Some(true), _) if is_unlisted => (true, Basis::Index),
+            // Otherwise it may have been aborted in a later hole, of which this index says nothing.
+            (Some(true), _) if is_unlisted && self.neighbours.follows_directly => {
+                (true, Basis::Index)
+            }
             // The coordinator has yet to write the marker, and an abort would come before its own.
             (Some(true), Decision::Continues) if is_last => return None,
             // Whichever marker is its own, it was committed.
@@ -347,6 +365,7 @@ impl Case {
             needs_marker: basis != Basis::Doubt
                 || self.has_ended == Some(true)
                 || next_commits != Some(false),
+            next_marker: self.neighbours.next_marker,
         })
     }
 }
@@ -359,7 +378,7 @@ impl fmt::Display for LostMarker {
             Basis::Index => "is restored from the transaction index",
             Basis::Coordinator => "is restored from the coordinator's log",
             Basis::Doubt => "counts as aborted",
-            Basis::NoRoom => "ends with the producer's next marker: no offset is left for its own",
+            Basis::NoRoom => "counts as aborted, with the producer's records up to its next marker",
         };
         if self.loss().is_some() {
             write!(f, "the transaction of producer {producer_id} at offsets {first_offset} to ")?;

@@ -9,12 +9,14 @@ use crate::format::batch::BatchHeader;
 use crate::log::corrupt_ranges::CorruptRange;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
-use crate::units::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use crate::units::{ByteCount, Offset, Position, ProducerEpoch, ProducerId, Timestamp};
 
 /// A marker that is intact.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NextMarker {
     pub segment: Offset,
+    pub at: Position,
+    pub size: ByteCount,
     pub offset: Offset,
     pub epoch: ProducerEpoch,
     pub time: Timestamp,
@@ -33,9 +35,11 @@ pub(super) struct Neighbours {
     pub next_marker: Option<NextMarker>,
     /// Whether there is more damage before that marker, which may have ended the transaction too.
     pub has_more_damage: bool,
+    /// Whether no more damage comes before its next batch.
+    pub follows_directly: bool,
 }
 
-type ByProducer = BTreeMap<ProducerId, Neighbours>;
+pub(super) type ByProducer = BTreeMap<ProducerId, Neighbours>;
 
 /// Reads the log in both directions, as far as a marker of each producer.
 pub(super) fn find(
@@ -62,27 +66,33 @@ fn find_next(
             break;
         }
         let from = if span.base == range.segment { (*span, range.to) } else { start_of(*span) };
+        let mut at = from.1.at;
         batches::read(files, from, Checksums::Markers, |_, item| {
             match item {
-                Item::Damage(_) => has_more_damage = true,
+                Item::Damage(range) => (has_more_damage, at) = (true, range.to.at),
                 Item::Batch(header, commits) => {
                     let its = found.get_mut(&header.producer_id);
                     if let Some(its) = its.filter(|it| it.next_marker.is_none()) {
-                        its.take_next(span.base, &header, commits);
+                        its.take_next((span.base, at), &header, commits);
+                        its.follows_directly |= !has_more_damage;
                         its.has_more_damage = has_more_damage;
                         left -= usize::from(its.next_marker.is_some());
                     }
+                    at += header.size;
                 }
             }
             Ok(0 < left)
         })?;
     }
-    let unended = found.values_mut().filter(|it| it.next_marker.is_none());
-    unended.for_each(|it| it.has_more_damage = has_more_damage && it.next_epoch.is_some());
+    for unended in found.values_mut().filter(|it| it.next_marker.is_none()) {
+        unended.has_more_damage = has_more_damage && unended.next_epoch.is_some();
+        unended.follows_directly |= !has_more_damage;
+    }
     Ok(())
 }
 
-fn find_previous(
+/// Fills in the previous markers. `found` has the producers of `open`.
+pub(super) fn find_previous(
     files: &mut Files<'_>,
     folder: &Folder,
     open: &OpenTransactions,
@@ -124,11 +134,17 @@ fn find_previous(
 }
 
 impl Neighbours {
-    fn take_next(&mut self, segment: Offset, header: &BatchHeader, commits: Option<bool>) {
-        let (epoch, time) = (header.producer_epoch, header.max_timestamp);
+    fn take_next(
+        &mut self,
+        (segment, at): (Offset, Position),
+        header: &BatchHeader,
+        commits: Option<bool>,
+    ) {
+        let (epoch, time, size) = (header.producer_epoch, header.max_timestamp, header.size);
         match commits.zip(header.base()) {
             Some((commits, offset)) => {
-                self.next_marker = Some(NextMarker { segment, offset, epoch, time, commits });
+                self.next_marker =
+                    Some(NextMarker { segment, at, size, offset, epoch, time, commits });
             }
             None => self.next_epoch = self.next_epoch.or(Some(epoch)),
         }

@@ -3,13 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use super::confirm::{open_at, track};
+use super::confirm::{has_lost_end, open_at, track};
 use super::folder;
 use super::lost::{self, Basis, Hole, LostMarker};
-use super::remains;
+use super::neighbours::NextMarker;
+use super::remains::{self, Remains};
 use super::tracker::Tracker;
 use crate::disk::Step;
-use crate::format::control::MARKER_BATCH_BYTES;
+use crate::format::aborted;
+use crate::format::batch::{ATTRIBUTES_AT, CRC_AT};
+use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
@@ -24,6 +27,9 @@ use crate::log::segment::relative;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
 type Segments = BTreeMap<Offset, Seen>;
+
+/// A marker ends with its type, a value of six bytes with its length, and a count of headers.
+const TYPE_FROM_END_BYTES: usize = size_of::<i16>() + 1 + 6 + 1;
 
 impl Examination<'_, '_> {
     /// Mends a marker with a flipped bit, or adds those that are gone with the end of the file.
@@ -82,8 +88,17 @@ impl Examination<'_, '_> {
         // Gaps elsewhere show a topic that was compacted once.
         let is_compacted =
             tracker.has_gaps || (self.config.cleanup_policy.compact && broken.next_base.is_some());
-        if from.at == window.length && is_compacted && !tracker.lacks_marker(hole.range.to.offset) {
+        let end = hole.range.to.offset;
+        if from.at == window.length
+            && is_compacted
+            && !tracker.lacks_marker(end)
+            && !has_lost_end(self.files, &tracker, end)?
+        {
             return Ok(false);
+        }
+        if end == Offset::MAX {
+            let remains = remains::examine(self.files, window, hole.range)?;
+            self.report.has_torn_records = remains == Remains::NoMarker;
         }
         let mut lost = lost::markers_in(self.files, hole, &tracker)?;
         if lost.is_empty() || !self.is_writable(broken)? {
@@ -93,9 +108,18 @@ impl Examination<'_, '_> {
         let known = &mut self.report.lost_markers;
         let key = |it: &LostMarker| (it.producer_id, it.first_offset);
         lost.retain(|it| it.needs_marker || !known.iter().any(|other| key(other) == key(it)));
-        known.append(&mut lost);
+        known.extend(&lost);
         if bytes.is_empty() {
             return Ok(false);
+        }
+        // Once the markers stand, nothing shows that they were in doubt.
+        let doubts = Vec::from_iter(lost.iter().filter_map(LostMarker::loss));
+        if let Some(report) = self.files.report_doubts.filter(|_| !doubts.is_empty()) {
+            report(&self.files.directory, doubts);
+        }
+        let unplaced = lost.iter().filter(|it| it.basis == Basis::NoRoom);
+        for marker in unplaced.filter_map(|it| it.next_marker) {
+            self.turn_into_abort(marker, seen)?;
         }
         if from.at < window.length {
             let to = window.length.min(from.at + byte_count(bytes.len()));
@@ -108,9 +132,9 @@ impl Examination<'_, '_> {
     fn may_lack_end(&self, broken: &Broken<'_>) -> bool {
         let next = broken.walked.next;
         let is_salvage = !self.clean && self.synced == Offset::MAX;
-        let has_aborts = broken.segment.txn_index_bytes.is_some();
+        let has_markers = broken.segment.txn_index_bytes.is_some() || self.rebuilt.has_transactions;
         let ends_early = match broken.next_base {
-            Some(base) => next < base && (!self.config.cleanup_policy.compact || has_aborts),
+            Some(base) => next < base && (!self.config.cleanup_policy.compact || has_markers),
             None => next < self.recovery_point || (is_salvage && self.rebuilt.has_transactions),
         };
         ends_early
@@ -156,12 +180,61 @@ impl Examination<'_, '_> {
         for lost in lost.iter_mut().filter(|it| it.needs_marker) {
             if next - first == hole.room {
                 lost.basis = Basis::NoRoom;
+                lost.offset = lost.next_marker.map_or(lost.offset, |it| it.offset);
                 continue;
             }
             (lost.offset, next) = (next, next + 1);
             bytes.extend_from_slice(lost.batch(epoch.unwrap_or(LeaderEpoch::NONE)).as_bytes());
         }
         (bytes, next)
+    }
+
+    /// Consumers end an aborted transaction only at an abort marker: an index entry would not do.
+    fn turn_into_abort(&mut self, marker: NextMarker, seen: &Segments) -> Result<(), OpenError> {
+        let name = SegmentFile::new(marker.segment, FileKind::Log).to_string();
+        let mut bytes = self.files.read_range(&name, marker.at.0, marker.size.0)?;
+        let type_at = bytes.len() - TYPE_FROM_END_BYTES;
+        bytes[type_at..][..size_of::<i16>()].copy_from_slice(&control::ABORT.to_be_bytes());
+        let crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+        bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+        let file = self.files.create(&name)?;
+        self.files.write(file, marker.at, bytes.freeze())?;
+        self.files.step(Step::Sync { file })?;
+        self.files.close(file)?;
+        // The segment with the hole is dated when that is filled.
+        if let Some(later) = seen.get(&marker.segment) {
+            self.files.date(&name, later.modified_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Gives a part that is split off its entries of the `.txnindex`: it may have more damage.
+    /// Returns the length of its file.
+    pub(in crate::log::recovery) fn split_txn_index(
+        &mut self,
+        broken: &Broken<'_>,
+        new_base: Offset,
+    ) -> Result<Option<ByteCount>, OpenError> {
+        let length = broken.segment.txn_index_bytes;
+        if length.is_none() || new_base == broken.base {
+            return Ok(length);
+        }
+        let index = folder::read_whole(self.files, broken.base, FileKind::TxnIndex)?;
+        // Whatever is wrong with the rest has to show in the copy too.
+        let earlier =
+            aborted::whole_entries(&index).take_while(|it| it.last_offset < new_base.to_wire());
+        let rest = index[earlier.count() * aborted::ENTRY_BYTES..].to_vec();
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        let length = byte_count(rest.len());
+        let file =
+            self.files.create(&SegmentFile::new(new_base, FileKind::TxnIndex).to_string())?;
+        self.files.write(file, Position(0), rest.into())?;
+        self.files.truncate(file, length)?;
+        self.files.close(file)?;
+        self.rebuilt.split_txn_indexes.push((new_base, length));
+        Ok(Some(length))
     }
 
     fn is_writable(&mut self, broken: &Broken<'_>) -> Result<bool, OpenError> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::aborted;
 use crate::format::batch::BatchHeader;
-use crate::format::producer_snapshot;
+use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::log::producers::Ended;
 use crate::units::{Offset, ProducerEpoch, ProducerId};
 
@@ -51,11 +51,16 @@ pub struct Tracker {
 impl OpenTransactions {
     /// Those of a `.snapshot`; `None` if it is damaged.
     pub fn of_snapshot(bytes: &[u8]) -> Option<OpenTransactions> {
-        let open = producer_snapshot::decode(bytes).ok()?.into_iter().filter_map(|it| {
+        Some(OpenTransactions::of_entries(&producer_snapshot::decode(bytes).ok()?))
+    }
+
+    /// Those of these producers.
+    pub(super) fn of_entries(producers: &[ProducerEntry]) -> OpenTransactions {
+        let open = producers.iter().filter_map(|it| {
             let begun = Begun { first: it.transaction?, epoch: it.epoch, first_in_segment: None };
             Some((it.producer_id, begun))
         });
-        Some(OpenTransactions { by_producer: open.collect(), is_complete: true })
+        OpenTransactions { by_producer: open.collect(), is_complete: true }
     }
 
     /// None, at an offset before which the log is not read. Before offset 0 there is nothing.
@@ -75,6 +80,9 @@ impl Tracker {
         let listed = entries(index);
         let is_right = listed.len() * aborted::ENTRY_BYTES == index.len()
             && listed.is_sorted_by(|a, b| a.last_offset < b.last_offset);
+        // Several transactions in doubt may share an offset. Then no entry is a marker's witness.
+        let alone =
+            listed.chunk_by(|a, b| a.last_offset == b.last_offset).filter(|it| it.len() == 1);
         open.by_producer.values_mut().for_each(|it| it.first_in_segment = None);
         Tracker {
             aborted: Vec::new(),
@@ -82,7 +90,7 @@ impl Tracker {
             has_gaps: false,
             firsts: open.by_producer.values().map(|it| it.first).collect(),
             markers: BTreeMap::new(),
-            listed: listed.into_iter().map(|it| (it.last_offset, it)).collect(),
+            listed: alone.map(|it| (it[0].last_offset, it[0])).collect(),
             known_base: open.is_complete.then_some(base),
             open,
             is_right,

@@ -1,0 +1,139 @@
+//! Ends the transactions that a recovered log has open although their markers were written.
+//!
+//! The coordinator writes no marker twice once it has completed a transaction. Without one, the
+//! records would share the fate of their producer's next transaction.
+
+use super::folder::Folder;
+use super::lost::{Basis, CoordinatorLog, Decision, LostMarker, Question};
+use super::neighbours::{self, ByProducer, Neighbours};
+use super::tracker::OpenTransactions;
+use crate::disk::Disk;
+use crate::format::loss_report::{Loss, LossKind};
+use crate::log::partition::PartitionLog;
+use crate::log::recovery::files::Files;
+use crate::log::recovery::losses::Evidence;
+use crate::log::recovery::report::{OpenError, RecoveryReport};
+use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of};
+
+/// Whether acknowledged markers may be gone with the end of a log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EndLoss {
+    /// Nothing suggests it, so the coordinator's log is not read.
+    Unlikely,
+    /// Only if the coordinator's log says so.
+    Possible,
+    /// Unless the coordinator's log denies it.
+    Likely,
+}
+
+impl RecoveryReport {
+    /// What this recovery and the evidence say of the log's end.
+    pub fn end_loss(&self, evidence: Evidence) -> EndLoss {
+        let known_end = self.log_end + u64::from(self.has_torn_records);
+        if Some(known_end) < evidence.point.max(evidence.checkpoint) {
+            EndLoss::Likely
+        } else if evidence.tears_unacknowledged || !self.is_lossy() {
+            EndLoss::Unlikely
+        } else {
+            EndLoss::Possible
+        }
+    }
+}
+
+impl PartitionLog {
+    /// The markers to append to a log that was just opened. A transaction that the `reported`
+    /// losses have in doubt gets one in any case: the damage had no offset left for it.
+    pub(crate) fn markers_lost_at_end<'a>(
+        &mut self,
+        disk: &mut dyn Disk,
+        (loss, coordinator): (EndLoss, &CoordinatorLog),
+        reported: impl Iterator<Item = &'a Loss> + Clone,
+    ) -> Result<Vec<LostMarker>, OpenError> {
+        if self.producers.first_unstable().is_none() {
+            return Ok(Vec::new());
+        }
+        let open = OpenTransactions::of_entries(&self.producers.entries());
+        let mut decisions = match loss {
+            EndLoss::Unlikely => Vec::new(),
+            EndLoss::Possible | EndLoss::Likely => coordinator(&self.questions(disk, &open)?),
+        };
+        decisions.resize(open.by_producer.len(), Decision::Unknown);
+        let mut lost = Vec::new();
+        for ((&producer_id, begun), decision) in open.by_producer.iter().zip(decisions) {
+            let doubt = (LossKind::InDoubt(producer_id), Some(begun.first));
+            let is_reported = reported.clone().any(|it| (it.kind, it.from) == doubt);
+            let (commits, time, basis) = match decision {
+                _ if is_reported => (false, Timestamp::NONE, Basis::Doubt),
+                Decision::Ended { commits, time } => (commits, time, Basis::Coordinator),
+                Decision::Unknown if loss == EndLoss::Likely => {
+                    (false, Timestamp::NONE, Basis::Doubt)
+                }
+                Decision::Unknown | Decision::Continues => continue,
+            };
+            lost.push(LostMarker {
+                producer_id,
+                epoch: begun.epoch,
+                first_offset: begun.first,
+                offset: self.cursors.next + u64_of(lost.len()),
+                time,
+                commits,
+                basis,
+                needs_marker: true,
+                next_marker: None,
+            });
+        }
+        lost.retain(|it| it.offset + 1 < Offset::MAX);
+        Ok(lost)
+    }
+
+    /// Appends those markers, durably.
+    pub(crate) fn append_lost_markers(
+        &mut self,
+        disk: &mut dyn Disk,
+        lost: &[LostMarker],
+        now: Timestamp,
+    ) -> Result<(), OpenError> {
+        let epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
+        for lost in lost {
+            let batch = lost.batch(epoch);
+            self.make_room(&batch, now);
+            self.stage(batch, (Timestamp::NONE, Some(&lost.marker())), now);
+        }
+        while !lost.is_empty() && self.is_dirty() {
+            let finished = disk.run(self.plan_steps(true));
+            if let Err(failure) = &finished.result {
+                let what = "append lost transaction markers".to_owned();
+                return Err(OpenError::Disk { what, error: failure.error });
+            }
+            self.complete(finished, now);
+        }
+        Ok(())
+    }
+
+    /// One for each open transaction, in their order.
+    fn questions(
+        &mut self,
+        disk: &mut dyn Disk,
+        open: &OpenTransactions,
+    ) -> Result<Vec<Question>, OpenError> {
+        // For a producer that has had no marker here, the search would read all of the log.
+        let mut producers = self.producers.entries();
+        producers.retain(|it| 0 <= it.coordinator_epoch);
+        let sought = OpenTransactions::of_entries(&producers);
+        let mut found: ByProducer =
+            sought.by_producer.keys().map(|it| (*it, Neighbours::default())).collect();
+        let mut files = Files::new(disk, self.directory.clone(), self.number);
+        files.count = self.files;
+        let folder = Folder::list(&mut files)?;
+        neighbours::find_previous(&mut files, &folder, &sought, &mut found)
+            .inspect_err(|_| files.abandon())?;
+        self.files = files.count;
+        let questions = open.by_producer.iter().map(|(&producer_id, begun)| {
+            let Neighbours { previous_marker, is_adjacent, .. } =
+                found.get(&producer_id).copied().unwrap_or_default();
+            let (epoch, has_ended, next_marker) = (begun.epoch, false, None);
+            Question { producer_id, epoch, previous_marker, is_adjacent, has_ended, next_marker }
+        });
+        Ok(questions.collect())
+    }
+}

@@ -109,7 +109,7 @@ impl PartitionLog {
 
     /// Kafka's `maybeRoll`. Kafka creates the index files when it first checks whether they are
     /// full, so this does too.
-    pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
+    fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(&self.active, batch.header(), &self.config, now) {
             Some(_) => self.roll(now),
             None => self.active.touch_indexes(),

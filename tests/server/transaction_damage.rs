@@ -642,7 +642,7 @@ fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
             writers.iter_mut().for_each(|it| it.write("doubt"));
             let [one, two] = &mut writers;
             two.end(false);
-            one.write("doubt");
+            one.write("later");
             one.end(true);
             if goes_on {
                 two.write("taken-along");
@@ -657,7 +657,8 @@ fn of_two_transactions_in_doubt_at_one_offset_neither_shows() {
         remove_indexes(&launch);
         remove_coordinator(&launch);
         let said = repair(&launch);
-        assert_eq!(committed(&launch.start(), 0), ODD[..usize::from(goes_on)], "{said}");
+        let expected = &["later", "commit-1"][..=usize::from(goes_on)];
+        assert_eq!(committed(&launch.start(), 0), expected, "{said}");
         let lines = reported(&folder(&launch));
         for line in ["in_doubt 0 2", if goes_on { "in_doubt 1 6" } else { "in_doubt 1 5" }] {
             assert_eq!(lines.iter().filter(|it| *it == line).count(), 1, "{lines:?}");
@@ -761,4 +762,25 @@ fn an_index_proves_no_commit_of_a_transaction_that_may_have_ended_in_a_later_hol
     remove_coordinator(&launch);
     let said = repair(&launch);
     assert_eq!(committed(&launch.start(), 0), ODD[1..], "{said}");
+}
+
+#[test]
+fn a_lost_marker_is_appended_to_a_full_segment() {
+    // Three batches of records and two markers fit, and the third marker begins a segment.
+    let configs = [("internal.segment.bytes", "900")];
+    let original =
+        Original::written(&configs, |cluster| Writer::new(cluster, "one", false).transact(1..4));
+    let within = directory();
+    let launch = original.copy(within.path());
+    let last = paths(&launch, ".log").swap_remove(1);
+    assert!(last.ends_with("00000000000000000005.log"));
+    for extension in ["log", "index", "timeindex", "snapshot"] {
+        fs::remove_file(last.with_extension(extension)).expect("it is ours");
+    }
+    // Only the durable point knows that the log went on.
+    for name in ["recovery-point-offset-checkpoint", ".kafka_cleanshutdown"] {
+        fs::remove_file(launch.place().join(name)).expect("it is ours");
+    }
+    assert_eq!(committed(&launch.start(), 0), ODD[..2]);
+    assert_eq!(reported(&folder(&launch)), ["truncated 5 6"]);
 }

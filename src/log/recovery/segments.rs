@@ -21,7 +21,7 @@ use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 /// What the positions of an index can address.
-const SEGMENT_BYTES_MAX: u64 = (1 << 31) - 1;
+pub(super) const SEGMENT_BYTES_MAX: u64 = (1 << 31) - 1;
 
 /// What the segments are examined with.
 pub(super) struct Examination<'a, 'b> {

@@ -8,12 +8,15 @@ use super::lost::{Basis, CoordinatorLog, Decision, LostMarker, Question};
 use super::neighbours::{self, ByProducer, Neighbours};
 use super::tracker::OpenTransactions;
 use crate::disk::Disk;
+use crate::format::control::MARKER_BATCH_BYTES;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::partition::PartitionLog;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::losses::Evidence;
 use crate::log::recovery::report::{OpenError, RecoveryReport};
-use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of};
+use crate::log::recovery::segments::SEGMENT_BYTES_MAX;
+use crate::log::segment::relative;
+use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of, usize_of};
 
 /// Whether acknowledged markers may be gone with the end of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,11 +85,16 @@ impl PartitionLog {
                 next_marker: None,
             });
         }
-        lost.retain(|it| it.offset + 1 < Offset::MAX);
+        let room = SEGMENT_BYTES_MAX.saturating_sub(self.active.size.0) / MARKER_BATCH_BYTES.0;
+        lost.truncate(usize_of(room));
+        lost.retain(|it| {
+            it.offset < Offset::MAX && relative(self.active.base, it.offset).is_some()
+        });
         Ok(lost)
     }
 
-    /// Appends those markers, durably.
+    /// Appends those markers, durably. The segment does not roll, even if it is full: the log moves
+    /// to its shard with only the active segment's files open.
     pub(crate) fn append_lost_markers(
         &mut self,
         disk: &mut dyn Disk,
@@ -95,9 +103,7 @@ impl PartitionLog {
     ) -> Result<(), OpenError> {
         let epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
         for lost in lost {
-            let batch = lost.batch(epoch);
-            self.make_room(&batch, now);
-            self.stage(batch, (Timestamp::NONE, Some(&lost.marker())), now);
+            self.stage(lost.batch(epoch), (Timestamp::NONE, Some(&lost.marker())), now);
         }
         while !lost.is_empty() && self.is_dirty() {
             let finished = disk.run(self.plan_steps(true));

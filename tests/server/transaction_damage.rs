@@ -12,6 +12,7 @@ use uringlog::log::corrupt_ranges::Boundary;
 use uringlog::log::recovery::TxnIndexCheck;
 use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
 
+use crate::compaction::talkative;
 use crate::losses::{await_pass, filled, folder, reported, scrubbing};
 use crate::support::client::{FETCH, fetch_request};
 use crate::support::faulty_disk::FaultyDisk;
@@ -353,7 +354,7 @@ fn a_slow_confirmation_keeps_the_cleaner_from_no_other_log() {
     // The fault must be dropped first, or the server could not end.
     let (broker, mut fault);
     fault = disk.fail("stall open topic-0/0+5.snapshot 0");
-    broker = launch.set("log.cleaner.backoff.ms=50").start();
+    broker = talkative(launch.set("log.cleaner.backoff.ms=50")).start();
     wait::until("the confirmation stalls", || 0 < fault.strikes());
     let mut client = broker.connect();
     client.create("new", 1, &[("internal.segment.bytes", "1024"), ("cleanup.policy", "compact")]);

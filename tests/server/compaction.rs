@@ -113,7 +113,7 @@ fn eager(launch: Launch) -> Launch {
 }
 
 /// The same, saying what it has cleaned.
-pub fn talkative(launch: Launch) -> Launch {
+fn talkative(launch: Launch) -> Launch {
     eager(launch).wrapped(["env", "RUST_LOG=info"])
 }
 

@@ -12,7 +12,6 @@ use uringlog::log::corrupt_ranges::Boundary;
 use uringlog::log::recovery::TxnIndexCheck;
 use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
 
-use crate::compaction::talkative;
 use crate::losses::{await_pass, filled, folder, reported, scrubbing};
 use crate::support::client::{FETCH, fetch_request};
 use crate::support::faulty_disk::FaultyDisk;
@@ -354,7 +353,7 @@ fn a_slow_confirmation_keeps_the_cleaner_from_no_other_log() {
     // The fault must be dropped first, or the server could not end.
     let (broker, mut fault);
     fault = disk.fail("stall open topic-0/0+5.snapshot 0");
-    broker = talkative(launch.set("log.cleaner.backoff.ms=50")).start();
+    broker = launch.set("log.cleaner.backoff.ms=50").with(&["--log-level", "info"]).start();
     wait::until("the confirmation stalls", || 0 < fault.strikes());
     let mut client = broker.connect();
     client.create("new", 1, &[("internal.segment.bytes", "1024"), ("cleanup.policy", "compact")]);

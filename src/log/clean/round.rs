@@ -1,6 +1,7 @@
 //! One round over a log: where it stands, and what it makes of the bytes that were read.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::filter::{Filter, FilterError, Kept, LastOfProducers, Seen};
 use super::map::OffsetMap;
@@ -127,6 +128,8 @@ pub(in crate::log) struct Reading {
     pub source: Source,
     pub file: Option<FileId>,
     pub at: Position,
+    /// The least offset that the batch there may have.
+    next: Offset,
     /// What a batch needs that is longer than a slice.
     wanted: u64,
 }
@@ -270,8 +273,13 @@ impl Round {
     /// Begins with the next segment of this pass; `false` when there is none.
     pub fn next_source(&mut self) -> bool {
         let next = self.queue.pop_front();
-        self.reading =
-            next.map(|source| Reading { source, file: None, at: Position(0), wanted: 0 });
+        self.reading = next.map(|source| Reading {
+            source,
+            file: None,
+            at: Position(0),
+            next: source.base,
+            wanted: 0,
+        });
         self.reading.is_some()
     }
 
@@ -296,7 +304,7 @@ impl Round {
         }?;
         let reading = self.reading.as_mut().expect("it is being read");
         reading.at += ByteCount(taken.bytes);
-        reading.wanted = taken.wanted;
+        (reading.next, reading.wanted) = (taken.next, taken.wanted);
         match self.phase {
             Phase::Map => self.report.mapped += taken.bytes,
             Phase::Copy | Phase::Swap => self.report.read += taken.bytes,
@@ -316,7 +324,7 @@ impl Round {
             let Some(length) = noted else {
                 // The map is full: what comes is for the next round.
                 self.queue.clear();
-                return Ok(Taken { bytes: batches.left(), wanted: 0 });
+                return Ok(Taken { bytes: batches.left(), wanted: 0, ..batches.taken() });
             };
             unpacked += length;
         }
@@ -423,6 +431,8 @@ pub(in crate::log) struct With<'a> {
 struct Taken {
     bytes: u64,
     wanted: u64,
+    /// The offset after the batches.
+    next: Offset,
 }
 
 /// The batches of a slice.
@@ -433,7 +443,8 @@ struct Batches<'a> {
     last_at: usize,
     wanted: u64,
     segment: Offset,
-    next_base: Offset,
+    /// The offsets that are left for batches.
+    offsets: Range<Offset>,
     position: Position,
     /// Bytes from the slice's begin to the segment's end.
     left: u64,
@@ -441,14 +452,14 @@ struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     fn new(bytes: &'a [u8], reading: &Reading) -> Batches<'a> {
-        let Reading { source, at, .. } = reading;
+        let Reading { source, at, next, .. } = reading;
         Batches {
             bytes,
             at: 0,
             last_at: 0,
             wanted: 0,
             segment: source.base,
-            next_base: source.next_base,
+            offsets: *next..source.next_base,
             position: *at,
             left: source.size.0 - at.0,
         }
@@ -476,12 +487,13 @@ impl<'a> Batches<'a> {
             return Ok(None);
         };
         stored::check_crc(&header, batch).map_err(|error| self.damaged(error.into()))?;
-        // No checksum covers the base offset, and too high a one would outdate newer records.
-        let is_inside =
-            |it: Option<Offset>| it.is_some_and(|it| (self.segment..self.next_base).contains(&it));
-        if !is_inside(header.base()) || !is_inside(header.last_offset()) {
+        // No checksum covers the base offset. A wrong one would outdate newer records, and pass for
+        // right once the batch that it overlaps is gone.
+        let inside = |it: Option<Offset>| it.filter(|it| self.offsets.contains(it));
+        let Some(last) = inside(header.base()).and(inside(header.last_offset())) else {
             return Err(self.damaged(FilterError::Offsets));
-        }
+        };
+        self.offsets.start = last + 1;
         self.at += size;
         Ok(Some((header, batch)))
     }
@@ -492,7 +504,7 @@ impl<'a> Batches<'a> {
     }
 
     fn taken(&self) -> Taken {
-        Taken { bytes: u64_of(self.at), wanted: self.wanted }
+        Taken { bytes: u64_of(self.at), wanted: self.wanted, next: self.offsets.start }
     }
 
     fn left(&self) -> u64 {

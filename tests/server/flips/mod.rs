@@ -35,6 +35,8 @@ const AIMED: &[&str] = &[
     // A length and an offset in an active segment.
     "stopped:timed-0/00000000000000000032.log:10:0",
     "killed:trimmed-0/00000000000000000024.log:7:2",
+    // An offset becomes that of the batch before it, which compaction is about to remove.
+    "stopped:keyed-0/00000000000000000008.log:293:1",
     // A log start of 11 becomes 19, or 10.
     "stopped:log-start-offset-checkpoint:-2:3",
     "killed:log-start-offset-checkpoint:-2:0",

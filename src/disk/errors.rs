@@ -3,6 +3,7 @@
 use rustix::io::Errno;
 
 use crate::disk::plan::{DiskError, Step, StepFailure};
+use crate::format::names::{FileKind, SegmentFile, Suffix};
 
 /// How often one plan may try again after failures of the passing kind.
 pub const TRANSIENT_RETRIES_MAX: u32 = 16;
@@ -62,8 +63,16 @@ pub fn is_fine(step: &Step, errno: i32) -> bool {
     match step {
         Step::CreateDirectory { .. } => errno == Errno::EXIST,
         Step::Remove { .. } | Step::RemoveDirectory { .. } => errno == Errno::NOENT,
-        _ => false,
+        _ => errno == Errno::NOENT && deletes_side_file(step),
     }
+}
+
+/// Whether the step renames an index or a snapshot to `.deleted`. Somebody may have removed such a
+/// file already, which costs no record.
+pub fn deletes_side_file(step: &Step) -> bool {
+    let Step::Rename { to, .. } = step else { return false };
+    SegmentFile::parse(&to.name)
+        .is_some_and(|it| it.suffix == Suffix::Deleted && it.kind != FileKind::Log)
 }
 
 /// Whether a failed step is tried again: it had no effect (`done` bytes of it are 0), the reason

@@ -180,6 +180,7 @@ pub enum Step {
         modified_ms: i64,
     },
     /// Renames a file or a directory within its file system, replacing any entry of the new name.
+    /// It is not an error if an index or a snapshot that is to become `.deleted` is missing.
     Rename {
         /// The present name.
         from: Place,

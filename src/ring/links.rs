@@ -15,7 +15,7 @@ use io_uring::{IoUring, opcode, types};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
 
-use crate::disk::Step;
+use crate::disk::{Step, errors};
 use crate::ring::error::{RingError, remedy};
 use crate::ring::setup::errno_of;
 
@@ -66,7 +66,8 @@ impl Links {
             Step::Create { .. } | Step::Open { .. } | Step::OpenDirect { .. } => !self.open,
             Step::Allocate { .. } | Step::Truncate { .. } => !self.truncate,
             Step::Sync { .. } => !self.sync,
-            Step::Rename { .. } => !self.rename,
+            // One whose failure may be fine must not cancel anything.
+            Step::Rename { .. } => !self.rename || errors::deletes_side_file(step),
             Step::Close { .. } => !self.close,
             Step::Write { .. } | Step::Read { .. } => !self.short,
             Step::WriteDirect { .. } => !(self.open && self.short),

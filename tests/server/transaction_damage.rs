@@ -12,6 +12,7 @@ use uringlog::log::corrupt_ranges::Boundary;
 use uringlog::log::recovery::TxnIndexCheck;
 use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
 
+use crate::admin::alter;
 use crate::losses::{await_pass, filled, folder, reported, scrubbing};
 use crate::support::client::{FETCH, fetch_request};
 use crate::support::faulty_disk::FaultyDisk;
@@ -388,6 +389,35 @@ fn the_cleaner_removes_nothing_on_the_word_of_a_damaged_index() {
         assert_eq!(committed(&broker, 0), COMMITTED);
         await_pass(&broker);
         assert!(!broker.output().contains(".txnindex"), "{}", broker.output());
+    }
+}
+
+#[test]
+fn side_files_that_are_removed_while_the_server_runs_fail_no_deletion_and_no_swap() {
+    const TOPIC: i8 = 2;
+    let original = interleaved("delete");
+    let cases = [
+        ("retention.bytes", "1", "segments_deleted", 2),
+        ("cleanup.policy", "compact", "cleaner_rounds", 1),
+    ];
+    for (config, value, metric, count) in cases {
+        let within = directory();
+        let launch = original.copy(within.path()).set("log.initial.task.delay.ms=0");
+        let launch = launch.set("log.retention.check.interval.ms=50");
+        let broker = launch.clone().set("log.cleaner.backoff.ms=50").start();
+        assert_eq!(committed(&broker, 0), COMMITTED);
+        for extension in [".index", ".timeindex", ".txnindex"] {
+            fs::remove_file(&paths(&launch, extension)[1]).expect("it is ours");
+        }
+        let mut client = broker.connect();
+        assert_eq!(alter(&mut client, (TOPIC, "topic"), (config, 0, Some(value)), false), 0);
+        wait::until("the segment is reached", || count <= broker.count(metric));
+        // The stop finishes the renames, and fails if a partition is offline.
+        let stopped = broker.stop().0;
+        assert!(stopped.status.success(), "{}", stopped.output);
+        if config == "cleanup.policy" {
+            assert_eq!(committed(&launch.start(), 0), COMMITTED);
+        }
     }
 }
 

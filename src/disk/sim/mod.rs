@@ -311,7 +311,10 @@ impl SimDisk {
             Step::SetModified { place, modified_ms } => {
                 self.files.set_modified(place, *modified_ms)
             }
-            Step::Rename { from, to } => self.files.rename(from, to),
+            Step::Rename { from, to } => match self.files.rename(from, to) {
+                Err(DiskError::NotFound) if errors::deletes_side_file(step) => Ok(()),
+                result => result,
+            },
             Step::Remove { place } => self.files.remove(place),
             Step::RemoveDirectory { place } => self.files.remove_directory(place),
             Step::SyncDirectory { directory } => self.files.sync_directory(directory),

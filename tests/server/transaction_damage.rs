@@ -577,6 +577,26 @@ fn a_start_restores_the_markers_that_it_misses() {
 }
 
 #[test]
+fn a_restored_marker_is_no_fault_of_the_time_index() {
+    let within = directory();
+    let launch = five(false).copy(within.path());
+    // As in a backup from before the first marker, whose only batch is of the time 1.
+    edit(&paths(&launch, ".log")[0], |it| {
+        let length = u32::from_be_bytes(it[8..12].try_into().expect("four bytes"));
+        it.truncate(12 + usize_of(length.into()));
+        it[27..43].copy_from_slice(&[1_i64.to_be_bytes(); 2].concat());
+        let crc = crc32c::crc32c(&it[21..]);
+        it[17..21].copy_from_slice(&crc.to_be_bytes());
+    });
+    edit(&paths(&launch, ".timeindex")[0], |it| *it = vec![0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]);
+    remove_indexes(&launch);
+    let broker = launch.start();
+    committed(&broker, 0);
+    wait::until("the marker is restored", || broker.output().contains("marker of producer"));
+    assert!(!broker.output().contains(".timeindex"), "{}", broker.output());
+}
+
+#[test]
 fn a_hidden_marker_changes_the_end_of_no_transaction() {
     let original = interleaved("delete");
     // The markers of commit-1 and abort-2.

@@ -110,7 +110,10 @@ impl Examination<'_, '_> {
         }
         walked.are_times_right &= !is_cut(&walked);
         walked.is_existing_right &= walked.are_times_right;
-        if is_closed && !walked.is_existing_right && walked.end == window.length {
+        // Sound indexes know nothing of a marker that this recovery has written.
+        let is_mended =
+            self.report.lost_markers.iter().any(|it| (base..walked.next).contains(&it.offset));
+        if is_closed && !is_mended && !walked.is_existing_right && walked.end == window.length {
             let kind = if walked.are_times_right { FileKind::Index } else { FileKind::TimeIndex };
             self.rebuilt.mismatches.push(Mismatch::rebuilt_index(base, kind));
         }

@@ -42,7 +42,8 @@ fn recent_loss(survey: &Survey, now: Timestamp) -> Option<String> {
     (0 < newest && age < RECENT_SECONDS).then(|| {
         format!(
             "Records were found lost or unreadable {} min ago. The log names the partition, and \
-             its lost.jsonl the offsets. Check the disk.",
+             its lost.jsonl the offsets. Check the disk, unless the partition was restored, \
+             repaired or cut short.",
             age / 60
         )
     })

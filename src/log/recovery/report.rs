@@ -20,7 +20,7 @@ pub enum OpenError {
         error: DiskError,
     },
     /// `partition.metadata` can't be read.
-    #[error("partition.metadata: {0}")]
+    #[error("{0}; restore that file, or remove it if the folder is this topic's, and restart")]
     Metadata(PartitionMetadataError),
     /// The directory belongs to another topic of the same name.
     #[error("partition.metadata has topic id {found:?}, {expected:?} was expected")]

@@ -579,8 +579,9 @@ fn a_start_restores_the_markers_that_it_misses() {
 #[test]
 fn a_restored_marker_is_no_fault_of_the_time_index() {
     let within = directory();
-    let launch = five(false).copy(within.path());
-    // As in a backup from before the first marker, whose only batch is of the time 1.
+    let write = |cluster: &Cluster| Writer::new(cluster, "one", false).transact(1..2);
+    let launch = Original::written(&[], write).copy(within.path());
+    // As in a backup from before the marker, whose only batch is of the time 1.
     edit(&paths(&launch, ".log")[0], |it| {
         let length = u32::from_be_bytes(it[8..12].try_into().expect("four bytes"));
         it.truncate(12 + usize_of(length.into()));
@@ -589,10 +590,9 @@ fn a_restored_marker_is_no_fault_of_the_time_index() {
         it[17..21].copy_from_slice(&crc.to_be_bytes());
     });
     edit(&paths(&launch, ".timeindex")[0], |it| *it = vec![0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]);
-    remove_indexes(&launch);
     let broker = launch.start();
-    committed(&broker, 0);
-    wait::until("the marker is restored", || broker.output().contains("marker of producer"));
+    assert_eq!(committed(&broker, 0), ODD[..1]);
+    wait::until("the marker is restored", || broker.output().contains("is restored from"));
     assert!(!broker.output().contains(".timeindex"), "{}", broker.output());
 }
 

@@ -753,6 +753,33 @@ fn a_marker_that_a_power_cut_takes_with_the_logs_end_is_appended_again() {
 }
 
 #[test]
+fn a_transaction_that_is_open_at_a_power_cut_commits_although_its_beginning_is_compacted_away() {
+    let within = directory();
+    let launch = launch(within.path()).with(&["--durability", "page-cache"]);
+    let cluster = Cluster::new(launch.start());
+    cluster.broker.connect().create("topic", 1, &[]);
+    let mut writer = Writer::new(&cluster, "open", false);
+    writer.write("commit-1");
+    let producer = writer.producer;
+    cluster.broker.stop();
+    for partition in 0..2 {
+        let folder = launch.place().join(format!("__transaction_state-{partition}"));
+        edit(&folder.join("00000000000000000000.log"), |it| {
+            it.drain(..batches(it).last().map_or(0, |(_, bytes)| bytes.start));
+        });
+    }
+    for name in ["durable-points", "recovery-point-offset-checkpoint", ".kafka_cleanshutdown"] {
+        fs::remove_file(launch.place().join(name)).expect("it is ours");
+    }
+    fs::write(launch.place().join("boot-id"), "another\n").expect("it is ours");
+    let cluster = Cluster::new(launch.start());
+    Writer { cluster: &cluster, name: "open", producer, sequence: 1, raises_epoch: false }
+        .end(true);
+    assert_eq!(committed(&cluster.broker, 0), ODD[..1]);
+    assert_eq!(reported(&folder(&launch)), [""; 0]);
+}
+
+#[test]
 fn repair_aborts_a_transaction_whose_marker_is_cut_off_without_a_witness() {
     let within = directory();
     let launch = five(false).copy(within.path());

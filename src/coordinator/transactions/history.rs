@@ -28,6 +28,8 @@ pub struct Inquiry<'a> {
     raised: Option<Timestamp>,
     /// Whether the last record has this very transaction ongoing, as its epoch shows.
     is_current: bool,
+    /// Whether the last record has a transaction of this epoch whose marker is yet to come.
+    is_pending: bool,
     /// State and time of the producer's last record.
     state: Option<State>,
     updated: Timestamp,
@@ -47,6 +49,7 @@ impl<'a> Inquiry<'a> {
             alike: 0,
             raised: None,
             is_current: false,
+            is_pending: false,
             state: None,
             updated: Timestamp::NONE,
         }
@@ -66,6 +69,9 @@ impl<'a> Inquiry<'a> {
         (self.state, self.updated) = (Some(it.state), it.updated);
         self.is_current = it.version.raises_epoch()
             && (it.state, it.producer_id, it.epoch) == (State::Ongoing, producer_id, epoch);
+        self.is_pending = (it.producer_id, it.epoch) == (producer_id, epoch)
+            && (it.state == State::Ongoing || it.state.is_prepared())
+            && it.partitions.contains(self.partition);
         if it.producer_id != producer_id {
             return;
         }
@@ -85,6 +91,16 @@ impl<'a> Inquiry<'a> {
 
     /// What all records say.
     pub fn decision(&self) -> Decision {
+        match self.proven() {
+            // An abort would fence nobody: the producer would be told that its commit succeeded.
+            Decision::Unknown if self.is_pending && self.question.is_at_log_end => {
+                Decision::Continues
+            }
+            decision => decision,
+        }
+    }
+
+    fn proven(&self) -> Decision {
         let Question { epoch, next_marker, is_adjacent, has_ended, .. } = self.question;
         let is_unwritten = next_marker.is_none() && self.state.is_some_and(State::is_prepared);
         if let Some(time) = self.raised {

@@ -138,7 +138,15 @@ impl PartitionLog {
             let Neighbours { previous_marker, is_adjacent, .. } =
                 found.get(&producer_id).copied().unwrap_or_default();
             let (epoch, has_ended, next_marker) = (begun.epoch, false, None);
-            Question { producer_id, epoch, previous_marker, is_adjacent, has_ended, next_marker }
+            Question {
+                producer_id,
+                epoch,
+                previous_marker,
+                is_adjacent,
+                has_ended,
+                next_marker,
+                is_at_log_end: true,
+            }
         });
         Ok(questions.collect())
     }

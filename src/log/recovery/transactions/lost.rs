@@ -50,6 +50,8 @@ pub struct Question {
     pub has_ended: bool,
     /// Epoch and time of the producer's first marker after the hole.
     pub next_marker: Option<(ProducerEpoch, Timestamp)>,
+    /// Whether the hole is only what may be missing after the log's last batch.
+    pub is_at_log_end: bool,
 }
 
 /// What the coordinator's log says.
@@ -278,7 +280,15 @@ impl Case {
         let (producer_id, epoch) = (self.producer_id, self.begun.epoch);
         let next_marker = next_marker.map(|it| (it.epoch, it.time));
         let has_ended = self.has_ended.unwrap_or(is_sole);
-        Question { producer_id, epoch, previous_marker, is_adjacent, has_ended, next_marker }
+        Question {
+            producer_id,
+            epoch,
+            previous_marker,
+            is_adjacent,
+            has_ended,
+            next_marker,
+            is_at_log_end: false,
+        }
     }
 
     /// A transaction's records have one epoch, and its marker that or the next. A commit raises the

@@ -239,6 +239,12 @@ fn seconds(time: Timestamp) -> u64 {
     u64::try_from(time.0 / 1_000).unwrap_or(0)
 }
 
+/// A segment's `.index`; empty if it can't be read.
+pub(crate) fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
+    let path = directory.join(SegmentFile::new(segment, FileKind::Index).to_string());
+    std::fs::read(path).unwrap_or_default()
+}
+
 /// Whether a fresh reading finds nothing but good batches there.
 pub(crate) fn is_whole(
     directory: &Path,

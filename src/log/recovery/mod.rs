@@ -53,6 +53,8 @@ mod adoption;
 
 mod losses;
 
+mod overlap;
+
 mod scrub;
 
 mod transactions;

@@ -30,6 +30,8 @@ pub struct Scrub<'a> {
     pub has_transactions: bool,
     /// Is shown each good batch that is passed.
     pub observer: Option<Observer<'a>>,
+    /// The segment's base, and what reads its `.index`.
+    index: (Offset, &'a dyn Fn() -> Vec<u8>),
 }
 
 /// Takes the position and the header of a batch and, if it is a marker, whether it commits.
@@ -57,7 +59,13 @@ impl<'a> Scrub<'a> {
             has_gaps: false,
             has_transactions: false,
             observer: None,
+            index: (from.offset, &Vec::new),
         }
+    }
+
+    /// Has the segment's `.index` tell which of two overlapping batches is damaged.
+    pub fn with_index(self, segment: Offset, read: &'a dyn Fn() -> Vec<u8>) -> Scrub<'a> {
+        Scrub { index: (segment, read), ..self }
     }
 
     /// Goes on while batches are good; `true` when they are up to the end.
@@ -78,11 +86,11 @@ impl<'a> Scrub<'a> {
             && let Some(batch) = self.good_batch(self.reached)?
         {
             if self.reached.offset < batch.first {
-                // No checksum covers a base offset. It is too high if the next batch begins before
-                // this one's end, and would leave it room.
-                let least = self.reached.offset + (batch.end.offset - batch.first);
-                let next = self.claim(batch.end.at)?;
-                if next.is_some_and(|it| (least..batch.end.offset).contains(&it.first)) {
+                let (first, room) =
+                    ((self.reached.at, &batch.header), self.reached.offset..self.end.offset);
+                if let Some(overlap) = self.window.overlap(&mut self.files, first, room)?
+                    && overlap.is_first_wrong(self.index.0, &self.index.1())
+                {
                     break;
                 }
                 self.has_gaps = true;

@@ -10,12 +10,14 @@ use bytes::BytesMut;
 
 use super::checkpoint_validation::Proven;
 use super::files::Files;
+use super::overlap::{Claimed, Overlap};
 use super::report::OpenError;
-use super::transactions::is_marker_like;
+use super::transactions::{is_marker_like, read_whole};
 use crate::disk::FileId;
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::durable_points::BatchMark;
 use crate::format::index::{self, OffsetEntry, TimeEntry};
+use crate::format::names::FileKind;
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan};
 use crate::format::{control, legacy};
@@ -44,6 +46,8 @@ pub(in crate::log) struct Window {
     pub writes_back: bool,
     /// In a log's last segment: the offset at which the log is known to have ended.
     pub known_end: Option<Offset>,
+    /// The base of the segment, if its `.index` may be asked about a damaged offset.
+    pub segment: Option<Offset>,
     at: Position,
     bytes: BytesMut,
 }
@@ -51,7 +55,8 @@ pub(in crate::log) struct Window {
 impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
         let (length, at) = (Position(length.0), Position(0));
-        Window { file, length, writes_back: false, known_end: None, at, bytes: BytesMut::new() }
+        let (known_end, segment) = (None, None);
+        Window { file, length, writes_back: false, known_end, segment, at, bytes: BytesMut::new() }
     }
 
     /// Whether there are only zeros from `at` on.
@@ -119,7 +124,36 @@ impl Window {
         let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
         let Some((first, last)) = offsets else { return Ok(false) };
         let behind = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
-        Ok(behind.or(self.known_end) == Some(next + (last.0 - first.0 + 1)))
+        if behind.or(self.known_end) != Some(next + (last.0 - first.0 + 1)) {
+            return Ok(false);
+        }
+        let overlap = self.overlap(files, (at, header), next..self.known_end.unwrap_or(next))?;
+        let Some((overlap, segment)) = overlap.zip(self.segment) else { return Ok(true) };
+        let index = read_whole(files, segment, FileKind::Index).unwrap_or_default();
+        Ok(overlap.is_first_wrong(segment, &index))
+    }
+
+    /// The batch at a position and the next, if that begins before this one's end and would leave
+    /// it room. `room` has the offsets that are left for the rest of the segment.
+    pub(super) fn overlap(
+        &mut self,
+        files: &mut Files<'_>,
+        (at, header): (Position, &BatchHeader),
+        room: Range<Offset>,
+    ) -> Result<Option<Overlap>, OpenError> {
+        let claimed = |at, header: &BatchHeader| {
+            let (first, last) = header.base().zip(header.last_offset())?;
+            (first <= last).then(|| Claimed { at, offsets: first..Offset(last.0 + 1) })
+        };
+        let next_at = at + header.size;
+        let Some(next) = self.header_at(files, next_at, WINDOW_BYTES)? else { return Ok(None) };
+        let pair = claimed(at, header).zip(claimed(next_at, &next)).filter(|(first, second)| {
+            let least = room.start + (first.offsets.end - first.offsets.start);
+            (least..first.offsets.end).contains(&second.offsets.start)
+        });
+        let Some((first, second)) = pair else { return Ok(None) };
+        let end = self.base_at(files, next_at + next.size, HEADER_WINDOW_BYTES)?;
+        Ok(Some(Overlap { first, second, room: room.start..end.unwrap_or(room.end) }))
     }
 
     /// The first offset that a header at this position names.
@@ -274,6 +308,7 @@ impl Walk<'_> {
         rebuilt: &mut Rebuilt,
     ) -> Result<Walked, OpenError> {
         let mut state = State::new(self.base, self.existing);
+        window.segment = Some(self.base);
         if let Some(proven) = self.from {
             state.skip_to(proven);
         }

@@ -21,7 +21,7 @@ use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::Scrub;
 use crate::shard::damage::Finding;
 use crate::shard::engine::on;
-use crate::shard::losses::is_whole;
+use crate::shard::losses::{is_whole, read_index};
 use crate::shard::partition::Partition;
 use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
@@ -229,7 +229,9 @@ impl Check {
         if file_end <= start.at {
             return Ok(bad(start, end));
         }
-        let mut scrub = Scrub::new(file, start, Boundary { at: file_end, ..end });
+        let index = || read_index(&self.directory, self.segment);
+        let scrub = Scrub::new(file, start, Boundary { at: file_end, ..end });
+        let mut scrub = scrub.with_index(self.segment, &index);
         for (last_offset, at) in self.entries.iter().filter(|it| it.1 < file_end) {
             if scrub.skip_to(*at, *last_offset)? {
                 break;

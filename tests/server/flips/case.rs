@@ -34,6 +34,8 @@ const OTHER_STRIDE: usize = 64;
 pub enum Outcome {
     Right,
     ReportedLoss,
+    /// See [`Hit::moved`].
+    Moved,
     Refusal,
 }
 
@@ -71,8 +73,11 @@ pub fn flipped(flips: &[Flip]) -> Verdict<Vec<Outcome>> {
     let directory = directory(flips[0].state);
     let mut image = directory.image.clone();
     flips.iter().for_each(|it| image.file(&it.path).flip(it.byte, it.bit));
-    let hits = Hits(flips.iter().map(|it| Hit::of(it, &directory.image)).collect());
-    run(&image, &directory.model, &hits, flips[0].engine())
+    let (mut hits, mut model) = (Hits::default(), directory.model.clone());
+    for flip in flips {
+        hits.0.push(Hit::of(flip, &directory.image).moved(flip, &image, &mut model));
+    }
+    run(&image, &model, &hits, flips[0].engine())
 }
 
 /// Without any excuse. Compaction must have done its work too.
@@ -104,7 +109,12 @@ fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> Verdict<Vec<
     stop(broker, verdict.map_err(|it| format!("after the scrubber: {it}")), &mut log)?;
     let losses = reports::check(root, hits, before, &judge.debts);
     let losses = losses.map_err(|fault| format!("{fault}\n{log}"))?.into_iter();
-    Ok(losses.map(|it| if it { Outcome::ReportedLoss } else { Outcome::Right }).collect())
+    let outcomes = losses.zip(&hits.0).map(|(is_lost, hit)| match (is_lost, hit.is_moved) {
+        (true, _) => Outcome::ReportedLoss,
+        (false, true) => Outcome::Moved,
+        (false, false) => Outcome::Right,
+    });
+    Ok(outcomes.collect())
 }
 
 fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> Verdict<Outcome> {

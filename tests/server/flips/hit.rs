@@ -6,7 +6,7 @@ use uringlog::units::usize_of;
 
 use super::bits::{Flip, journal_records};
 use super::image::{BLOCK_BYTES, Image, split};
-use super::model::{Commit, Fate, METADATA, OFFSETS, Record, TRANSACTIONS, Topic};
+use super::model::{Commit, Fate, METADATA, Model, OFFSETS, Record, TRANSACTIONS, Topic};
 
 /// Files that say whose the data is, or which files belong to it.
 const IDENTITY: [&str; 3] = ["meta.properties", "partition.metadata", "commit-journals"];
@@ -18,6 +18,7 @@ pub struct Hits(pub Vec<Hit>);
 pub struct Hit {
     pub path: String,
     pub place: Place,
+    pub is_moved: bool,
 }
 
 pub enum Place {
@@ -48,7 +49,7 @@ pub struct Debt {
 impl Hits {
     /// The only one that can excuse something in a topic.
     pub fn of(&self, topic: &str) -> &Hit {
-        static NONE: Hit = Hit { path: String::new(), place: Place::Elsewhere };
+        static NONE: Hit = Hit { path: String::new(), place: Place::Elsewhere, is_moved: false };
         self.0.iter().find(|it| it.is_in(topic) || it.is_journal()).unwrap_or(&NONE)
     }
 
@@ -89,7 +90,31 @@ impl Hit {
         } else {
             Place::Elsewhere
         };
-        Hit { path: flip.path.clone(), place }
+        Hit { path: flip.path.clone(), place, is_moved: false }
+    }
+
+    /// No checksum covers a base offset. If the flip has only moved its batch within a gap that
+    /// compaction had left, the log is a valid one, and the model follows it. `image` has the flip.
+    pub fn moved(mut self, flip: &Flip, image: &Image, model: &mut Model) -> Hit {
+        let topic = model.topics.iter_mut().find(|it| self.is_in(it.name) && it.is_compacted());
+        let (Some(topic), Place::Batch { offsets, .. }) = (topic, &mut self.place) else {
+            return self;
+        };
+        let Some(base) = image.base_in_gap(&flip.path, flip.byte) else { return self };
+        if topic.is_internal() {
+            return self;
+        }
+        let shift = |offset: &mut i64| {
+            *offset += if offsets.contains(offset) { base - offsets.start } else { 0 };
+        };
+        for (record, fate) in &mut topic.records {
+            shift(&mut record.offset);
+            if let Fate::Committed { marker } = fate {
+                shift(marker);
+            }
+        }
+        *offsets = base..base + (offsets.end - offsets.start);
+        Hit { is_moved: true, ..self }
     }
 
     pub fn folder(&self) -> &str {

@@ -73,6 +73,23 @@ impl Image {
         self.files.get_mut(path).unwrap_or_else(|| panic!("the directory has no {path}"))
     }
 
+    /// The base offset that a byte of a sealed segment belongs to, if its batch lies between its
+    /// neighbours.
+    pub fn base_in_gap(&self, path: &str, byte: usize) -> Option<i64> {
+        let base_of = |path: &str| split(path).1.strip_suffix(".log")?.parse::<i64>().ok();
+        let later =
+            self.files.keys().filter(|it| split(it).0 == split(path).0 && path < it.as_str());
+        let next_segment = later.filter_map(|it| base_of(it)).min()?;
+        let batches = self.files[path].batches();
+        let index = batches.iter().position(|(at, _)| (*at..at + 8).contains(&byte))?;
+        let end =
+            |it: &BatchHeader| it.base_offset.saturating_add(i64::from(it.last_offset_delta) + 1);
+        let from = batches[..index].last().map_or(base_of(path)?, |it| end(&it.1));
+        let to = batches.get(index + 1).map_or(next_segment, |it| it.1.base_offset);
+        let (_, header) = &batches[index];
+        (from <= header.base_offset && end(header) <= to).then_some(header.base_offset)
+    }
+
     /// The files and folders that only one of the two has, or that differ.
     pub fn differences<'a>(&'a self, other: &'a Image) -> Vec<&'a String> {
         let files = self.files.keys().chain(other.files.keys());

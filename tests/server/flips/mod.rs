@@ -37,6 +37,9 @@ const AIMED: &[&str] = &[
     "killed:trimmed-0/00000000000000000024.log:7:2",
     // An offset becomes that of the batch before it, which compaction is about to remove.
     "stopped:keyed-0/00000000000000000008.log:293:1",
+    // Two batches overlap after a gap, and only the index tells that the second has moved.
+    "killed:keyed-0/00000000000000000000.log:85:2",
+    "stopped:accounts-0/00000000000000000006.log:85:0",
     // A log start of 11 becomes 19, or 10.
     "stopped:log-start-offset-checkpoint:-2:3",
     "killed:log-start-offset-checkpoint:-2:0",

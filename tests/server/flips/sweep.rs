@@ -103,7 +103,7 @@ fn judged(case: &[Flip]) -> Vec<(&[Flip], Verdict<Outcome>)> {
         Err(fault) => fault,
     };
     let mut singly = Vec::from_iter(case.chunks(1).filter(|_| 1 < case.len()).flat_map(judged));
-    if singly.iter().all(|(_, it)| matches!(it, Ok(Outcome::Right | Outcome::ReportedLoss))) {
+    if singly.iter().all(|(_, it)| it.as_ref().is_ok_and(|it| *it != Outcome::Refusal)) {
         println!("{}, {}: {fault}", name(case), case[0].engine());
         singly.push((case, Err(fault)));
     }
@@ -115,19 +115,20 @@ fn name(case: &[Flip]) -> String {
 }
 
 fn print_table(verdicts: &[(&[Flip], Verdict<Outcome>)]) {
-    let mut rows = BTreeMap::<String, [usize; 4]>::new();
+    let mut rows = BTreeMap::<String, [usize; 5]>::new();
     for (flips, verdict) in verdicts {
         let column = match verdict {
             Ok(Outcome::Right) => 0,
             Ok(Outcome::ReportedLoss) => 1,
-            Ok(Outcome::Refusal) => 2,
-            Err(_) => 3,
+            Ok(Outcome::Moved) => 2,
+            Ok(Outcome::Refusal) => 3,
+            Err(_) => 4,
         };
         let kind = if let [flip] = flips { flip.kind() } else { "several at once".to_owned() };
         rows.entry(kind).or_default()[column] += 1;
     }
-    println!("{:<36}{:>8}{:>15}{:>9}{:>8}", "file", "right", "reported loss", "refusal", "failed");
-    for (kind, [right, loss, refusal, failed]) in rows {
-        println!("{kind:<36}{right:>8}{loss:>15}{refusal:>9}{failed:>8}");
+    println!("{:<36}   right  reported loss  moved  refusal  failed", "file");
+    for (kind, [right, loss, moved, refusal, failed]) in rows {
+        println!("{kind:<36}{right:>8}{loss:>15}{moved:>7}{refusal:>9}{failed:>8}");
     }
 }

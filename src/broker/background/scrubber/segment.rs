@@ -9,7 +9,7 @@ use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::{Observer, Scrub};
 use crate::log::{OpenError, SegmentInfo};
 use crate::shard::damage::Finding;
-use crate::shard::losses::is_whole;
+use crate::shard::losses::{is_whole, read_index};
 use crate::units::{ByteCount, Position};
 
 /// How far it skips after a read error; twice as far after each further one.
@@ -41,7 +41,9 @@ pub fn check(
         Err(_) => return found(LossKind::Unreadable, start, end),
     };
     let file_end = Position(length.min(size).0);
-    let mut scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
+    let index = || read_index(&target.directory, segment);
+    let scrub = Scrub::new(&mut file, start, Boundary { at: file_end, ..end });
+    let mut scrub = scrub.with_index(segment, &index);
     scrub.observer = Some(observer);
     for count in 1..=CORRUPT_RANGES_MAX {
         let passed = scrub.pass_good();

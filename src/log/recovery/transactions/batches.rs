@@ -35,6 +35,7 @@ pub(super) fn read(
 ) -> Result<(), OpenError> {
     let file = files.open(&SegmentFile::new(span.base, FileKind::Log).to_string())?;
     let (mut window, mut ahead) = (Window::new(file, span.bytes), WINDOW_BYTES);
+    window.segment = Some(span.base);
     while reached.at < window.length {
         let from = reached;
         let item = match good_batch(files, &mut window, (span, from), (checksums, ahead))? {

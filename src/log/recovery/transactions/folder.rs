@@ -42,7 +42,7 @@ impl Folder {
 }
 
 /// All of a snapshot or a transaction index; nothing if it is missing.
-pub(super) fn read_whole(
+pub(in crate::log::recovery) fn read_whole(
     files: &mut Files<'_>,
     base: Offset,
     kind: FileKind,

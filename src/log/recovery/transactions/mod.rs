@@ -25,6 +25,7 @@ mod log_end;
 pub(super) use batches::{commits, is_marker_like};
 pub(super) use confirm::confirm_active;
 pub use confirm::{Confirmation, TxnIndexCheck};
+pub(super) use folder::read_whole;
 pub use log_end::EndLoss;
 pub use lost::{Basis, CoordinatorLog, Decision, LostMarker, Question, ReportDoubts};
 pub use tracker::{OpenTransactions, Tracker};

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
     use crate::format::index::OffsetEntry;
 
-    /// Of two batches of two records, at positions 100 and 200, in a segment with the offsets to 16.
+    /// Of two batches of two records, at positions 100 and 200, with room up to offset 16.
     fn is_first_wrong([before, first, second]: [u64; 3], entry: Option<(u32, u32)>) -> bool {
         let batch =
             |at, start| Claimed { at: Position(at), offsets: Offset(start)..Offset(start + 2) };

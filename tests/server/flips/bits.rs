@@ -57,6 +57,10 @@ impl Random {
         usize_of((value ^ (value >> 31)) % u64_of(limit))
     }
 
+    pub fn shuffled<T>(&mut self, mut items: Vec<T>) -> impl Iterator<Item = T> {
+        (0..items.len()).map(move |_| items.swap_remove(self.below(items.len())))
+    }
+
     fn bit(&mut self) -> u8 {
         u8::try_from(self.below(8)).expect("it is below 8")
     }

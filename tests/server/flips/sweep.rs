@@ -39,11 +39,13 @@ pub fn chosen() -> Option<Vec<Case>> {
     for (kind, mut flips) in bits::by_kind(seed) {
         flips.retain(|it| part.is_empty() || kind == part || it.to_string().contains(&part));
         let count = (flips.len() * percent.min(100)).div_ceil(100).min(most);
-        let mut random = Random::new(seed, &kind);
-        chosen.extend((0..count).map(|_| flips.swap_remove(random.below(flips.len()))));
+        chosen.extend(Random::new(seed, &kind).shuffled(flips).take(count));
     }
     assert!(!chosen.is_empty(), "no case is chosen");
-    let (flips, cases) = (chosen.len(), into_cases(chosen));
+    // Mixed, so that a fault of any kind shows early in a long run.
+    let (flips, mut random) = (chosen.len(), Random::new(seed, "order"));
+    let cases = into_cases(random.shuffled(chosen).collect());
+    let cases = Vec::from_iter(random.shuffled(cases));
     println!("{flips} flips in {} cases", cases.len());
     Some(cases)
 }

@@ -77,11 +77,16 @@ impl<'a> Der<'a> {
     }
 }
 
-/// An element of fewer than 256 bytes.
+/// An element of less than 4 GiB.
 pub fn encode(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
-    let content = parts.concat();
-    Some(match u8::try_from(content.len()).ok()? {
-        length @ 0..0x80 => [&[tag, length][..], &content].concat(),
-        length => [&[tag, 0x81, length][..], &content].concat(),
-    })
+    let length = u32::try_from(parts.iter().map(|it| it.len()).sum::<usize>()).ok()?;
+    let mut element = match length.to_be_bytes() {
+        [0, 0, 0, short @ 0..0x80] => vec![tag, short],
+        [0, 0, 0, a] => vec![tag, 0x81, a],
+        [0, 0, a, b] => vec![tag, 0x82, a, b],
+        [0, a, b, c] => vec![tag, 0x83, a, b, c],
+        [a, b, c, d] => vec![tag, 0x84, a, b, c, d],
+    };
+    parts.iter().for_each(|part| element.extend_from_slice(part));
+    Some(element)
 }

@@ -11,14 +11,17 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::der::{self, BITS, Der, EXPLICIT, INTEGER, OCTETS, SEQUENCE};
-use super::pbe;
-use super::pkcs12::{self, Item};
-use super::quoted;
+use super::item::Item;
+use super::key_choice::java_rank;
 use super::x509::Certificate;
+use super::{jks, pbe, pkcs12, quoted};
 use crate::units::u64_of;
 
 /// A system's whole list of authorities has a twentieth of it.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Each takes a key derivation to open, and a search for its certificate.
+const KEYS_MAX: usize = 100;
 
 /// Said in place of the path, which would show the key.
 pub const PEM_AS_PATH: &str = "it holds PEM text, which only ssl.keystore.key, \
@@ -70,7 +73,7 @@ impl Store {
     }
 
     /// The certificates that count in a trust store, at least one. As in Kafka, those are all of a
-    /// PEM file, with or without a key in it, and of PKCS12 those that Java trusts.
+    /// PEM file, with or without a key in it, and of PKCS12 and JKS those that Java trusts.
     pub fn trusted(&self) -> Result<Trusted, String> {
         let items = self.items()?;
         let all = self.parsed(&items)?;
@@ -97,41 +100,31 @@ impl Store {
         Ok(Trusted { certificates, warnings })
     }
 
-    /// The first key with its chain, in whatever order the certificates stand.
-    pub fn identity(&self, key_password: Option<&str>) -> Result<CertifiedKey, String> {
+    /// Each key that can be used with its chain, at least one, in the order in which Java tries.
+    pub fn identities(&self, key_password: Option<&str>) -> Result<Vec<CertifiedKey>, String> {
         let items = self.items()?;
         let password = key_password.or(self.password.as_deref()).unwrap_or_default();
-        let key = items.iter().find_map(|item| match item {
-            Item::Key(key) => Some(Some(key.clone())),
-            Item::EncryptedKey(key) => Some(pbe::decrypt_key(key, password)),
+        let mut keys = Vec::from_iter(items.iter().filter_map(|item| match item {
+            Item::Key(_) => Some(("", item)),
+            Item::EncryptedKey(key) => Some((key.alias.as_str(), item)),
             Item::Certificate { .. } => None,
-        });
-        let key = key.ok_or_else(|| self.fault("there is no private key"))?.ok_or_else(|| {
-            self.fault(
-                "the key can't be decrypted: ssl.key.password is missing or wrong, or the cipher \
-                 is neither AES-CBC nor 3DES",
-            )
-        })?;
-        let mut others = self.parsed(&items)?;
-        // A renewed certificate may stand beside the old one.
-        others.sort_by_key(|it| -it.not_after);
-        let own = others.iter().enumerate().find_map(|(at, it)| Some((at, signer(&key, it)?)));
-        let (at, signer) = own.ok_or_else(|| {
-            self.fault(match load(&key) {
-                Some(_) => "the key does not fit the certificate",
-                None => {
-                    "the key does not fit the certificate, or is none of RSA with 2048 to 4096 \
-                     bits, ECDSA P-256 or P-384, Ed25519"
-                }
-            })
-        })?;
-        let (mut chain, mut next) = (Vec::new(), Some(at));
-        while let Some(last) = next.map(|at| others.remove(at)) {
-            others.retain(|it| it.der != last.der);
-            next = others.iter().position(|it| it.subject.eq_ignore_ascii_case(&last.issuer));
-            chain.push(last.der.to_vec().into());
+        }));
+        let count = keys.len();
+        if count == 0 {
+            return Err(self.fault("there is no private key"));
         }
-        Ok(CertifiedKey::new(chain, signer))
+        if KEYS_MAX < count {
+            return Err(self.fault(&format!("it has more than {KEYS_MAX} private keys")));
+        }
+        keys.sort_by_key(|it| java_rank(it.0, count));
+        let mut all = self.parsed(&items)?;
+        // A renewed certificate may stand beside the old one.
+        all.sort_by_key(|it| -it.not_after);
+        let tried = Vec::from_iter(keys.iter().map(|it| identity(it.1, password, &all)));
+        match &tried[0] {
+            Err(why) if tried.iter().all(Result::is_err) => Err(self.fault(why)),
+            _ => Ok(tried.into_iter().flatten().collect()),
+        }
     }
 
     pub fn fault(&self, why: &str) -> String {
@@ -165,10 +158,7 @@ impl Store {
 
 fn decode(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static str> {
     match file {
-        [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
-            Err("JKS is not read; convert it with: keytool -importkeystore -srckeystore FILE \
-                 -destkeystore FILE.p12 -deststoretype pkcs12")
-        }
+        _ if jks::has_magic(file) => jks::read(file, password),
         _ if Certificate::parse(file).is_some() => {
             Ok(vec![Item::Certificate { der: file.to_vec(), is_trusted: true }])
         }
@@ -192,22 +182,73 @@ fn pem(text: &str) -> Result<Vec<Item>, &'static str> {
         let body: String = body.split_whitespace().collect();
         let der = BASE64_STANDARD.decode(body).map_err(|_| DAMAGED)?;
         items.push(match label {
-            "CERTIFICATE" => Item::Certificate { der, is_trusted: true },
+            "CERTIFICATE" | "X509 CERTIFICATE" => Item::Certificate { der, is_trusted: true },
+            // OpenSSL's list of uses follows the certificate. Kafka doesn't read it either.
+            "TRUSTED CERTIFICATE" => {
+                let der = Der(&der).any().ok_or(DAMAGED)?.whole.to_vec();
+                Item::Certificate { der, is_trusted: true }
+            }
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => Item::Key(der),
-            "ENCRYPTED PRIVATE KEY" => Item::EncryptedKey(der),
+            "ENCRYPTED PRIVATE KEY" => Item::encrypted_key(der),
             _ => continue,
         });
     }
-    if items.is_empty() { Err("it has no key or certificate in PEM or PKCS12") } else { Ok(items) }
+    if items.is_empty() {
+        return Err("it has no key or certificate in PEM, PKCS12 or JKS");
+    }
+    Ok(items)
+}
+
+/// A key with the chain that is stored with it, or else with one made of `all`, in whatever order.
+fn identity(
+    key: &Item,
+    password: &str,
+    all: &[Certificate<'_>],
+) -> Result<CertifiedKey, &'static str> {
+    const LOCKED: &str = "the key can't be decrypted: ssl.key.password is missing or wrong, or the \
+                          cipher is neither AES-CBC nor 3DES";
+    let (key, stored) = match key {
+        Item::Key(der) => (der.clone(), &[][..]),
+        Item::EncryptedKey(it) => {
+            (pbe::decrypt_key(&it.der, password).ok_or(LOCKED)?, it.chain.as_slice())
+        }
+        Item::Certificate { .. } => unreachable!("only keys are passed"),
+    };
+    let loaded = load(&key);
+    let mut candidates = all.iter().filter(|it| stored.first().is_none_or(|own| own == it.der));
+    let own = candidates.find_map(|it| Some((it, signer(&key, loaded.clone(), it)?)));
+    let (own, signer) = own.ok_or(match loaded {
+        Some(_) => "the key does not fit the certificate",
+        None => {
+            "the key does not fit the certificate, or is none of RSA with 2048 to 4096 bits, \
+             ECDSA P-256 or P-384, Ed25519"
+        }
+    })?;
+    let chain = if stored.is_empty() { chain(own, all) } else { stored.to_vec() };
+    Ok(CertifiedKey::new(chain.into_iter().map(Into::into).collect(), signer))
+}
+
+fn chain<'a>(own: &Certificate<'a>, all: &[Certificate<'a>]) -> Vec<Vec<u8>> {
+    let (mut chain, mut others, mut next) = (Vec::new(), Vec::from_iter(all), Some(own));
+    while let Some(last) = next {
+        chain.push(last.der.to_vec());
+        others.retain(|it| it.der != last.der);
+        next = others.iter().copied().find(|it| it.subject.eq_ignore_ascii_case(&last.issuer));
+    }
+    chain
 }
 
 fn load(key: &[u8]) -> Option<Arc<dyn SigningKey>> {
     any_supported_type(&PrivateKeyDer::try_from(key).ok()?).ok()
 }
 
-/// The key, if it is that of the certificate.
-fn signer(key: &[u8], certificate: &Certificate<'_>) -> Option<Arc<dyn SigningKey>> {
-    let signer = load(key).or_else(|| load(&with_public_point(key, certificate.key)?))?;
+/// The key, if it is that of the certificate. `loaded` is what `load` made of it.
+fn signer(
+    key: &[u8],
+    loaded: Option<Arc<dyn SigningKey>>,
+    certificate: &Certificate<'_>,
+) -> Option<Arc<dyn SigningKey>> {
+    let signer = loaded.or_else(|| load(&with_public_point(key, certificate.key)?))?;
     let fits = signer.public_key()?.as_ref() == certificate.key_info;
     fits.then_some(signer)
 }

@@ -10,9 +10,17 @@ pub mod der;
 #[doc(hidden)]
 pub mod x509;
 
+mod ber;
+
 mod pbe;
 
+mod item;
+
 mod pkcs12;
+
+mod jks;
+
+mod key_choice;
 
 #[doc(hidden)]
 pub mod keystore;

@@ -1,14 +1,17 @@
-//! The certificates and keys in a PKCS12 file (RFC 7292), as keytool and OpenSSL write it.
+//! The certificates and keys in a PKCS12 file (RFC 7292), in DER or BER.
 
 use std::collections::BTreeMap;
 
 use super::der::{Der, EXPLICIT, OCTETS, SEQUENCE, SET};
-use super::pbe;
+use super::item::Item;
+use super::{ber, pbe};
 
 const DATA: &str = "1.2.840.113549.1.7.1";
 const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
 /// `[0] IMPLICIT OCTET STRING`.
 const ENCRYPTED_CONTENT: u8 = 0x80;
+/// The same in chunks, which only its place tells from `[0] EXPLICIT`.
+const ENCRYPTED_CHUNKS: u8 = 0xa0;
 
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
@@ -16,17 +19,6 @@ const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
 /// What Java takes for the id of the first key, and of its certificate, if they have none.
 const KEY_ID_DEFAULT: &[u8] = b"01";
-
-/// What a store holds, each in DER.
-pub enum Item {
-    /// `is_trusted`: whether it counts when the file is a trust store.
-    Certificate {
-        der: Vec<u8>,
-        is_trusted: bool,
-    },
-    Key(Vec<u8>),
-    EncryptedKey(Vec<u8>),
-}
 
 /// A SafeBag with the attributes by which Java groups bags into entries.
 #[derive(Default)]
@@ -44,7 +36,8 @@ struct Bag {
 pub fn read(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static str> {
     const UNKNOWN: &str = "it is damaged, or a kind of PKCS12 that is not read here; convert it \
                            with: openssl pkcs12 -in FILE -out FILE.pem";
-    let (content, mac) = envelope(file).ok_or(UNKNOWN)?;
+    let (file, _) = ber::to_der(file).ok_or("it is cut off or damaged")?;
+    let (content, mac) = envelope(&file).ok_or(UNKNOWN)?;
     if let Some((mac, password)) = mac.zip(password)
         && !pbe::is_authentic(mac, content, password).ok_or(UNKNOWN)?
     {
@@ -55,6 +48,13 @@ pub fn read(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static s
     for at in trusted(&bags) {
         if let Some(Item::Certificate { is_trusted, .. }) = &mut bags[at].item {
             *is_trusted = true;
+        }
+    }
+    let mut unnamed = 0;
+    for bag in &mut bags {
+        if let Some(Item::EncryptedKey(key)) = &mut bag.item {
+            unnamed += usize::from(bag.alias.is_none());
+            key.alias = bag.alias.take().unwrap_or_else(|| unnamed.to_string());
         }
     }
     Ok(bags.into_iter().filter_map(|it| it.item).collect())
@@ -70,13 +70,14 @@ fn envelope(file: &[u8]) -> Option<(&[u8], Option<Der<'_>>)> {
 
 fn bags(content: &[u8], password: &str) -> Option<Vec<Bag>> {
     let mut bags = Vec::new();
-    for safe in Der(content).inside(SEQUENCE)?.all(SEQUENCE)? {
+    let (content, _) = ber::to_der(content)?;
+    for safe in Der(&content).inside(SEQUENCE)?.all(SEQUENCE)? {
         let safe = open(safe, password)?;
         for (at, mut bag) in Der(&safe).inside(SEQUENCE)?.all(SEQUENCE)?.into_iter().enumerate() {
             let (oid, mut value) = (bag.oid()?, bag.inside(EXPLICIT)?);
             let item = match oid.strip_prefix("1.2.840.113549.1.12.10.1.") {
                 Some("1") => Some(Item::Key(value.0.to_vec())),
-                Some("2") => Some(Item::EncryptedKey(value.0.to_vec())),
+                Some("2") => Some(Item::encrypted_key(value.0.to_vec())),
                 Some("3") => {
                     let mut typed = value.inside(SEQUENCE)?;
                     typed.oid()?;
@@ -159,13 +160,17 @@ fn trusted(bags: &[Bag]) -> Vec<usize> {
 fn open(mut safe: Der<'_>, password: &str) -> Option<Vec<u8>> {
     let (oid, mut content) = (safe.oid()?, safe.inside(EXPLICIT)?);
     match oid.as_str() {
-        DATA => Some(content.take(OCTETS)?.to_vec()),
+        DATA => Some(ber::to_der(content.take(OCTETS)?)?.0),
         ENCRYPTED_DATA => {
             let mut data = content.inside(SEQUENCE)?;
             data.number()?;
             let mut info = data.inside(SEQUENCE)?;
             info.oid()?;
-            pbe::decrypt(info.inside(SEQUENCE)?, info.take(ENCRYPTED_CONTENT)?, password)
+            let scheme = info.inside(SEQUENCE)?;
+            match info.inside(ENCRYPTED_CHUNKS) {
+                Some(chunks) => pbe::decrypt(scheme, &ber::joined(chunks)?, password),
+                None => pbe::decrypt(scheme, info.take(ENCRYPTED_CONTENT)?, password),
+            }
         }
         _ => None,
     }
@@ -184,7 +189,7 @@ mod tests {
             let kind = next().expect("a kind");
             Bag {
                 item: match kind {
-                    "key" => Some(Item::EncryptedKey(Vec::new())),
+                    "key" => Some(Item::encrypted_key(Vec::new())),
                     "plain" => Some(Item::Key(Vec::new())),
                     "secret" => None,
                     _ => Some(Item::Certificate { der: Vec::new(), is_trusted: false }),

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
+use super::key_choice::Keys;
 use super::keystore::{Store, Trusted, read_file};
 use super::principal::{ANONYMOUS, MappingRules};
+use super::quoted;
 use super::trust::{Trust, Unfit};
 use super::x509::Certificate;
-use super::{quoted, unix_seconds};
 
 /// The first byte of every TLS connection.
 pub const HANDSHAKE_RECORD: u8 = 0x16;
@@ -123,16 +123,19 @@ impl TlsSettings {
             .dangerous()
             .with_custom_certificate_verifier(trust);
         Ok(Arc::new(match self.keys.is_set() {
-            true => builder
-                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.identity()?.0))),
+            true => builder.with_client_cert_resolver(Arc::new(self.keys()?)),
             false => builder.with_no_client_auth(),
         }))
     }
 
     fn server(&self) -> Result<Loaded, SettingError> {
-        let (provider, (identity, expires)) = (self.provider()?, self.identity()?);
-        let algorithm = identity.key.algorithm();
-        if !provider.cipher_suites.iter().any(|it| it.usable_for_signature_algorithm(algorithm)) {
+        let (provider, keys) = (self.provider()?, self.keys()?);
+        let (algorithms, expires) = (keys.algorithms(), keys.expires());
+        let suites = &provider.cipher_suites;
+        let has_suite = |key| suites.iter().any(|it| it.usable_for_signature_algorithm(key));
+        if let Some(algorithm) = algorithms.first()
+            && !algorithms.iter().copied().any(has_suite)
+        {
             let why = format!("none is for the certificate's {algorithm:?} key; add one that is");
             return Err(SettingError::new("ssl.cipher.suites", why));
         }
@@ -148,7 +151,7 @@ impl TlsSettings {
             }
             None => (builder.with_no_client_auth(), Vec::new()),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        let mut config = builder.with_cert_resolver(Arc::new(keys));
         // Connections live long, and a resumed one would get in on a certificate that has expired.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -158,20 +161,11 @@ impl TlsSettings {
         Ok(Loaded { config: Arc::new(config), rules, expires, warnings })
     }
 
-    /// The key with its chain, and when its certificate expires.
-    fn identity(&self) -> Result<(CertifiedKey, i64), SettingError> {
+    fn keys(&self) -> Result<Keys, SettingError> {
         let setting = one_source(&self.keys, ["ssl.keystore.location", "ssl.keystore.key"])?;
-        let identity = self.keys.identity(self.key_password.as_deref());
-        let identity = identity.map_err(|why| SettingError::new(setting, why))?;
-        let Certificate { subject, not_before, not_after, .. } =
-            Certificate::parse(&identity.cert[0]).expect("it was parsed before");
-        let state = match unix_seconds() {
-            now if not_after < now => "has expired; renew it",
-            now if now < not_before => "is not valid yet; is this host's clock right?",
-            _ => return Ok((identity, not_after)),
-        };
-        let why = format!("the certificate of {} {state}", quoted(&subject));
-        Err(SettingError::new(setting, self.keys.fault(&why)))
+        let identities = self.keys.identities(self.key_password.as_deref());
+        let keys = identities.and_then(|it| Keys::new(it).map_err(|why| self.keys.fault(&why)));
+        keys.map_err(|why| SettingError::new(setting, why))
     }
 
     /// rustls speaks the versions that it has a suite for.
@@ -219,7 +213,9 @@ fn one_source(
     match (store.files.is_empty(), store.inline.is_empty()) {
         (false, true) => Ok(file),
         (true, false) => Ok(text),
-        (true, true) => Err(SettingError::new(file, "it is not set; name a PEM or PKCS12 file")),
+        (true, true) => {
+            Err(SettingError::new(file, "it is not set; name a PEM, PKCS12 or JKS file"))
+        }
         (false, false) => Err(SettingError::new(file, format!("{text} is set too; keep one"))),
     }
 }

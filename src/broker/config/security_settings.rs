@@ -15,14 +15,14 @@ const fn secret(name: &'static str, meaning: &'static str) -> Setting {
 }
 
 pub(super) const SECURITY: &[Setting] = &[
-    text("ssl.keystore.location", "File with the server's key and certificates, PEM or PKCS12."),
-    secret("ssl.keystore.password", "Of a PKCS12 key store."),
+    text("ssl.keystore.location", "File with the server's key and chain: PEM, PKCS12 or JKS."),
+    secret("ssl.keystore.password", "Of a PKCS12 or JKS key store."),
     text("ssl.key.location", "PEM file with the key, where the key store lacks it. Not in Kafka."),
     secret("ssl.key.password", "Of an encrypted key."),
     secret("ssl.keystore.key", "The key as PEM text, instead of a file."),
     secret("ssl.keystore.certificate.chain", "Its certificates as PEM text."),
-    text("ssl.truststore.location", "File with the authorities of clients, PEM or PKCS12."),
-    secret("ssl.truststore.password", "Of a PKCS12 trust store."),
+    text("ssl.truststore.location", "File with the authorities of clients: PEM, PKCS12 or JKS."),
+    secret("ssl.truststore.password", "Of a PKCS12 or JKS trust store."),
     secret("ssl.truststore.certificates", "The authorities as PEM text, instead of a file."),
     of(
         "ssl.client.auth",

@@ -72,7 +72,7 @@ fn key_stores() {
         Store { files: vec![path.clone()], inline: Vec::new(), password: Some("fuzz".to_owned()) };
     let read = |bytes: &[u8]| {
         fs::write(&path, bytes).expect("it is ours");
-        store.identity(None).is_ok()
+        store.identities(None).is_ok()
     };
     let pem = |key: &[u8]| {
         let blocks =

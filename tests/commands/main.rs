@@ -13,6 +13,7 @@ mod errors;
 mod examples;
 mod explain;
 mod groups;
+mod health;
 mod manual;
 mod producing;
 mod proxy;

@@ -35,6 +35,9 @@ pub struct Health {
     /// How long the answer may take: 500ms, 5s.
     #[arg(long, value_name = "DURATION", default_value = "5s")]
     pub timeout: Span,
+    /// Whether `--bootstrap` or its variable is given.
+    #[arg(skip)]
+    pub has_address: bool,
     /// The server.
     #[command(flatten)]
     pub server: Server,

@@ -26,6 +26,7 @@ mod spellings;
 #[cfg(test)]
 mod lines;
 
+use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::acl::Acl;
@@ -73,7 +74,13 @@ impl CommandLine {
     ) -> Result<CommandLine, clap::Error> {
         let words = spellings::translated(words.into_iter().map(Into::into).collect());
         let matches = CommandLine::definition(version).try_get_matches_from(words);
-        CommandLine::from_arg_matches(&matches.map_err(spellings::with_tip)?)
+        let matches = matches.map_err(spellings::with_tip)?;
+        let mut line = CommandLine::from_arg_matches(&matches)?;
+        if let (Command::Health(health), Some((_, own))) = (&mut line.command, matches.subcommand())
+        {
+            health.has_address = own.value_source("bootstrap") != Some(ValueSource::DefaultValue);
+        }
+        Ok(line)
     }
 }
 

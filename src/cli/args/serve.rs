@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, RangedU64ValueParser};
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{ArgAction, Args, FromArgMatches, ValueEnum};
 
 use crate::broker::config::{HostPort, ServerConfig, Sources};
 use crate::broker::metadata::placement::SHARDS_MAX;
@@ -173,6 +173,13 @@ impl Recover {
         flags.push(("--listen", "127.0.0.1:0".to_owned()));
         Sources { flags, ..self.overrides.sources(self.config.clone()) }
     }
+}
+
+/// The settings of a `serve` without options in this environment.
+pub fn sources_of_environment() -> Sources {
+    let command = Serve::augment_args(clap::Command::new("serve"));
+    let serve = command.try_get_matches_from(["serve"]).and_then(|it| Serve::from_arg_matches(&it));
+    serve.map(|it| it.sources()).unwrap_or_default()
 }
 
 /// The engine that the settings ask for.

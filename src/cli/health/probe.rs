@@ -1,0 +1,112 @@
+//! What can be asked of a locked port without credentials.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+/// Size, ApiVersions in version 0, correlation id 1, no client id.
+const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+/// What follows the size: the correlation id, and no error.
+const ANSWER_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
+/// A version takes 6 bytes, and Kafka has about a hundred APIs.
+const ANSWER_BYTES_MAX: usize = 4096;
+
+/// ApiVersions, which is answered before a login.
+pub(super) async fn plain(address: &str) -> io::Result<()> {
+    ask_versions(TcpStream::connect(address).await?).await
+}
+
+/// The same over TLS. A demand for a client certificate is an answer too.
+pub(super) async fn tls(address: &str) -> io::Result<()> {
+    let stream = TcpStream::connect(address).await?;
+    let name = ServerName::from(stream.peer_addr()?.ip());
+    let asked = async { ask_versions(connector().connect(name, stream).await?).await };
+    asked.await.or_else(|error| match error.get_ref().and_then(|it| it.downcast_ref::<Error>()) {
+        Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => Ok(()),
+        _ => Err(error),
+    })
+}
+
+/// Sends nothing and waits for the server to close the connection, which only a running process
+/// does. A handshake without a certificate would be logged and counted as a failure each time.
+pub(super) async fn silent(address: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.shutdown().await?;
+    match stream.read(&mut [0]).await? {
+        0 => Ok(()),
+        _ => Err(not_kafka()),
+    }
+}
+
+async fn ask_versions(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    stream.write_all(&REQUEST).await?;
+    stream.flush().await?;
+    let size = usize::try_from(stream.read_u32().await?).ok();
+    let mut answer = vec![0; size.filter(|it| *it <= ANSWER_BYTES_MAX).ok_or_else(not_kafka)?];
+    stream.read_exact(&mut answer).await?;
+    // The answer has come, whatever becomes of the connection.
+    let _ = stream.shutdown().await;
+    if answer.starts_with(&ANSWER_START) { Ok(()) } else { Err(not_kafka()) }
+}
+
+fn not_kafka() -> io::Error {
+    io::Error::other("it does not answer as the settings of the listener say")
+}
+
+fn connector() -> TlsConnector {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see Cargo.toml")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has a suite")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyServer(provider)))
+        .with_no_client_auth();
+    TlsConnector::from(Arc::new(config))
+}
+
+/// Verifies nothing: the check sends no secret, and a server's certificate rarely names 127.0.0.1.
+#[derive(Debug)]
+struct AnyServer(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}

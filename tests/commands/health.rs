@@ -1,0 +1,90 @@
+//! `uringlog health` without credentials on a locked port.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use crate::serving::{PROGRAM, Said, Serving, command, said};
+
+const PROTOCOLS: [(&str, &str); 5] = [
+    ("SASL_PLAINTEXT", "none"),
+    ("SSL", "none"),
+    ("SSL", "required"),
+    ("SASL_SSL", "none"),
+    ("SASL_SSL", "required"),
+];
+
+fn make_certificate(home: &Path) {
+    let line = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=elsewhere \
+                -keyout key.pem -out cert.pem";
+    let mut openssl = Command::new("openssl");
+    openssl.args(line.split_whitespace()).current_dir(home);
+    said(openssl, b"").fine();
+    let both = ["key.pem", "cert.pem"].map(|it| fs::read(home.join(it)).expect("it was made"));
+    fs::write(home.join("both.pem"), both.concat()).expect("written");
+}
+
+fn configure(home: &Path, (protocol, client_auth): (&str, &str), address: &str) {
+    let text = format!(
+        "listeners=OWN://{address}\nlistener.security.protocol.map=OWN:{protocol}\n\
+         ssl.keystore.location=both.pem\nssl.truststore.location=cert.pem\n\
+         listener.name.own.ssl.client.auth={client_auth}\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
+         uringlog.first.user=admin\nuringlog.first.password=example\n"
+    );
+    let is_used = |line: &&str| {
+        (protocol.contains("SSL") || !line.contains("ssl."))
+            && (protocol.contains("SASL") || !(line.contains("sasl.") || line.contains("first.")))
+    };
+    let lines = Vec::from_iter(text.lines().filter(is_used));
+    fs::write(home.join("server.properties"), lines.join("\n")).expect("written");
+}
+
+/// With the server's environment, and nothing else.
+fn program(home: &Path, line: &str) -> Command {
+    let mut program = Command::new(PROGRAM);
+    program.args(line.split(' ')).current_dir(home).env_remove("URINGLOG_BOOTSTRAP");
+    program.env("URINGLOG_CONFIG", "server.properties");
+    program
+}
+
+fn health(home: &Path, line: &str) -> Said {
+    said(program(home, line), b"")
+}
+
+#[test]
+fn a_locked_port_is_healthy_while_it_is_served() {
+    for protocol in PROTOCOLS {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let home = directory.path().to_owned();
+        make_certificate(&home);
+        configure(&home, protocol, "127.0.0.1:0");
+        let server = Serving::spawn(program(&home, "serve"), directory);
+        let address = &server.address;
+        health(&home, &format!("health -b {address}")).fine();
+        said(command("health", address), b"").fine();
+        // The settings name the port, on every interface as in a container.
+        configure(&home, protocol, &address.replace("127.0.0.1", ""));
+        assert!(health(&home, "health").fine().contains(address), "{protocol:?}");
+    }
+}
+
+#[test]
+fn a_locked_port_that_nobody_serves_is_not() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mute = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = mute.local_addr().expect("it is bound").to_string();
+    for protocol in PROTOCOLS {
+        configure(home.path(), protocol, &address);
+        let error = health(home.path(), "health --timeout 100ms").failed();
+        assert!(error.contains(&address) && error.contains("no answer came"), "{error}");
+    }
+}
+
+#[test]
+fn an_address_beats_the_settings() {
+    let (home, server) = (tempfile::tempdir().expect("a temporary directory"), Serving::start());
+    configure(home.path(), ("SSL", "none"), "127.0.0.1:1");
+    let told = health(home.path(), &format!("health --json -b {}", server.address)).fine();
+    assert!(told.contains("\"cluster_id\": \""), "{told}");
+}

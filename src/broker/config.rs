@@ -14,6 +14,7 @@ mod dynamic;
 mod environment;
 mod file;
 mod groups;
+mod host_name;
 mod listeners;
 mod markdown;
 mod metadata_log;
@@ -51,6 +52,7 @@ pub use dynamic::{
 };
 pub use file::{read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
+pub use host_name::canonical_host_name;
 pub use listeners::ListenerConfig;
 pub use markdown::markdown_table;
 pub use metadata_log::MetadataLogConfig;

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use super::address::{self, HostPort};
+use super::host_name::canonical_host_name;
 use super::source::{Given, Origin};
 use super::value::items;
 use super::{ADVERTISE, ConfigFault, HTTP_LISTENER, LISTEN, ServerConfig};
@@ -146,15 +147,15 @@ pub(super) fn is_superseded(given: &[Given], name: &str) -> bool {
 
 impl Listener {
     fn listened(&self) -> HostPort {
-        self.address_or(EVERY_INTERFACE)
+        self.address_or(|| EVERY_INTERFACE)
     }
 
     fn advertised(&self) -> HostPort {
-        self.address_or(&rustix::system::uname().nodename().to_string_lossy())
+        self.address_or(canonical_host_name)
     }
 
-    fn address_or(&self, empty_host: &str) -> HostPort {
-        let host = if self.address.host.is_empty() { empty_host } else { &self.address.host };
+    fn address_or(&self, empty_host: fn() -> &'static str) -> HostPort {
+        let host = if self.address.host.is_empty() { empty_host() } else { &self.address.host };
         HostPort { host: host.to_owned(), port: self.address.port }
     }
 
@@ -209,7 +210,8 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
         }
         // The first is judged when it is known what beats it.
         let shown = told.unwrap_or(own);
-        if let Some(why) = address::unusable(&shown.advertised().host).filter(|_| at != 0) {
+        let host = &shown.address.host;
+        if let Some(why) = address::unusable(host).filter(|_| at != 0 && !host.is_empty()) {
             let text = format!(
                 "{name}://{} is {why}; give clients an address in {ADVERTISED}",
                 shown.address

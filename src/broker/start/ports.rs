@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use crate::broker::config::ListenerConfig;
+use crate::broker::config::{ListenerConfig, canonical_host_name};
 use crate::broker::listeners::{Bound, Listeners};
 use crate::broker::start::server::{ServerOptions, StartError};
 use crate::net::ListenSocket;
@@ -184,7 +184,7 @@ fn bind(listen: &Listen, mut wait: impl FnMut(u32)) -> Result<Bound, (SocketAddr
 /// name when that is every address.
 fn own_host(listen: SocketAddr) -> String {
     if listen.ip().is_unspecified() {
-        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = canonical_host_name().to_owned();
         tracing::info!("clients are told to connect to {name}; --advertise names another host");
         return name;
     }

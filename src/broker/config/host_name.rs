@@ -1,0 +1,22 @@
+//! The name that clients are told for a listener without a host.
+
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::OnceLock;
+
+/// As Java's `getCanonicalHostName`, which Kafka uses: the name of the host's first address, or the
+/// address itself if no name leads back to it. A host name without an address stays as it is.
+pub fn canonical_host_name() -> &'static str {
+    static NAME: OnceLock<String> = OnceLock::new();
+    NAME.get_or_init(|| {
+        let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let Some(address) = addresses(&own).into_iter().min_by_key(IpAddr::is_ipv6) else {
+            return own;
+        };
+        let name = dns_lookup::lookup_addr(&address).ok();
+        name.filter(|it| addresses(it).contains(&address)).unwrap_or_else(|| address.to_string())
+    })
+}
+
+fn addresses(host: &str) -> Vec<IpAddr> {
+    (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+}

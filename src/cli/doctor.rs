@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::broker::start::cores::cpus;
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::shard::journals::{JournalProbe, try_journal};
@@ -139,7 +140,7 @@ pub fn examine_host() -> Host {
     Host {
         kernel: system.release().to_string_lossy().into_owned(),
         machine: system.machine().to_string_lossy().into_owned(),
-        cores: std::thread::available_parallelism().map_or(1, usize::from),
+        cores: cpus(),
         memlock: limits.memlock,
         may_lock_memory: has_ipc_lock(),
         open_files: (limits.nofile, limits.nofile_hard),

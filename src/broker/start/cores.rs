@@ -3,6 +3,7 @@
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use super::cgroup::Cgroups;
 use crate::ring::affinity;
 
 /// So many take more than a network card brings. Each further one costs a journal, and splits a
@@ -15,7 +16,13 @@ pub fn default_shards() -> usize {
 }
 
 /// The cores that the process may run on, or fewer under a cgroup's CPU quota.
-fn cpus() -> usize {
+pub fn cpus() -> usize {
+    let quota = Cgroups::of_process().cpus();
+    quota.map_or_else(whole_cpus, |it| it.min(affinity::allowed_cores().len()))
+}
+
+/// The same with the quota rounded down.
+fn whole_cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
@@ -34,7 +41,7 @@ pub(super) fn claim(shards: usize) -> Vec<Claim> {
         return Vec::new();
     }
     // A quota means neighbours on these cores, in containers whose claims can't be seen from here.
-    if cpus() < cores.len() {
+    if whole_cpus() < cores.len() {
         return Vec::new();
     }
     claim_among(&cores, shards, "uringlog")

@@ -2,6 +2,8 @@
 
 pub mod ports;
 
+mod cgroup;
+
 pub mod cores;
 
 mod write_cache;

@@ -1,8 +1,6 @@
 //! The write cache of a server: how large it is, and whether it can be used in the directory.
 
-use std::fs::read_to_string;
-use std::path::Path;
-
+use super::cgroup::Cgroups;
 use crate::broker::config::ServerConfig;
 use crate::disk::plain::path_of;
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
@@ -51,54 +49,6 @@ pub(super) fn unwritten_bytes_max(
 }
 
 fn default_bytes() -> ByteCount {
-    let membership = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limit = cgroup_limit(&membership, Path::new("/sys/fs/cgroup"));
+    let limit = Cgroups::of_process().memory_bytes();
     ByteCount(limit.map_or(CACHE_BYTES_MAX, |it| CACHE_BYTES_MAX.min(it / CGROUP_SHARE)))
-}
-
-/// The lowest memory limit of the process's cgroup and its ancestors, in either version of cgroups.
-/// A container sees its own cgroup at the root of the mount, whatever its path says.
-fn cgroup_limit(membership: &str, mount: &Path) -> Option<u64> {
-    let files = membership.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, names): (_, &[&str]) = match controllers {
-            "" => (mount.to_owned(), &["memory.max", "memory.high"]),
-            _ if controllers.split(',').any(|it| it == "memory") => {
-                (mount.join("memory"), &["memory.limit_in_bytes"])
-            }
-            _ => return None,
-        };
-        let groups =
-            Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(it));
-        Some(groups.flat_map(move |group| names.iter().map(move |name| group.join(name))))
-    });
-    files.flatten().filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).min()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    fn check(membership: &str, files: &[(&str, &str)]) -> Option<u64> {
-        let mount = tempfile::tempdir().expect("a temporary directory");
-        for (name, text) in files {
-            let path = mount.path().join(name);
-            fs::create_dir_all(path.parent().expect("it lies in the mount")).expect("it is made");
-            fs::write(path, text).expect("it is written");
-        }
-        cgroup_limit(membership, mount.path())
-    }
-
-    #[test]
-    fn the_lowest_limit_on_the_way_to_the_root_counts() {
-        let nested =
-            [("a/b/memory.max", "max\n"), ("a/memory.max", "900\n"), ("c/memory.max", "1")];
-        assert_eq!(check("0::/a/b\n", &nested), Some(900));
-        assert_eq!(check("0::/a\n", &[("a/memory.max", "9\n"), ("a/memory.high", "7\n")]), Some(7));
-        assert_eq!(check("0::/\n", &[("memory.max", "max\n")]), None);
-        let container = [("memory/memory.limit_in_bytes", "500\n")];
-        assert_eq!(check("5:cpu,cpuacct:/x\n4:memory:/docker/1f\n", &container), Some(500));
-    }
 }

@@ -116,3 +116,12 @@ fn a_server_runs_from_kafkas_file_alone() {
     service.stop(&["/logs (new)", "without effect here: num.io.threads;", "page cache"], &[]);
     Service::start(home.path(), "--config any.toml --dir other", "").stop(&["/other (new)"], &[]);
 }
+
+#[test]
+fn sighup_does_not_end_a_service() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let service = Service::start(home.path(), "--port 0", "");
+    kill_process(Pid::from_child(&service.child), Signal::HUP).expect("it runs");
+    said(command("health", &service.address_after("broker 1 on ")), b"").fine();
+    service.stop(&[], &[]);
+}

@@ -5,7 +5,7 @@ pub(super) mod listeners;
 mod systemd;
 
 use std::cell::Cell;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,10 +77,10 @@ pub fn run(
     say(&format!("uringlog {version}, data in {place}"));
     notes.summary().inspect(|line| say(line));
     notes.warnings.iter().for_each(|line| tracing::warn!("{line}"));
-    if config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls) {
-        // Renewal hooks send it. The files are watched anyway, so it only must not end the server.
-        signal_hook::flag::register(SIGHUP, Arc::default()).map_err(ServeError::Process)?;
-    }
+    // Renewal hooks and log rotation send SIGHUP, and systemd would not restart after it. Only a
+    // server without certificates in a terminal takes it to mean that the terminal is closed.
+    let has_tls = config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls);
+    orders.stops_on_hangup.store(!has_tls && io::stderr().is_terminal(), Ordering::Release);
     let http = HttpPort::start(&config, version)?;
     let advertise = config.advertise.clone();
     let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
@@ -162,6 +162,7 @@ fn resolve(address: &HostPort) -> Result<Listen, ServeError> {
 /// process ends at once then, as shells expect it.
 struct Orders {
     is_ready: Arc<AtomicBool>,
+    stops_on_hangup: Arc<AtomicBool>,
     signals: mpsc::Receiver<i32>,
     given: Cell<Option<i32>>,
 }
@@ -171,12 +172,16 @@ const ENDED_BY_SIGNAL: i32 = 128;
 
 impl Orders {
     fn take_over() -> std::io::Result<Orders> {
-        let mut signals = Signals::new([SIGTERM, SIGINT])?;
+        let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
         let is_ready = Arc::new(AtomicBool::new(false));
         let (sender, receiver) = mpsc::channel();
-        let is_expected = is_ready.clone();
+        let stops_on_hangup = Arc::new(AtomicBool::new(false));
+        let (is_expected, is_hangup_an_order) = (is_ready.clone(), stops_on_hangup.clone());
         std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {
+                if signal == SIGHUP && !is_hangup_an_order.load(Ordering::Acquire) {
+                    continue;
+                }
                 if !is_expected.load(Ordering::Acquire) {
                     tracing::warn!(signal, "ended before it was ready");
                     std::process::exit(ENDED_BY_SIGNAL + signal);
@@ -186,7 +191,7 @@ impl Orders {
                 }
             }
         })?;
-        Ok(Orders { is_ready, signals: receiver, given: Cell::new(None) })
+        Ok(Orders { is_ready, stops_on_hangup, signals: receiver, given: Cell::new(None) })
     }
 
     /// The server serves: from here on it is stopped in order.

@@ -68,7 +68,7 @@ def check_stores_that_are_wrong(world):
     store = pki.run("openssl pkcs12 -export -in rsa.pem -passout pass:other")
     secret = pki.run("openssl pkcs8 -topk8 -in rsa.key -passout pass:other").decode()
     for content, cause in (
-        (b"\xfe\xed\xfe\xed\0\0\0\2", "keytool -importkeystore"),
+        (b"\xfe\xed\xfe\xed\0\0\0\2", "cut off"),
         (store, "password is wrong"),
         (store[:-9], "damaged"),
         (secret + pki.read("rsa.crt"), "ssl.key.password"),

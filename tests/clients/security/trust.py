@@ -7,6 +7,7 @@ import lib
 import server
 from locked import PASSWORD
 
+from security.formats import add_key, as_ber, binary, keytool
 from security.peer import CLOSED
 from security.pki import LEAF, Pki
 from security.tls import SSL, VERSIONS, user
@@ -41,6 +42,15 @@ TABLE = {
     "CHAIN": ("chain.p12", OWN),
     "SHARED": ("shared.p12", OWN | OF_CLIENTS),
     "TWOKEYS": ("two.p12", OWN | {"ada": "CN=ada"}),
+    "BER": ("ber.p12", OWN | OF_CLIENTS),
+    "JKSCHAIN": ("chain.jks", OWN),
+    "JKSSHARED": ("shared.jks", OWN | OF_CLIENTS),
+    "JKSOPEN": ("nopassword.jks", OWN | OF_CLIENTS),
+    "JKSCAPITALS": ("nopassword-capitals.jks", OWN),
+    "JKSASPKCS": ("jks.p12", OWN),
+    "PKCSASJKS": ("pkcs12.jks", OWN),
+    "JCEKS": ("chain.jceks", OWN),
+    "OPENSSL": ("uses.pem", OF_CLIENTS),
     "RULES": ("clients.crt", {it: it for it in OF_CLIENTS if it != "zoe"}),
 }
 # Kafka starts with these and refuses every client. uringlog does not start.
@@ -69,18 +79,27 @@ def make_stores(pki: Pki) -> None:
         pki.run(f"{export} -in chain.pem -out {store}.p12")
     pki.run(f"{export} -in chain.pem -keypbe NONE -out plainkey.p12")
     pki.run(f"{export} -in clients.crt -nokeys -out bare.p12")
-    pki.run(f"{export} -in ada.pem -certfile clients.crt -name ada -out ada.p12")
-    keytool = f"keytool -J-XX:TieredStopAtLevel=1 -noprompt -storepass {PASSWORD}"
+    pki.write("ada-chain.pem", pki.read("ada.pem", "clients.crt"))
     for store in ("imported", "shared"):
-        pki.run(f"{keytool} -importcert -alias clients -file clients.crt -keystore {store}.p12")
-    source = f"-srckeystore ada.p12 -srcstorepass {PASSWORD}"
-    pki.run(f"{keytool} -importkeystore {source} -destkeystore two.p12")
+        keytool(pki, f"-importcert -alias clients -file clients.crt -keystore {store}.p12")
+    add_key(pki, "ada-chain.pem", "ada", "two.p12")
+    pki.write("ber.p12", as_ber(binary(pki, "shared.p12")))
+    pki.run("openssl x509 -in clients.crt -addtrust clientAuth -out uses.pem")
+    add_key(pki, "chain.pem", "server", "chain.jks")
+    add_key(pki, "chain.pem", "server", "chain.jceks")
+    pki.write("jks.p12", binary(pki, "chain.jks"))
+    pki.write("pkcs12.jks", binary(pki, "chain.p12"))
+    pki.write("shared.jks", binary(pki, "chain.jks"))
+    keytool(pki, "-importcert -alias imported -file clients.crt -keystore shared.jks")
+    shared = binary(pki, "shared.jks")
+    pki.write("nopassword.jks", shared)
+    pki.write("nopassword-capitals.jks", shared.replace(b"imported", b"IMPORTED"))
 
 
 def store_settings(world: World, prefix: str, file: str) -> list[str]:
-    kind = "PKCS12" if file.endswith(".p12") else "PEM"
+    kind = {"p12": "PKCS12", "jks": "JKS", "jceks": "JCEKS"}.get(file.split(".")[-1], "PEM")
     lines = [f"{prefix}.location={world.folder / file}", f"{prefix}.type={kind}"]
-    return lines + [f"{prefix}.password={PASSWORD}"] * (kind == "PKCS12")
+    return lines + [f"{prefix}.password={PASSWORD}"] * (kind != "PEM" and "nopassword" not in file)
 
 
 @contextlib.contextmanager
@@ -100,6 +119,7 @@ def serving(world: World, stores: dict[str, str]) -> Iterator[None]:
         r"listener.name.rules.ssl.principal.mapping.rules=RULE:^CN=(\\w+)$/$1/",
         *store_settings(world, "ssl.keystore", "server.pem"),
         *store_settings(world, "listener.name.shared.ssl.keystore", "shared.p12"),
+        *store_settings(world, "listener.name.jksshared.ssl.keystore", "shared.jks"),
     ]
     for name, file in stores.items():
         lines += store_settings(world, f"listener.name.{name.lower()}.ssl.truststore", file)

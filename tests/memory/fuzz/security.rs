@@ -33,6 +33,7 @@ const STORES: [&[u8]; 3] = [
     include_bytes!("samples/legacy.p12"),
     include_bytes!("samples/plain.p12"),
 ];
+const JKS: &[u8] = include_bytes!("samples/own.jks");
 const JAAS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required /* all */ \
                     user_a=\"secret\" user_b='a\\tb\\101' debug=true;";
 const HEADER: &str = r#"{"alg":"EdDSA","kid":"1"}"#;
@@ -70,6 +71,12 @@ fn key_stores() {
     let path = directory.path().join("store");
     let store =
         Store { files: vec![path.clone()], inline: Vec::new(), password: Some("fuzz".to_owned()) };
+    // Without its password the digest of a JKS file is not checked, so damage reaches the entries.
+    let unchecked = Store { password: None, ..store.clone() };
+    let read_jks = |bytes: &[u8]| {
+        fs::write(&path, bytes).expect("it is ours");
+        unchecked.identities(Some("fuzzed")).is_ok()
+    };
     let read = |bytes: &[u8]| {
         fs::write(&path, bytes).expect("it is ours");
         store.identities(None).is_ok()
@@ -84,9 +91,10 @@ fn key_stores() {
             });
         blocks.concat().into_bytes()
     };
-    assert!(STORES.into_iter().all(read) && read(&pem(KEY)));
+    assert!(STORES.into_iter().all(read) && read(&pem(KEY)) && read_jks(JKS));
     Target { name: "key_stores", slice: 2_000, long: 60_000, heap: PARSER_HEAP }.run(|case| {
-        match case.dice.below(5) {
+        match case.dice.below(6) {
+            5 => case.mutants(JKS, mutate::bytes, read_jks),
             3 => case.mutants(&pem(KEY), mutate::text, read),
             4 => case.mutants(KEY, spoil_der, |key| read(&pem(key))),
             number => case.mutants(STORES[number], spoil_der, read),

@@ -12,7 +12,7 @@ fn fields(server: &Serving, line: &str, keys: [&str; 2]) -> Vec<String> {
 #[test]
 fn remove_undoes_add_in_kafkas_spelling_too() {
     let server = Serving::with_authorizer();
-    let listed = || fields(&server, "acls --list", ["name", "operation"]).join(", ");
+    let listed = || fields(&server, "acls --list --force", ["name", "operation"]).join(", ");
     for (options, expected) in [
         ("--consumer -t t -g g", "t READ, t DESCRIBE, g READ"),
         (
@@ -21,11 +21,13 @@ fn remove_undoes_add_in_kafkas_spelling_too() {
         ),
         ("--operation DescribeConfigs,alter-configs -t *", "* DESCRIBE_CONFIGS, * ALTER_CONFIGS"),
         ("--cluster --allow-host ::1", "kafka-cluster ALL"),
+        ("--cluster kafka-cluster --operation Alter", "kafka-cluster ALTER"),
+        ("--cluster=prod -t t --operation Describe", "t DESCRIBE, kafka-cluster DESCRIBE"),
     ] {
         let run = |action| server.say(&format!("acl {action} --allow-principal User:a {options}"));
         let planned = run("add --dry-run").fine();
         assert!(run("remove").failed().contains("no ACL has"));
-        assert_eq!(run("--add").fine(), planned);
+        assert_eq!(run("--add --force").fine(), planned);
         assert_eq!(run("remove --dry-run").fine(), planned);
         assert_eq!(listed(), expected);
         assert_eq!(run("--remove --force").fine(), planned);

@@ -21,7 +21,7 @@ const COLUMNS: [&str; 7] =
 /// [`CommandError`].
 pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), CommandError> {
     let (change, acls, verb) = match action {
-        args::Acl::List { principal, resources, server } => {
+        args::Acl::List { principal, resources, server, force: _ } => {
             let acls = find(server, &selection::all_of(resources, principal)).await?;
             return show(server, &BTreeSet::from_iter(acls), out);
         }
@@ -32,8 +32,8 @@ pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), Command
             }
             (change, acls, "added")
         }
-        args::Acl::Remove { principal, force, if_exists, change } => {
-            let filters = doomed(change, principal, *force).map_err(CommandError::Usage)?;
+        args::Acl::Remove { principal, if_exists, change } => {
+            let filters = doomed(change, principal).map_err(CommandError::Usage)?;
             let acls = match change.dry_run {
                 true => find(&change.server, &filters).await?,
                 false => change.server.server.connect().await?.delete_acls(&filters).await?,
@@ -54,16 +54,12 @@ pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), Command
     Ok(())
 }
 
-fn doomed(
-    change: &args::acl::Change,
-    principals: &[String],
-    force: bool,
-) -> Result<Vec<AclFilter>, String> {
+fn doomed(change: &args::acl::Change, principals: &[String]) -> Result<Vec<AclFilter>, String> {
     if !change.allow_principal.is_empty() || !change.deny_principal.is_empty() {
         return selection::removals(change);
     }
     let has_resource = selection::named(&change.resources).next().is_some();
-    if principals.is_empty() && !(has_resource && (force || change.dry_run)) {
+    if principals.is_empty() && !(has_resource && (change.force || change.dry_run)) {
         return Err("name a principal, or resources with --force for everybody's ACLs".to_owned());
     }
     Ok(selection::all_of(&change.resources, principals))

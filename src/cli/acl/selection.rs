@@ -68,7 +68,7 @@ pub fn named(resources: &Resources) -> impl Iterator<Item = (ResourceType, &str)
     ];
     let each =
         lists.into_iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, it.trim())));
-    each.chain(resources.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME)))
+    each.chain(resources.cluster.first().map(|_| (ResourceType::Cluster, CLUSTER_NAME)))
 }
 
 /// The cluster has one name, which is no prefix.

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::clients::Server;
-use crate::format::acl::{Operation, PatternFilter, PatternType};
+use crate::format::acl::{CLUSTER_NAME, Operation, PatternFilter, PatternType};
 
 /// `uringlog acl`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
@@ -13,6 +13,9 @@ pub enum Acl {
         /// Only those of this principal, such as User:alice. May be repeated.
         #[arg(long, value_parser = parse_principal)]
         principal: Vec<String>,
+        /// Has no effect; kafka-acls takes it with every action.
+        #[arg(long, hide = true)]
+        force: bool,
         /// The server.
         #[command(flatten)]
         server: Server,
@@ -30,9 +33,6 @@ pub enum Acl {
         #[arg(long, value_parser = parse_principal, conflicts_with_all =
               ["who", "allow_host", "deny_host", "operation", "role", "idempotent"])]
         principal: Vec<String>,
-        /// Without a principal: remove everybody's ACLs of the resources.
-        #[arg(long)]
-        force: bool,
         /// That no ACL matches is no error.
         #[arg(long)]
         if_exists: bool,
@@ -73,6 +73,9 @@ pub struct Change {
     /// With --producer: idempotent-write on the cluster, which Kafka before 2.8 needs.
     #[arg(long, requires = "producer")]
     pub idempotent: bool,
+    /// With remove and no principal: remove everybody's ACLs of the resources. Else no effect.
+    #[arg(long)]
+    pub force: bool,
     /// Show the ACLs and change nothing.
     #[arg(long)]
     pub dry_run: bool,
@@ -97,9 +100,9 @@ pub struct Resources {
     /// A transactional id.
     #[arg(long, value_name = "NAME")]
     pub transactional_id: Vec<String>,
-    /// The cluster.
-    #[arg(long)]
-    pub cluster: bool,
+    /// The cluster. A name is ignored, as by kafka-acls.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = CLUSTER_NAME)]
+    pub cluster: Vec<String>,
     /// A delegation token (of Kafka).
     #[arg(long, value_name = "NAME")]
     pub delegation_token: Vec<String>,

@@ -23,6 +23,13 @@ fn what_was_acknowledged_is_told_as_json_as_well() {
 }
 
 #[test]
+fn lines_of_blanks_among_lines_with_keys_are_skipped() {
+    let server = Serving::with_topic("t");
+    server.feed("produce t -K :", b"a:one\n \t\r\nb: \n  ");
+    assert_eq!(server.fine("consume t"), "one\n \n");
+}
+
+#[test]
 fn every_codec_is_taken_and_read_back() {
     let server = Serving::with_topic("t");
     let mut expected = String::new();

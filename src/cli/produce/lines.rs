@@ -53,7 +53,7 @@ impl LineFormat {
         }
     }
 
-    /// The record of a line. An empty line among lines with keys has none.
+    /// The record of a line. A blank line among lines with keys has none.
     pub(super) fn fields<'a>(
         &'a self,
         mut line: &'a [u8],
@@ -71,7 +71,7 @@ impl LineFormat {
             Some(separator) => match line.windows(separator.len()).position(|it| it == separator) {
                 Some(at) => (Some(&line[..at]), &line[at + separator.len()..]),
                 None if self.allow_missing_key => (None, line),
-                None if line.is_empty() => return Ok(None),
+                None if line.trim_ascii().is_empty() => return Ok(None),
                 None => return Err(LineError::NoSeparator(separator.to_vec())),
             },
         };

@@ -1,7 +1,6 @@
 //! Prometheus' text format, and OpenMetrics, which differs from it in how a counter is declared.
 //!
-//! The crate `prometheus-client` writes only the second, which `promtool check metrics` faults, and
-//! doesn't escape the values of labels.
+//! The crate `prometheus-client` writes only the second, which `promtool check metrics` faults.
 
 use std::fmt::{Display, Write};
 

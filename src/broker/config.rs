@@ -50,7 +50,7 @@ pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
     validate_dynamic,
 };
-pub use file::{read_password, read_properties};
+pub use file::{read_client_properties, read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use listeners::ListenerConfig;

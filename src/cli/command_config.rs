@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::output::say;
-use crate::broker::config::{ADDRESS_DEFAULT, Providers, read_properties};
+use crate::broker::config::{ADDRESS_DEFAULT, Providers, read_client_properties};
 use crate::client::{ClientError, ClientOptions, Security};
 use crate::security::tls::TlsSettings;
 
@@ -47,7 +47,7 @@ fn refusal(path: &Path, why: &str) -> ClientError {
 
 fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let fault = |why: String| refusal(path, &why);
-    let mut properties = read_properties(path).map_err(fault)?;
+    let mut properties = read_client_properties(path).map_err(fault)?;
     // As a pipe is when it is read again; going on would mean plain text.
     if properties.is_empty() && !path.is_file() && path != "/dev/null" {
         return Err(fault("it is empty; a pipe can be read only once".to_owned()));
@@ -68,7 +68,8 @@ fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), St
     let variables = std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1)));
     let (environment, written) = (BTreeMap::from_iter(variables), properties.clone());
     let providers = Providers::new(written.iter().map(|it| (&**it.0, &**it.1)), &environment);
-    let is_read = |name: &str| ["ssl.", "sasl.", "security."].iter().any(|it| name.starts_with(it));
+    let is_read =
+        |name: &str| ["ssl.", "sasl.", "security.", "https."].iter().any(|it| name.starts_with(it));
     for (name, value) in properties.iter_mut().filter(|it| is_read(it.0)) {
         if let Some(filled) = providers.resolve(value).map_err(|why| format!("{name}: {why}"))? {
             *value = filled;

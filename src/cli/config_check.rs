@@ -42,6 +42,7 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
             let tls = listener.policy.tls.iter();
             notes.warnings.extend(tls.flat_map(|it| certificates::warnings(&listener.name, it)));
         }
+        notes.warnings.extend(listeners.iter().flat_map(|it| it.warnings.clone()));
         faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
         faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
     }

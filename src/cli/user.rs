@@ -50,8 +50,9 @@ fn password(file: Option<&Path>) -> Result<String, String> {
             .and_then(|()| terminal.read_secure_line())
             .map_err(|it| it.to_string())
     };
+    let warn = |text: String| super::output::say(&format!("warning: {text}"));
     let password = match (file, std::env::var_os(VARIABLE)) {
-        (Some(path), _) if path != "-" => read_password(path)?,
+        (Some(path), _) if path != "-" => read_password(path, warn)?,
         (None, Some(value)) => {
             value.into_string().map_err(|_| format!("{VARIABLE} is not UTF-8"))?
         }
@@ -59,7 +60,7 @@ fn password(file: Option<&Path>) -> Result<String, String> {
             let (first, second) = (ask("password: ")?, ask("again: ")?);
             (first == second).then_some(first).ok_or("the two passwords differ")?
         }
-        _ => read_password(Path::new("/dev/stdin"))
+        _ => read_password(Path::new("/dev/stdin"), warn)
             .map_err(|why| format!("{why}; or use --password-file or {VARIABLE}"))?,
     };
     if password.is_empty() { Err("the password is empty".to_owned()) } else { Ok(password) }

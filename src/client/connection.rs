@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::apis;
 use super::error::{ClientError, OTHER_PROTOCOLS};
 use super::login::Session;
-use super::security::Security;
+use super::security::{Credentials, Security};
 use crate::security::tls::{self, explain};
 use crate::units::ByteCount;
 use crate::wire::StrBytes;
@@ -138,12 +138,17 @@ impl Connection {
     /// The same with TLS and a login, which is repeated before its session ends.
     ///
     /// # Errors
-    /// As [`Connection::open`]; [`ClientError::Refused`] for the login.
+    /// As [`Connection::open`]; [`ClientError::Refused`] for the login;
+    /// [`ClientError::Argument`] when no token can be had.
     pub async fn open_secured(
         address: &str,
         options: &ConnectionOptions,
         security: &Security,
     ) -> Result<Connection, ClientError> {
+        // Before the broker's time begins, so that a slow provider is not blamed on the broker.
+        if let Some(Credentials::Token(tokens)) = security.sasl.as_deref() {
+            tokens.current().await?;
+        }
         let limit = options.connect_timeout;
         let opening = Box::pin(Connection::open_unlimited(address, options, security));
         match tokio::time::timeout(limit, opening).await {

@@ -78,7 +78,13 @@ impl Session {
             Credentials::Password { scram: Some(scram), user, password } => {
                 self.scram(*scram, user, password.clone()).await?
             }
-            Credentials::Token { .. } => self.bearer().await?,
+            Credentials::Token(tokens) => {
+                let outcome = self.bearer(tokens.message().await?).await;
+                if let Err(ClientError::Refused { .. }) = outcome {
+                    tokens.forget().await;
+                }
+                outcome?
+            }
         };
         let lifetime_ms = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms != 0);
         let early = lifetime_ms.map(|ms| Duration::from_millis(ms) / 5 * 4);
@@ -109,18 +115,9 @@ impl Session {
         Ok(last)
     }
 
-    async fn bearer(&self) -> Result<SaslAuthenticateResponse, ClientError> {
-        let credentials = self.credentials.clone();
-        let fetch = move || match &*credentials {
-            Credentials::Token { endpoint, login, form } => endpoint.fetch(Some((login, form))),
-            Credentials::Password { .. } => unreachable!("a password is no token"),
-        };
-        let text = spawn_blocking(fetch).await.map_err(|_| self.connection.lost())?;
-        let text = text.map_err(|why| self.failure(&format!("no token: {why}")))?;
-        let granted: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        let token = granted["access_token"].as_str().unwrap_or(text.trim());
+    async fn bearer(&self, message: String) -> Result<SaslAuthenticateResponse, ClientError> {
         self.handshake(Mechanism::OAuthBearer).await?;
-        let last = self.token(format!("n,,\x01auth=Bearer {token}\x01\x01")).await?;
+        let last = self.token(message).await?;
         if !last.auth_bytes.is_empty() {
             self.token("\x01".to_owned()).await?;
             return Err(self.failure("the token is refused"));

@@ -9,6 +9,8 @@ mod error;
 
 pub mod apis;
 
+mod tokens;
+
 mod security;
 
 mod connection;

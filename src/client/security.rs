@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::error::ClientError;
-use crate::security::http::Endpoint;
+use super::tokens::Tokens;
 use crate::security::jaas::Jaas;
 use crate::security::protocol::{Mechanism, SecurityProtocol};
 use crate::security::scram::Scram;
@@ -13,7 +13,6 @@ use crate::security::tls::{SettingError, TlsSettings};
 
 const PROTOCOL: &str = "security.protocol";
 const JAAS: &str = "sasl.jaas.config";
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// TLS and SASL of a client; the default is neither. Cheap to clone.
 #[derive(Clone, Default)]
@@ -25,8 +24,8 @@ pub struct Security {
 pub(super) enum Credentials {
     /// With SCRAM, or else PLAIN.
     Password { scram: Option<Scram>, user: String, password: String },
-    /// From a file, or by the client credentials grant.
-    Token { endpoint: Endpoint, login: String, form: String },
+    /// With OAUTHBEARER.
+    Token(Tokens),
 }
 
 impl fmt::Debug for Security {
@@ -79,31 +78,9 @@ fn credentials(properties: &BTreeMap<String, String>) -> Result<Credentials, Set
         Some(Mechanism::Plain) => None,
         Some(Mechanism::Scram(scram)) => Some(scram),
         Some(Mechanism::OAuthBearer) => {
-            let tls = TlsSettings::read(|name| options.get(name).map(String::as_str));
-            let endpoint = Endpoint::new(&need(&[TOKEN_URL])?, &tls);
-            let endpoint = endpoint.map_err(|why| SettingError::new(TOKEN_URL, why))?;
-            let login = match endpoint {
-                Endpoint::File(_) => String::new(),
-                Endpoint::Http(..) => format!("{}:{}", need(CLIENT_ID)?, need(CLIENT_SECRET)?),
-            };
-            let form = grant(find(&["scope", "sasl.oauthbearer.scope"]));
-            return Ok(Credentials::Token { endpoint, login, form });
+            return Tokens::new(properties, &options).map(Credentials::Token);
         }
     };
     let user = need(&["username", "sasl.username"])?;
     Ok(Credentials::Password { scram, user, password: need(&["password", "sasl.password"])? })
-}
-
-const CLIENT_ID: &[&str] =
-    &["clientId", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"];
-const CLIENT_SECRET: &[&str] = &[
-    "clientSecret",
-    "sasl.oauthbearer.client.secret",
-    "sasl.oauthbearer.client.credentials.client.secret",
-];
-
-fn grant(scope: Option<String>) -> String {
-    let form = "grant_type=client_credentials".to_owned();
-    let Some(scope) = scope else { return form };
-    scope.bytes().fold(form + "&scope=", |form, byte| form + &format!("%{byte:02X}"))
 }

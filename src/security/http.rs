@@ -1,21 +1,31 @@
-//! Asking an OAuth provider: one blocking request at a time, rarely.
+//! Asking an OAuth provider: one blocking request at a time, rarely. ureq speaks HTTP; here are the
+//! limits, and the rules for redirects.
 
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+mod connector;
+
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::Uri;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use httparse::Status;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::ClientConfig;
+use ureq::http::{Response, Uri, header};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector, TcpConnector};
+use ureq::{Agent, Body};
 
-use super::read_file;
 use super::tls::{TlsSettings, explain};
+use super::{quoted, read_file};
+use connector::TlsConnector;
 
+/// For a request with all its redirects.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// After decompression.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const REDIRECTS_MAX: usize = 5;
+
+const TLS_OPTIONS: &str = "for a provider, ssl.* counts only as an option in sasl.jaas.config";
 
 /// Where keys or tokens come from.
 pub enum Endpoint {
@@ -23,6 +33,25 @@ pub enum Endpoint {
     File(PathBuf),
     /// `http:`, or with TLS `https:`.
     Http(Uri, Option<Arc<ClientConfig>>),
+}
+
+/// What makes a request a POST.
+pub struct Post {
+    /// `USER:PASSWORD`.
+    pub login: String,
+    /// The body, URL-encoded.
+    pub form: String,
+}
+
+/// Why nothing was fetched.
+#[derive(Debug)]
+pub struct Failure {
+    /// The place, and what went wrong.
+    pub why: String,
+    /// Whether asking again may help.
+    pub is_transient: bool,
+    /// What came with an HTTP error status; a stranger's text.
+    pub body: String,
 }
 
 impl Endpoint {
@@ -36,137 +65,149 @@ impl Endpoint {
         }
         let uri: Uri = url.parse().unwrap_or_default();
         match uri.scheme_str() {
-            _ if uri.authority().is_some_and(|it| it.as_str().contains('@')) => {
-                Err("a user and password in the URL are not sent".to_owned())
-            }
+            _ if has_login(&uri) => Err("a user and password in the URL are not sent".to_owned()),
             Some("http") => Ok(Endpoint::Http(uri, None)),
             Some("https") => {
-                Ok(Endpoint::Http(uri, Some(tls.client().map_err(|it| it.to_string())?)))
+                let tls = tls.client().map_err(|error| format!("{error}; {TLS_OPTIONS}"))?;
+                Ok(Endpoint::Http(uri, Some(tls)))
             }
             _ => Err("write an https://, http:// or file: URL".to_owned()),
         }
     }
 
-    /// What stands there, without a byte order mark. With `USER:PASSWORD` and a form it is a POST.
+    /// What stands there, without a byte order mark.
     ///
     /// # Errors
-    /// The place, and what went wrong.
-    pub fn fetch(&self, post: Option<(&str, &str)>) -> Result<String, String> {
-        let bytes = match self {
-            Endpoint::File(path) => read_file(path)?,
-            Endpoint::Http(uri, tls) => ask(uri, tls.clone(), &request(uri, post))
-                .map_err(|error| format!("{uri}: {}", explain(&error)))?,
-        };
-        Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    /// [`Failure`].
+    pub fn fetch(&self, post: Option<&Post>) -> Result<String, Failure> {
+        match self {
+            Endpoint::File(path) => Ok(text(&read_file(path).map_err(Failure::lasting)?)),
+            Endpoint::Http(uri, tls) => ask(uri.clone(), tls.as_ref(), post)
+                .map_err(|failure| Failure { why: format!("{uri}: {}", failure.why), ..failure }),
+        }
     }
 }
 
-fn request(uri: &Uri, post: Option<(&str, &str)>) -> String {
-    let query = uri.query().map_or(String::new(), |it| format!("?{it}"));
-    let head = format!(
-        "{}{query} HTTP/1.1\r\nHost: {}\r\nUser-Agent: uringlog\r\nConnection: close\r\n",
-        uri.path(),
-        uri.authority().map_or("", |it| it.as_str())
-    );
-    let Some((login, form)) = post else { return format!("GET {head}\r\n") };
-    format!(
-        "POST {head}Authorization: Basic {}\r\nContent-Length: {}\r\n\
-         Content-Type: application/x-www-form-urlencoded\r\n\r\n{form}",
-        BASE64_STANDARD.encode(login),
-        form.len()
-    )
-}
-
-fn ask(uri: &Uri, tls: Option<Arc<ClientConfig>>, request: &str) -> io::Result<Vec<u8>> {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let port = uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
-    let mut stream = Err(io::Error::other("the host has no address"));
-    for address in (host, port).to_socket_addrs()? {
-        stream = stream.or_else(|_| TcpStream::connect_timeout(&address, WAIT_MAX));
+impl Failure {
+    fn lasting(why: String) -> Failure {
+        Failure { why, is_transient: false, body: String::new() }
     }
-    let stream = stream?;
-    stream.set_read_timeout(Some(WAIT_MAX))?;
-    stream.set_write_timeout(Some(WAIT_MAX))?;
-    let Some(tls) = tls else { return exchange(stream, request) };
-    let name = host.to_owned().try_into().map_err(io::Error::other)?;
-    let session = ClientConnection::new(tls, name).map_err(io::Error::other)?;
-    exchange(StreamOwned::new(session, stream), request)
 }
 
-fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>> {
-    let started = Instant::now();
-    stream.write_all(request.as_bytes())?;
-    let (mut answer, mut piece) = (Vec::new(), [0; 16 << 10]);
-    while started.elapsed() < WAIT_MAX && answer.len() < ANSWER_BYTES_MAX {
-        let count = match stream.read(&mut piece) {
-            Ok(count) => count,
-            Err(error) => match error.kind() {
-                // Many servers end TLS without a word; JSON that is cut off doesn't parse.
-                io::ErrorKind::UnexpectedEof => 0,
-                io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => continue,
-                _ => return Err(error),
+impl From<ureq::Error> for Failure {
+    fn from(error: ureq::Error) -> Failure {
+        let transient = |why| Failure { is_transient: true, ..Failure::lasting(why) };
+        match error {
+            ureq::Error::Timeout(_) => transient(format!("no answer within {WAIT_MAX:?}")),
+            ureq::Error::BodyExceedsLimit(_) => {
+                Failure::lasting(format!("the answer has more than {ANSWER_BYTES_MAX} bytes"))
+            }
+            ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
+                Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
+                    Failure::lasting(format!("{}; {TLS_OPTIONS}", explain(&error)))
+                }
+                Some(_) => Failure::lasting(explain(&error)),
+                None if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    transient("the answer is cut off".to_owned())
+                }
+                None => transient(error.to_string()),
             },
+            ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => {
+                transient(error.to_string())
+            }
+            other => Failure::lasting(other.to_string()),
+        }
+    }
+}
+
+fn ask(
+    mut uri: Uri,
+    tls: Option<&Arc<ClientConfig>>,
+    post: Option<&Post>,
+) -> Result<String, Failure> {
+    let started = Instant::now();
+    let has_certificate = tls.is_some_and(|it| it.client_auth_cert_resolver.has_certs());
+    for _ in 0..=REDIRECTS_MAX {
+        let answer = send(&agent(tls, WAIT_MAX.saturating_sub(started.elapsed())), &uri, post)?;
+        let location = answer.headers().get(header::LOCATION).and_then(|it| it.to_str().ok());
+        let (Some(location), 301..=303 | 307 | 308) = (location, answer.status().as_u16()) else {
+            return read(answer);
         };
-        answer.extend_from_slice(&piece[..count]);
-        match body(&answer, count == 0)? {
-            Some(body) => return Ok(body),
-            None if count == 0 => return Err(io::Error::other("the answer is cut off")),
-            None => {}
-        }
+        let has_credentials = has_certificate || post.is_some();
+        uri = redirected(&uri, location, has_credentials).map_err(Failure::lasting)?;
     }
-    Err(io::Error::other(format!("no answer within {WAIT_MAX:?} and {ANSWER_BYTES_MAX} bytes")))
+    Err(Failure::lasting(format!("it redirects more than {REDIRECTS_MAX} times")))
 }
 
-/// The body of an answer; `None` as long as it isn't whole.
-pub fn body(answer: &[u8], has_ended: bool) -> io::Result<Option<Vec<u8>>> {
-    let mut headers = [httparse::EMPTY_HEADER; 128];
-    let mut head = httparse::Response::new(&mut headers);
-    let Status::Complete(at) = head.parse(answer).map_err(io::Error::other)? else {
-        return Ok(None);
+/// Like Java, it takes no proxy from the environment.
+fn agent(tls: Option<&Arc<ClientConfig>>, wait: Duration) -> Agent {
+    let config = Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(wait))
+        .user_agent("uringlog")
+        .build();
+    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls.cloned()));
+    Agent::with_parts(config, connector, DefaultResolver::default())
+}
+
+fn send(agent: &Agent, uri: &Uri, post: Option<&Post>) -> Result<Response<Body>, ureq::Error> {
+    let Some(Post { login, form }) = post else { return agent.get(uri).call() };
+    agent
+        .post(uri)
+        .header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login)))
+        .header(header::ACCEPT, "application/json")
+        .content_type("application/x-www-form-urlencoded")
+        .send(form.as_str())
+}
+
+fn read(mut answer: Response<Body>) -> Result<String, Failure> {
+    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+    match answer.status().as_u16() {
+        200 | 201 => Ok(text(&body?)),
+        status => Err(Failure {
+            why: format!("HTTP status {status}"),
+            is_transient: matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 506..),
+            body: text(&body.unwrap_or_default()),
+        }),
+    }
+}
+
+/// Where a redirect leads, if it may be followed: within its scheme, as in Java, and with a secret
+/// or a client certificate only within its host and port.
+fn redirected(from: &Uri, location: &str, has_credentials: bool) -> Result<Uri, String> {
+    // The query may hold a signature.
+    let place = location.split(['?', '#']).next().unwrap_or_default();
+    let scheme = from.scheme_str().unwrap_or_default();
+    let origin = format!("{scheme}://{}", from.authority().map_or("", |it| it.as_str()));
+    let base = match place {
+        _ if place.contains("://") => String::new(),
+        _ if place.starts_with("//") => format!("{scheme}:"),
+        _ if place.starts_with('/') => origin,
+        "" => origin + from.path(),
+        _ => format!("{origin}{}/", from.path().rsplit_once('/').map_or("", |it| it.0)),
     };
-    if let Some(code) = head.code.filter(|code| *code != 200) {
-        let hint = if code / 100 == 3 { "; redirects are not followed" } else { "" };
-        return Err(io::Error::other(format!("HTTP status {code}{hint}")));
-    }
-    let header = |name| head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
-    let length =
-        header("content-length").and_then(|it| str::from_utf8(it.value).ok()?.parse().ok());
-    let rest = &answer[at..];
-    Ok(match (header("transfer-encoding"), length) {
-        (Some(_), _) => unchunked(rest),
-        (None, Some(length)) => rest.get(..length).map(<[u8]>::to_vec),
-        (None, None) => has_ended.then(|| rest.to_vec()),
-    })
+    let to = (base + location).parse::<Uri>().ok().filter(|it| !has_login(it));
+    let to = to.ok_or("it redirects to a malformed URL, or to one with a password")?;
+    let server = |it: &Uri| {
+        let port = it.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+        (it.host().map(str::to_ascii_lowercase), port)
+    };
+    let why = if to.scheme() != from.scheme() {
+        "another scheme"
+    } else if has_credentials && server(&to) != server(from) {
+        "another server, which gets no credentials"
+    } else {
+        return Ok(to);
+    };
+    Err(format!("it redirects to {why}; if {} is right, set that URL", quoted(place)))
 }
 
-fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    while let Status::Complete((at, size)) = httparse::parse_chunk_size(rest).ok()? {
-        if size == 0 {
-            return Some(body);
-        }
-        let (chunk, behind) = rest[at..].split_at_checked(size.try_into().ok()?)?;
-        body.extend_from_slice(chunk);
-        rest = behind.strip_prefix(b"\r\n")?;
-    }
-    None
+fn has_login(uri: &Uri) -> bool {
+    uri.authority().is_some_and(|it| it.as_str().contains('@'))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_body_is_given_when_it_is_whole() {
-        for rest in [
-            "Content-Length: 3\r\n\r\nabc",
-            "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\n",
-        ] {
-            let answer = format!("HTTP/1.1 200 OK\r\n{rest}").into_bytes();
-            let read = |end| body(&answer[..end], true).expect("valid");
-            assert!((0..answer.len()).all(|end| read(end).is_none()));
-            assert_eq!(read(answer.len()), Some(b"abc".to_vec()));
-        }
-        assert!(body(b"HTTP/1.1 404 No\r\n\r\n", true).is_err());
-    }
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()
 }

@@ -125,6 +125,11 @@ impl Expected {
     }
 }
 
+/// When a token says that it expires, in seconds since the epoch. For its holder, who has no keys.
+pub fn unverified_expiry(token: &str) -> Option<i64> {
+    object(token.split('.').nth(1)?).ok()?["exp"].as_i64()
+}
+
 fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }

@@ -110,12 +110,11 @@ impl TlsSettings {
     /// # Errors
     /// The first setting that can't be obeyed.
     pub fn client(&self) -> Result<Arc<ClientConfig>, SettingError> {
-        let (provider, mut trusted) = (self.provider()?, self.trusted.clone());
-        if !trusted.is_set() {
-            let usual = || SYSTEM_STORES.map(PathBuf::from).into_iter().find(|it| it.exists());
-            trusted.files.extend(std::env::var_os("SSL_CERT_FILE").map(Into::into).or_else(usual));
-        }
-        let certificates = read_trusted(&trusted)?.certificates;
+        let provider = self.provider()?;
+        let certificates = match self.trusted.is_set() {
+            true => read_trusted(&self.trusted)?.certificates,
+            false => self.public_authorities()?,
+        };
         let trust = Arc::new(Trust::new(certificates, provider.clone(), self.checks_name));
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -126,6 +125,20 @@ impl TlsSettings {
             true => builder.with_client_cert_resolver(Arc::new(self.keys()?)),
             false => builder.with_no_client_auth(),
         }))
+    }
+
+    /// The system's, or Mozilla's on a system without any, such as an image made from scratch.
+    fn public_authorities(&self) -> Result<Vec<Vec<u8>>, SettingError> {
+        const VARIABLE: &str = "SSL_CERT_FILE";
+        let named = std::env::var_os(VARIABLE).filter(|it| !it.is_empty()).map(PathBuf::from);
+        let setting = if named.is_some() { VARIABLE } else { "the system's authorities" };
+        let usual = || SYSTEM_STORES.map(PathBuf::from).into_iter().find(|it| it.exists());
+        let Some(file) = named.or_else(usual) else {
+            let built_in = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+            return Ok(built_in.map(|it| it.to_vec()).collect());
+        };
+        let store = Store { files: vec![file], ..self.trusted.clone() };
+        store.trusted().map(|it| it.certificates).map_err(|why| SettingError::new(setting, why))
     }
 
     fn server(&self) -> Result<Loaded, SettingError> {

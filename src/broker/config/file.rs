@@ -13,6 +13,38 @@ use crate::units::u64_of;
 const SETTINGS_MAX: usize = 2000;
 const NAME_BYTES_MAX: usize = 255;
 
+/// The keys that a command reads and that only librdkafka knows.
+const LIBRDKAFKA_KEYS: [&str; 10] = [
+    "sasl.mechanisms",
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.extensions",
+    "ssl.ca.location",
+    "ssl.certificate.location",
+    "ssl.key.location",
+    "https.ca.location",
+];
+
+/// Those that both know, and whose values may have a backslash.
+const SHARED_KEYS: [&str; 5] = [
+    "client.id",
+    "sasl.oauthbearer.scope",
+    "ssl.key.password",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+];
+
+/// How the keys begin that only Java knows.
+const JAVA_KEYS: [&str; 5] = [
+    "sasl.jaas.config",
+    "ssl.truststore.",
+    "ssl.keystore.type",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+];
+
 /// The settings of a file, and the lines that are none.
 pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), ConfigFault> {
     let unreadable = |why| ConfigFault::Unreadable { path: path.display().to_string(), why };
@@ -55,12 +87,35 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
     Ok((given, errors))
 }
 
-/// A client's properties, however they were saved.
+/// Java's properties, however they were saved.
 ///
 /// # Errors
 /// Why it can't be read, or which line is no setting.
 pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
-    let properties = java_properties::parse(&text(path).map_err(|error| error.to_string())?);
+    pairs(&text(path).map_err(|error| error.to_string())?)
+}
+
+/// The properties of a Java client or of kcat, which knows no escapes. A backslash stands for
+/// itself in librdkafka's own keys, and in the keys of both unless the file has one of Java's.
+///
+/// # Errors
+/// As [`read_properties`].
+pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
+    let text = text(path).map_err(|error| error.to_string())?;
+    let key = |line: &str| line.split_once('=').unwrap_or_default().0.trim().to_lowercase();
+    let is_librdkafkas = |line: &str| LIBRDKAFKA_KEYS.contains(&key(line).as_str());
+    let is_javas = |line: &str| JAVA_KEYS.iter().any(|it| line.trim_start().starts_with(it));
+    let is_for_kcat = text.lines().any(is_librdkafkas) && !text.lines().any(is_javas);
+    let is_shared = |line: &str| SHARED_KEYS.contains(&key(line).as_str());
+    let escaped = |line: &str| match is_librdkafkas(line) || (is_for_kcat && is_shared(line)) {
+        true => line.replace('\\', r"\\"),
+        false => line.to_owned(),
+    };
+    pairs(&Vec::from_iter(text.lines().map(escaped)).join("\n"))
+}
+
+fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let properties = java_properties::parse(text);
     let pair = |Property { line, pair, .. }| match pair {
         Some((name, value)) if is_name(&name) => Ok((name.to_lowercase(), value.trim().to_owned())),
         _ => Err(format!("line {line} is not NAME=VALUE")),
@@ -68,15 +123,20 @@ pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> 
     properties.into_iter().map(pair).collect()
 }
 
-/// The one line of a file, with its blanks.
+/// The one line of a file that isn't blank. Blanks around it belong to it, with a warning.
 ///
 /// # Errors
 /// The path, and why it holds no password.
-pub fn read_password(path: &Path) -> Result<String, String> {
-    match text(path).map_err(|error| format!("{path:?}: {error}"))?.trim_matches('\n') {
-        line if !line.is_empty() && !line.contains('\n') => Ok(line.to_owned()),
-        _ => Err(format!("{path:?} must hold the password as its one line")),
+pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, String> {
+    let text = text(path).map_err(|error| format!("{path:?}: {error}"))?;
+    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+    let (Some(line), None) = (lines.next(), lines.next()) else {
+        return Err(format!("{path:?} must hold the password as its one line"));
+    };
+    if line != line.trim() {
+        warn(format!("the password in {path:?} begins or ends with a blank, which is part of it"));
     }
+    Ok(line.to_owned())
 }
 
 /// The setting that Java would take into the value may be the lock, or a password to be printed

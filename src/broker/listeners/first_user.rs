@@ -15,12 +15,17 @@ const PASSWORD: &str = "uringlog.first.password";
 const FILE: &str = "uringlog.first.password.file";
 
 /// None without a password: it need not be there at later starts.
-pub(super) fn credentials(config: &ServerConfig) -> Result<Vec<ScramRecord>, ConfigFault> {
+pub(super) fn credentials(
+    config: &ServerConfig,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<ScramRecord>, ConfigFault> {
     let value = |name| config.value(name).filter(|it| !it.is_empty());
     let (name, password) = match (value(PASSWORD), value(FILE)) {
         (None, None) => return Ok(Vec::new()),
         (Some(password), None) => (PASSWORD, Ok(password.to_owned())),
-        (None, Some(path)) => (FILE, config::read_password(Path::new(path))),
+        (None, Some(path)) => {
+            (FILE, config::read_password(Path::new(path), |it| warnings.push(it)))
+        }
         (Some(_), Some(_)) => (FILE, Err(format!("{PASSWORD} is set too; keep one"))),
     };
     let password = password.map_err(|why| config.fault(name, &why))?;

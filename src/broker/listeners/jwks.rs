@@ -63,10 +63,21 @@ impl Jwks {
         Ok(jwks)
     }
 
-    pub(super) fn watch(self: &Arc<Jwks>) -> Result<(), SettingError> {
+    /// About settings that let in more than is likely meant.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         if let Endpoint::Http(uri, None) = &self.endpoint {
-            tracing::warn!("{uri} has no TLS: whoever can change its answer can log in as anybody");
+            let risk = "whoever can change its answer can log in as anybody";
+            warnings.push(format!("{uri} has no TLS: {risk}"));
         }
+        if self.expected.issuer.is_none() {
+            let risk = "a token of any issuer that signs with these keys gets in";
+            warnings.push(format!("sasl.oauthbearer.expected.issuer is not set: {risk}"));
+        }
+        warnings
+    }
+
+    pub(super) fn watch(self: &Arc<Jwks>) -> Result<(), SettingError> {
         let again = |outcome: Result<(), String>, ms| {
             outcome.or_else(|_| {
                 thread::sleep(Duration::from_millis(ms));
@@ -106,7 +117,7 @@ impl Jwks {
     }
 
     fn fetch(&self) -> Result<(), String> {
-        let keys = KeySet::parse(&self.endpoint.fetch(None)?)?;
+        let keys = KeySet::parse(&self.endpoint.fetch(None).map_err(|it| it.why)?)?;
         *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
         Ok(())
     }

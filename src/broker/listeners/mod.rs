@@ -34,6 +34,8 @@ pub struct Listeners {
     pub limits: ConnectionLimits,
     /// The credentials of `uringlog.first.user`.
     pub first_user: Vec<ScramRecord>,
+    /// About their logins, a line each.
+    pub warnings: Vec<String>,
 }
 
 /// One listener.
@@ -53,9 +55,11 @@ impl Listeners {
     /// The first setting that can't be obeyed.
     pub fn load(config: &ServerConfig) -> Result<Listeners, ConfigFault> {
         let all = config.listeners.iter().enumerate().map(|it| Listener::load(config, it));
-        let (all, limits) = (all.collect::<Result<_, _>>()?, ConnectionLimits::default());
+        let (all, limits) = (all.collect::<Result<Vec<_>, _>>()?, ConnectionLimits::default());
         limits.enforce(limits::rules(config, &Settings::default())?);
-        Ok(Listeners { all, limits, first_user: first_user::credentials(config)? })
+        let mut warnings = Vec::from_iter(all.iter().flat_map(Listener::warnings));
+        let first_user = first_user::credentials(config, &mut warnings)?;
+        Ok(Listeners { all, limits, first_user, warnings })
     }
 
     /// Fetches the keys of tokens, and keeps them and the certificates current from here on.
@@ -63,6 +67,7 @@ impl Listeners {
     /// # Errors
     /// A provider doesn't answer, or there is no thread.
     pub fn watch(&self, config: &ServerConfig) -> Result<(), ConfigFault> {
+        self.warnings.iter().for_each(|it| tracing::warn!("{it}"));
         for Listener { name, policy, mechanisms } in &self.all {
             let settings = config.of_listener(name);
             if let Some(tls) = &policy.tls {
@@ -160,6 +165,14 @@ impl Listeners {
 }
 
 impl Listener {
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        let warnings = self.mechanisms.iter().flat_map(|it| match &it.verifier {
+            Verifier::Tokens(jwks) => jwks.warnings(),
+            Verifier::Passwords(_) | Verifier::Credentials(_) => Vec::new(),
+        });
+        warnings.map(|it| format!("listener {}: {it}", self.name))
+    }
+
     fn load(
         config: &ServerConfig,
         (number, ListenerConfig { name, protocol, .. }): (usize, &ListenerConfig),

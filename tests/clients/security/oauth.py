@@ -70,6 +70,10 @@ def provider(world, state):
 
         def do_POST(self):
             self.rfile.read(int(self.headers["Content-Length"]))
+            if self.path == "/down":
+                location = f"http://127.0.0.1:{self.server.server_port}/"
+                self.wfile.write(f"HTTP/1.0 307 X\r\nLocation: {location}\r\n\r\n".encode())
+                return
             login = "Basic " + b64encode(f"id:{PASSWORD}".encode()).decode()
             granted = json.dumps({"access_token": world.pki.token("next")})
             self.answer(200 if self.headers["Authorization"] == login else 401, granted)
@@ -106,11 +110,18 @@ def check_a_provider(world):
         state["awake"].set()
         until("the new key", lambda: user(world, new, "oidc") == "ada")
         world.expect("fetches", state["asked"], 2)
-        for secret, words in ((PASSWORD, "healthy"), ("wrong", "HTTP status 401")):
+        untrusting = f"sasl.jaas.config={BEARER}"
+        for path, module, secret, words in (
+            ("", jaas, PASSWORD, "healthy"),
+            ("", jaas, "wrong", "HTTP status 401"),
+            ("down", jaas, PASSWORD, "redirects to another scheme"),
+            ("", untrusting, PASSWORD, "only as an option in sasl.jaas.config"),
+            ("", f"https.ca.location=ca.crt\n{untrusting}", PASSWORD, "healthy"),
+        ):
             lines = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=OAUTHBEARER"]
-            lines += [f"sasl.oauthbearer.token.endpoint.url={url}"]
+            lines += [f"sasl.oauthbearer.token.endpoint.url={url}{path}"]
             file = pki.write(
-                "client", "\n".join([*lines, f"{jaas} clientId=id clientSecret={secret};"])
+                "client", "\n".join([*lines, f"{module} clientId=id clientSecret={secret};"])
             )
             _, text = world.uringlog(
                 "health", "-b", world.address("oidc"), "--command-config", file

@@ -32,7 +32,7 @@ fn configuration_files() {
         let path = directory.path().join(dice.word("a.properties|a.toml|a|a"));
         fs::write(&path, &text).expect("it is ours");
         let sources = Sources { file: Some(path.clone()), ..Sources::default() };
-        case.execute(&text, |_| loads(&sources) | config::read_properties(&path).is_ok());
+        case.execute(&text, |_| loads(&sources) | config::read_client_properties(&path).is_ok());
     });
 }
 

@@ -8,7 +8,6 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
 use uringlog::security::der::{Der, INTEGER};
-use uringlog::security::http;
 use uringlog::security::jaas::Jaas;
 use uringlog::security::jwt::{Expected, KeySet};
 use uringlog::security::keystore::Store;
@@ -102,7 +101,7 @@ fn key_stores() {
     });
 }
 
-/// SCRAM messages, JAAS lines, and answers of an OAuth provider.
+/// SCRAM messages and JAAS lines.
 #[test]
 fn login_texts() {
     let _alone = counting::alone();
@@ -112,17 +111,11 @@ fn login_texts() {
     let challenge = begin(&first).expect("valid");
     let (last, _) =
         scram::client_final(Scram::Sha256, "secret", (&first, &challenge.message)).expect("valid");
-    let body = |it: &str| matches!(http::body(it.as_bytes(), true), Ok(Some(_)));
     type Parser<'a> = &'a dyn Fn(&str) -> bool;
-    let parsers: [(&str, Parser<'_>); 5] = [
+    let parsers: [(&str, Parser<'_>); 3] = [
         (&first, &|it| begin(it).is_ok()),
         (&last, &|it| challenge.verify(it).map(|_| assert_eq!(it, last, "it is forged")).is_ok()),
         (JAAS, &|it| it.parse::<Jaas>().is_ok()),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", &body),
-        (
-            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1;a\r\n}\r\n0\r\n\r\n",
-            &body,
-        ),
     ];
     assert!(parsers.iter().all(|(valid, parse)| parse(valid)));
     Target { name: "login_texts", slice: 10_000, long: 5_000_000, heap: 1 << 20 }.run(|case| {

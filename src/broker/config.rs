@@ -12,9 +12,11 @@ mod coordinators;
 mod describe;
 mod dynamic;
 mod environment;
+mod escapes;
 mod file;
 mod groups;
 mod host_name;
+mod images;
 mod listeners;
 mod markdown;
 mod metadata_log;
@@ -53,6 +55,7 @@ pub use dynamic::{
 pub use file::{read_client_properties, read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
+pub use images::ScramUser;
 pub use listeners::ListenerConfig;
 pub use markdown::markdown_table;
 pub use metadata_log::MetadataLogConfig;
@@ -102,6 +105,10 @@ pub struct ServerConfig {
     layers: dynamic::Layers,
     /// `node.id`.
     pub node_id: BrokerId,
+    /// `uringlog.cluster.id`, when given.
+    pub cluster_id: Option<String>,
+    /// Those of Bitnami's variables, for a new data directory.
+    pub scram_users: Vec<ScramUser>,
     /// `log.dirs` or `log.dir`, when given.
     pub directory: Option<PathBuf>,
     /// `uringlog.listen`.
@@ -358,7 +365,8 @@ impl ServerConfig {
         let (written, mut faults) = gather(sources, &mut notes);
         let pairs = written.iter().map(|it| (it.name.as_str(), it.value.as_str()));
         let providers = Providers::new(pairs, &sources.environment);
-        let written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let mut written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
         let (given, refused) = sift::sift(written.clone(), &providers, &mut notes);
         faults.extend(refused);
@@ -372,7 +380,12 @@ impl ServerConfig {
                 Err(fault) => faults.push(fault),
             }
         }
+        make_room_for_requests(&mut values);
         let mut config = ServerConfig::from_values(values);
+        let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
+        config.cluster_id = id.map(str::to_owned);
+        config.scram_users = scram_users;
+        faults.extend(config.unusable_cluster_id());
         config.listeners = listeners::all(&written, &config);
         environment::note_unread(sources, &written, &mut notes);
         faults.extend(notes.unread_faults(&config));
@@ -397,11 +410,21 @@ impl ServerConfig {
         Some(ConfigFault::Contradiction { origin, text })
     }
 
+    fn unusable_cluster_id(&self) -> Option<ConfigFault> {
+        const BYTES_MAX: usize = 255;
+        let id = self.cluster_id.as_ref()?;
+        let why = format!("write at most {BYTES_MAX} printable ASCII characters");
+        (BYTES_MAX < id.len() || id.bytes().any(|it| it != b' ' && !it.is_ascii_graphic()))
+            .then(|| self.fault(images::CLUSTER_ID, &why))
+    }
+
     fn from_values(given: BTreeMap<&'static str, Value>) -> ServerConfig {
         let values = Values(&given);
         let idle_ms = values.number("connections.max.idle.ms");
         ServerConfig {
             node_id: BrokerId(values.int("node.id")),
+            cluster_id: None,
+            scram_users: Vec::new(),
             directory: values.directory(),
             listen: values.parsed(LISTEN).expect("it has a default"),
             advertise: values.parsed(ADVERTISE),
@@ -632,6 +655,16 @@ impl<'a> Values<'a> {
 
     fn directory(&self) -> Option<PathBuf> {
         self.optional("log.dirs").or_else(|| self.optional("log.dir")).map(PathBuf::from)
+    }
+}
+
+/// Kafka has no limit like `uringlog.frames.bytes.max`, so its default grows with the largest
+/// request.
+fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
+    let (request, frames) = ("socket.request.max.bytes", "uringlog.frames.bytes.max");
+    let is_short = Values(values).bytes(frames) < Values(values).bytes(request);
+    if let Some(value) = values.get(request).filter(|_| is_short).cloned() {
+        values.entry(frames).or_insert(value);
     }
 }
 

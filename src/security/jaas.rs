@@ -1,4 +1,5 @@
-//! The value of `sasl.jaas.config`: `CLASS FLAG name="value" ... ;`.
+//! The value of `sasl.jaas.config`: `CLASS FLAG name="value" ... ;`, and the JAAS file, which has
+//! such modules in named entries: `NAME { MODULE ... };`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,20 +13,64 @@ pub struct Jaas {
     pub options: BTreeMap<String, String>,
 }
 
+/// The entries of a file, by name.
+pub struct JaasFile(pub BTreeMap<String, Vec<Jaas>>);
+
+#[derive(PartialEq)]
 enum Token {
     Text(String),
+    Open,
+    Close,
     Equals,
     End,
 }
+
+const NOT_CLOSED: &str = "a quote or comment is not closed";
 
 impl FromStr for Jaas {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Jaas, &'static str> {
+        Jaas::of_tokens(&tokens(text, "").ok_or(NOT_CLOSED)?)
+    }
+}
+
+impl FromStr for JaasFile {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<JaasFile, &'static str> {
+        const FORM: &str = "write each entry as: NAME { MODULE; ... }; (with the semicolons)";
+        let tokens = tokens(text, "{}").ok_or(NOT_CLOSED)?;
+        let (mut entries, mut rest) = (BTreeMap::new(), &tokens[..]);
+        while !rest.is_empty() {
+            let end = rest.iter().position(|it| *it == Token::Close).ok_or(FORM)?;
+            let ([Token::Text(name), Token::Open, inner @ ..], [_, Token::End, after @ ..]) =
+                rest.split_at(end)
+            else {
+                return Err(FORM);
+            };
+            let modules = inner.split_inclusive(|it| *it == Token::End).map(Jaas::of_tokens);
+            if entries.insert(name.clone(), modules.collect::<Result<Vec<_>, _>>()?).is_some() {
+                return Err("two entries have the same name; keep one");
+            }
+            rest = after;
+        }
+        Ok(JaasFile(entries))
+    }
+}
+
+impl Jaas {
+    /// As a value of `sasl.jaas.config`, with its passwords.
+    pub fn to_setting(&self) -> String {
+        let quoted = |it: &str| format!("\"{}\"", it.replace('\\', r"\\").replace('"', "\\\""));
+        let options = self.options.iter().map(|it| format!("{}={}", quoted(it.0), quoted(it.1)));
+        format!("{} required {};", self.class, Vec::from_iter(options).join(" "))
+    }
+
+    fn of_tokens(tokens: &[Token]) -> Result<Jaas, &'static str> {
         const FORM: &str = "write one module as: CLASS required name=\"value\" ...; (with the \
                             semicolon)";
-        let tokens = tokens(text).ok_or("a quote or comment is not closed")?;
-        let [Token::Text(class), Token::Text(flag), options @ .., Token::End] = &tokens[..] else {
+        let [Token::Text(class), Token::Text(flag), options @ .., Token::End] = tokens else {
             return Err(FORM);
         };
         if !["required", "requisite", "sufficient", "optional"].contains(&&*flag.to_lowercase()) {
@@ -42,7 +87,8 @@ impl FromStr for Jaas {
     }
 }
 
-fn tokens(mut text: &str) -> Option<Vec<Token>> {
+/// `braces` are empty outside a file, where they may be part of a word.
+fn tokens(mut text: &str, braces: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     loop {
         text = text.trim_start();
@@ -50,11 +96,14 @@ fn tokens(mut text: &str) -> Option<Vec<Token>> {
             [] => return Some(tokens),
             [b'/', b'/', ..] => (None, text.split_once('\n').map_or("", |it| it.1)),
             [b'/', b'*', ..] => (None, text[2..].split_once("*/")?.1),
+            [b'{', ..] if !braces.is_empty() => (Some(Token::Open), &text[1..]),
+            [b'}', ..] if !braces.is_empty() => (Some(Token::Close), &text[1..]),
             [b'=', ..] => (Some(Token::Equals), &text[1..]),
             [b';', ..] => (Some(Token::End), &text[1..]),
             [b'"' | b'\'', ..] => unquoted(text).map(|it| (Some(Token::Text(it.0)), it.1))?,
             _ => {
-                let end = text.find(|it: char| it.is_whitespace() || "=;\"'".contains(it));
+                let is_mark = |it: char| "=;\"'".contains(it) || braces.contains(it);
+                let end = text.find(|it: char| it.is_whitespace() || is_mark(it));
                 let (word, rest) = text.split_at(end.unwrap_or(text.len()));
                 (Some(Token::Text(word.to_owned())), rest)
             }

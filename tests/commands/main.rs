@@ -7,6 +7,7 @@ mod acls;
 mod archives;
 mod configuration;
 mod consuming;
+mod container_variables;
 mod doctor;
 mod dump;
 mod errors;

@@ -160,7 +160,6 @@ fn what_kafka_or_an_image_would_read_more_strictly_is_refused() {
     for (file, variables, cause) in [
         (TLS, "KAFKA_LISTENERS=", "it is empty"),
         (TLS, "KAFKA_CFG_SSL_CLIENT_AUTH=required KAFKA_SSL_CLIENT_AUTH=none", "keep one"),
-        ("", "KAFKA_CFG_LISTENERS=SSL://localhost:1", "Bitnami"),
         (
             "listeners=SSL_OUT://localhost:1\nlistener.security.protocol.map=SSL:SSL,SSL_OUT:SSL",
             "KAFKA_LISTENER_NAME_SSL_OUT_SSL_CLIENT_AUTH=required",
@@ -177,5 +176,7 @@ fn what_kafka_or_an_image_would_read_more_strictly_is_refused() {
         "",
         "--kafka-env KAFKA_CFG_LISTENERS=SSL://localhost:1 KAFKA_CFG_SSL_CLIENT_AUTH=none",
     );
+    let bitnamis = accepted("", "--kafka-env KAFKA_CFG_LISTENERS=SSL://localhost:1");
+    assert!(bitnamis.of_listener("SSL").tls(false).requires_certificate());
     accepted(PLAIN, "--kafka-env KAFKA_LISTENERS=");
 }

@@ -42,7 +42,9 @@ pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)>
         }
         AuthorizerConfig::CLASS => {
             let fault = |user| Some((SUPER_USERS, format!("{user:?} {}", slip(user)?)));
-            faults.extend(super_users(values).find_map(fault));
+            let is_copied =
+                values.0.get(SUPER_USERS).is_some_and(|it| it.origin.is_kafka_variable());
+            faults.extend(super_users(values).find_map(fault).filter(|_| !is_copied));
         }
         _ => faults.push((CLASS_NAME, format!("Java plugins can't be loaded; use {class}"))),
     }
@@ -50,18 +52,22 @@ pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)>
 }
 
 /// keytool and OpenSSL print a subject with blanks that its principal lacks. No refusal: a SASL
-/// user may have any name.
+/// user may have any name. A slip in one of Kafka's variables ends here too, since Kafka starts.
 pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
     let is_spaced = |user: &&str| {
         user.starts_with("User: ")
             || user.contains(" = ")
             || (user.contains('=') && user.replace(r"\,", "").contains(", "))
     };
-    let user = super_users(&Values(&config.given)).find(is_spaced)?;
+    let (values, origin) = (Values(&config.given), &config.given.get(SUPER_USERS)?.origin);
+    let slipped = super_users(&values).find_map(|user| Some((user, slip(user)?)));
+    if let Some((user, why)) = slipped.filter(|_| origin.is_kafka_variable()) {
+        return Some(format!("{origin}: {SUPER_USERS}: {user:?} {why}"));
+    }
+    let user = super_users(&values).find(is_spaced)?;
     Some(format!(
-        "{}: {SUPER_USERS}: {user:?} will hardly match: blanks count, and a certificate's \
-         principal is written User:CN=a,OU=b",
-        config.given[SUPER_USERS].origin
+        "{origin}: {SUPER_USERS}: {user:?} will hardly match: blanks count, and a certificate's \
+         principal is written User:CN=a,OU=b"
     ))
 }
 

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use super::server_settings::SERVER;
 use super::source::{Given, Origin};
 use super::unread::Protection;
-use super::{ConfigFault, Notes, Sources, listeners, refusals, security, table};
+use super::{ConfigFault, Notes, Sources, escapes, images, listeners, refusals, security, table};
 
 const OWN: &str = "URINGLOG_";
 pub(super) const KAFKAS: &str = "KAFKA_";
@@ -26,6 +26,10 @@ const NO_SETTINGS: &[&str] = &[
     "KAFKA_DEBUG",
     "KAFKA_ENABLE_KRAFT",
     "KAFKA_KRAFT_MODE",
+    "KAFKA_KRAFT_ENABLED",
+    "KAFKA_KRAFT_VERSION",
+    "KAFKA_CLIENT_LISTENER_NAME",
+    "KAFKA_CLIENT_SASL_MECHANISM*",
     "*_SERVICE_HOST",
     "*_SERVICE_PORT",
     "*_SERVICE_PORT_*",
@@ -36,14 +40,15 @@ const NO_SETTINGS: &[&str] = &[
 /// Settings whose names hold a word of the operator's choice, which may fit any of those patterns.
 const FREE_NAMES: [&str; 2] = ["listener.name.", "config.providers."];
 
-/// Where Kafka's scripts and Java take system properties from.
-const JVM_VARIABLES: [&str; 6] = [
-    "KAFKA_OPTS",
-    "KAFKA_HEAP_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "EXTRA_ARGS",
+/// Where Kafka's scripts and Java take system properties from, the weakest first.
+pub(super) const JVM_VARIABLES: [&str; 7] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
 ];
 
 /// What the variables say, Kafka's first.
@@ -54,13 +59,17 @@ pub(super) fn read(sources: &Sources, notes: &mut Notes) -> Vec<Given> {
         let text = value.to_string_lossy().trim().to_owned();
         let setting = |name| Given { name, value: text.clone(), origin, is_kafkas: true };
         let setting = match (kafka_name(variable), variable.strip_prefix(OWN)) {
-            (Some(_), _) if !sources.reads_kafka_variables => None,
+            (Some(_), _) if !sources.reads_kafka_variables || images::reads(variable) => None,
             (Some(name), _) if is_no_setting(variable, &name, &text) => {
                 let Given { origin, name, .. } = setting(name);
                 notes.ignored.push((origin, name, "it is no setting of a broker"));
                 None
             }
-            (Some(name), _) => Some(setting(name)),
+            (Some(name), _) => {
+                let setting = setting(name);
+                let value = escapes::read(&setting.name, &text, &setting.origin, notes);
+                value.map(|value| Given { value, ..setting })
+            }
             (None, Some(rest)) if !text.is_empty() => {
                 own_setting(variable, Given { is_kafkas: false, ..setting(dotted(rest)) }, notes)
             }
@@ -100,6 +109,7 @@ pub(super) fn note_unread(sources: &Sources, written: &[Given], notes: &mut Note
 fn is_no_setting(variable: &str, name: &str, value: &str) -> bool {
     let is_link = variable.ends_with("_PORT") && value.starts_with("tcp://");
     !FREE_NAMES.iter().any(|it| name.starts_with(it))
+        && !refusals::matches("KAFKA_TLS_*_CLIENT_AUTH", variable)
         && (is_link || NO_SETTINGS.iter().any(|it| refusals::matches(it, variable)))
 }
 
@@ -148,9 +158,16 @@ fn nearest_own(variable: &str) -> (usize, &'static str) {
     names.map(|name| (strsim::osa_distance(&variable, &own(name)), name)).min().expect("many")
 }
 
-/// Bitnami's image has a prefix of its own.
+/// Bitnami's image has a prefix of its own, and no `__`: it knows two listeners' names instead. It
+/// has no way to write a dash, and SCRAM's names are often written without one for the others too.
 fn kafka_name(variable: &str) -> Option<String> {
-    variable.strip_prefix(BITNAMIS).or(variable.strip_prefix(KAFKAS)).map(dotted)
+    let name = match variable.strip_prefix(BITNAMIS).map(dotted) {
+        Some(name) => {
+            name.replace("sasl.ssl", "sasl_ssl").replace("sasl.plaintext", "sasl_plaintext")
+        }
+        None => dotted(variable.strip_prefix(KAFKAS)?),
+    };
+    Some(name.replace(".scram.sha.", ".scram-sha-").replace(".scram_sha_", ".scram-sha-"))
 }
 
 /// As in Apache's and Confluent's images: `_` is a dot, `__` an underscore, `___` a dash.

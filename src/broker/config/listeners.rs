@@ -111,6 +111,11 @@ pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
     dotted.any(|name| setting.to_lowercase().starts_with(&format!("listener.name.{name}.")))
 }
 
+/// The names of the listeners, each with what it speaks.
+pub(super) fn protocols(given: &[Given]) -> Vec<(String, SecurityProtocol)> {
+    opened(given).into_iter().map(|it| (it.name, it.protocol)).collect()
+}
+
 /// Whether any listener has TLS or SASL.
 pub(super) fn have_security(given: &[Given]) -> bool {
     opened(given).iter().any(|it| it.protocol != SecurityProtocol::default())

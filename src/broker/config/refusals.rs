@@ -16,6 +16,11 @@ impl Rule {
     pub fn is_about(&self, name: &str) -> bool {
         matches(self.pattern, name)
     }
+
+    fn objection(&self, value: &str) -> Option<&'static str> {
+        let is_harmless = |item| self.harmless.iter().any(|it| matches(it, item));
+        (!items(value).all(is_harmless)).then_some(self.remedy)
+    }
 }
 
 pub(super) const fn always(pattern: &'static str, remedy: &'static str) -> Rule {
@@ -35,7 +40,7 @@ const CLUSTER: &str = "this server is a whole cluster of one and joins no other;
                        serve alone";
 const TIERED: &str = "there is no tiered storage, and remote segments would be out of reach; \
                       remove it to serve from the local disk alone";
-const REPORTERS: &str = "Java plugins can't be loaded; remove it and scrape /metrics (--http)";
+const REPORTERS: &str = "Java plugins can't be loaded; scrape /metrics (--http)";
 const LONG_MAX: &[&str] = &["9223372036854775807"];
 
 const RULES: &[Rule] = &[
@@ -62,22 +67,27 @@ const RULES: &[Rule] = &[
         &["false"],
         "every transaction is coordinated here; remove it if no producer prepares one",
     ),
-    unless(
-        "group.share.enable",
-        &["false"],
-        "there are no share groups; remove it if none is used",
-    ),
     always("cordoned.log.dirs", "the one data directory takes all partitions; remove it"),
     always("*policy.class.name", PLUGIN),
     always("client.quota.callback.class", PLUGIN),
     always("security.providers", PLUGIN),
     always("*interceptor.class*", PLUGIN),
     unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
+];
+
+/// What is missed here without harm to access or to records.
+const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
+    unless("group.share.enable", &["false"], "there are no share groups"),
     // A variable of some container images.
     always("create.topics", "create them with uringlog topic create"),
 ];
+
+/// Why a setting that is ignored deserves a warning.
+pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
+    WARNED.iter().find(|rule| rule.is_about(name))?.objection(value)
+}
 
 /// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
 pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
@@ -86,11 +96,7 @@ pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
         "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
             (items(value).count() > 1).then_some(CLUSTER)
         }
-        _ => {
-            let rule = rule(name)?;
-            let is_harmless = |item| rule.harmless.iter().any(|it| matches(it, item));
-            (!items(value).all(is_harmless)).then_some(rule.remedy)
-        }
+        _ => rule(name)?.objection(value),
     }
 }
 

@@ -1,9 +1,8 @@
 //! Security settings that can't be obeyed, or that no listener uses. A server that passed over
 //! one of them in silence would be open where its operator thinks it locked.
 
-use super::environment::BITNAMIS;
 use super::refusals::{self, PLUGIN, Rule, always, unless};
-use super::source::{Given, Origin};
+use super::source::Given;
 use super::unread::{Protection, REVOCATION};
 use super::{ConfigFault, ListenerConfig, ServerConfig, listeners, prefixed};
 use crate::security::tls::SettingError;
@@ -38,7 +37,9 @@ pub(super) const RULES: &[Rule] = &[
     always("confluent.authorizer.*", ACLS),
     always("confluent.metadata.server.*", ACLS),
     always("strimzi.authorization.*", ACLS),
-    // Variables that the scripts of Bitnami's, Apache's and Confluent's images turn into settings.
+    // Only the images' own variables mean something by these names; see `images.rs`.
+    always("opts.file", "put the options into KAFKA_OPTS"),
+    always("sasl.enabled.mechanisms.file", "put the names into sasl.enabled.mechanisms"),
     always("client.users", USERS),
     always("client.passwords", USERS),
     always("tls.*", "use ssl.keystore.location and ssl.client.auth"),
@@ -76,7 +77,7 @@ pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<Confi
         }
     }
     let with_tls = config.listeners.iter().filter(|it| it.protocol.has_tls);
-    faults.extend(with_tls.filter_map(|it| client_certificates(it, written, config)));
+    faults.extend(with_tls.filter_map(|it| empty_mapping_rules(it, config)));
     faults.extend(http_without_tls(config));
     faults
 }
@@ -113,32 +114,12 @@ fn emptied_listeners(setting: &Given, written: &[Given]) -> Option<String> {
     )
 }
 
-fn client_certificates(
-    listener: &ListenerConfig,
-    written: &[Given],
-    config: &ServerConfig,
-) -> Option<ConfigFault> {
+fn empty_mapping_rules(listener: &ListenerConfig, config: &ServerConfig) -> Option<ConfigFault> {
     let settings = config.of_listener(&listener.name);
-    let is_bitnamis = |it: &&Given| {
-        listeners::NAMES.contains(&it.name.as_str())
-            && matches!(&it.origin, Origin::Variable(name) if name.starts_with(BITNAMIS))
-    };
-    if listener.protocol.has_sasl {
-        None
-    } else if settings.own(CLIENT_AUTH).is_none() && !config.given.contains_key(CLIENT_AUTH) {
-        let text = format!(
-            "Bitnami's image requires client certificates on {} by default, and Kafka does not; \
-             set {BITNAMIS}SSL_CLIENT_AUTH to required or none",
-            listener.name
-        );
-        let origin = written.iter().find(is_bitnamis)?.origin.clone();
-        Some(ConfigFault::Contradiction { origin, text })
-    } else {
-        let why = "it is empty, so Kafka would refuse every certificate; write DEFAULT";
-        let asks = settings.text(CLIENT_AUTH) != Some("none");
-        (asks && settings.text(MAPPING_RULES).is_none())
-            .then(|| settings.fault(SettingError::new(MAPPING_RULES, why)))
-    }
+    let why = "it is empty, so Kafka would refuse every certificate; write DEFAULT";
+    let asks = !listener.protocol.has_sasl && settings.text(CLIENT_AUTH) != Some("none");
+    (asks && settings.text(MAPPING_RULES).is_none())
+        .then(|| settings.fault(SettingError::new(MAPPING_RULES, why)))
 }
 
 fn http_without_tls(config: &ServerConfig) -> Option<ConfigFault> {

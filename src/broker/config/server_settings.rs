@@ -503,12 +503,13 @@ const BROKER: &[Setting] = &[
         "Answers of so many bytes and more travel from the file to the socket by splice; smaller \
          ones are read and sent.",
     ),
+    of("uringlog.cluster.id", Kind::Text, None, "The id of a new data directory; else random."),
     of(
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
         "Bytes of requests that one shard holds in memory; above, it stops reading its sockets. At \
-         least socket.request.max.bytes.",
+         least socket.request.max.bytes, with which the default grows.",
     ),
     of(
         "uringlog.decompressed.bytes.max",

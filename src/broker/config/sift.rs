@@ -20,6 +20,8 @@ const OPEN_PLACEHOLDER: &str =
 const CUT_SHORT: &str = "a listener's name ends at the first dot; in a variable, write its `_` as \
                          `__` and its `-` as `___`";
 
+const NO_AUTHORIZER: &str = "without authorizer.class.name every client may do anything";
+
 /// Families that are ignored whole, and where a protection under a wrong name would land.
 const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
 
@@ -27,8 +29,10 @@ const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
 enum Verdict {
     Obeyed(Given),
     Ignored(&'static str),
-    /// Nobody knows it, and Kafka would start all the same.
-    Strange(ConfigFault),
+    /// Ignored, though its writer expects something of it.
+    Warned(&'static str),
+    /// Nobody knows it, and Kafka would start all the same. With the name that it nearly has.
+    Strange(ConfigFault, Option<&'static str>),
     /// See `listeners.rs` and `providers.rs`.
     ReadElsewhere,
 }
@@ -53,9 +57,11 @@ pub(super) fn sift(
                 }
                 notes.ignored.push((origin.clone(), name.clone(), why));
             }
-            Ok(Verdict::Strange(fault)) => {
+            Ok(Verdict::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
+            Ok(Verdict::Strange(fault, meant)) => {
                 let warning = Some(format!("{fault} (ignored)"));
-                notes.not_read(Protection::of(name, value), fault, warning);
+                let protection = meant.and_then(|it| Protection::of(it, value));
+                notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
             }
             Ok(Verdict::ReadElsewhere) => {}
             Err(fault) => faults.push(fault),
@@ -109,6 +115,9 @@ fn judge(
         name: name.to_owned(),
         why: why.to_owned(),
     };
+    if let Some(why) = without_effect(setting, all) {
+        return Ok(Verdict::Warned(why));
+    }
     let own = match prefixed::split(name) {
         None => table::own_name(name),
         Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting()) {
@@ -162,6 +171,35 @@ fn judge(
     }
 }
 
+/// Why a setting can be passed over with a warning: Kafka would be no stricter with it.
+fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
+    let Given { name, value, origin, is_kafkas } = setting;
+    let is_set =
+        |name: &str| all.iter().rfind(|it| it.name == name).is_some_and(|it| !it.value.is_empty());
+    let is_open = !is_set("authorizer.class.name");
+    let is_variable = origin.is_kafka_variable();
+    match name.as_str() {
+        _ if !is_kafkas || value.is_empty() => refusals::warning(name, value),
+        "super.users" if is_open => Some(NO_AUTHORIZER),
+        "allow.everyone.if.no.acl.found" if is_open && is_variable => {
+            value.eq_ignore_ascii_case("false").then_some(NO_AUTHORIZER)
+        }
+        "security.protocol" if listeners::have_security(all) => {
+            Some("it is a client's setting; each listener has its own protocol")
+        }
+        "zookeeper.connect" if is_variable && is_set("process.roles") => {
+            Some("with process.roles Kafka has no ZooKeeper either")
+        }
+        _ if table::own_name(name).is_some() => None,
+        _ => match table::topic_setting(name) {
+            Some(topics) if topics.synonyms.iter().any(|it| is_set(it.name)) => {
+                Some("it is a topic's config, and the server's setting is given too")
+            }
+            _ => refusals::warning(name, value),
+        },
+    }
+}
+
 /// A listener's setting that is not obeyed fares as it would without the prefix.
 fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
     if table::own_name(base).is_some() {
@@ -172,7 +210,8 @@ fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
     }
     match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }) {
         Ok(ignored @ Verdict::Ignored(_)) => Ok(ignored),
-        Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
+        Ok(Verdict::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
+        | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
         _ => Err("no such setting or mechanism exists here; remove it".to_owned()),
     }
 }
@@ -197,13 +236,18 @@ fn judge_foreign(setting: &Given) -> Result<Verdict, ConfigFault> {
     let Given { name, origin, is_kafkas, .. } = setting.clone();
     // Whole families are ignored by their prefix; a slip must not vanish among them.
     let lower = name.to_lowercase();
-    let is_slip = table::names_that_matter().any(|known| {
-        known != name
+    let meant = table::names_that_matter().find(|known| {
+        *known != name
             && known.len().abs_diff(name.len()) <= 2
             && strsim::osa_distance(&lower, known) <= 2
     });
-    if is_slip || name.starts_with("uringlog.") || table::topic_setting(&name).is_some() {
+    let is_slip = meant.is_some() || table::topic_setting(&name).is_some();
+    if name.starts_with("uringlog.") || (is_slip && !origin.is_kafka_variable()) {
         return Err(not_a_setting(name, origin));
+    }
+    // Compose files are copied with their slips, and Kafka starts with them.
+    if is_slip {
+        return Ok(Verdict::Strange(not_a_setting(name, origin), meant));
     }
     match table::unsupported(&name).or(refusals::rule(&name).map(|_| "it is switched off")) {
         Some(why) => Ok(Verdict::Ignored(why)),
@@ -211,7 +255,7 @@ fn judge_foreign(setting: &Given) -> Result<Verdict, ConfigFault> {
             Err(ConfigFault::Refused { origin, name, why: refusals::PLUGIN.to_owned() })
         }
         None if origin.is_kafka_variable() || (is_kafkas && name.contains('.')) => {
-            Ok(Verdict::Strange(not_a_setting(name, origin)))
+            Ok(Verdict::Strange(not_a_setting(name, origin), None))
         }
         None => Err(not_a_setting(name, origin)),
     }

@@ -49,7 +49,7 @@ const JVM_PROPERTIES: &[(&str, Protection, &str)] = &[
     (
         "java.security.auth.login.config=",
         Protection::TokenModule,
-        "copy the file's KafkaServer entry to listener.name.LISTENER.oauthbearer.sasl.jaas.config",
+        "with --kafka-env the file is read, and needs OAUTHBEARER's module in KafkaServer",
     ),
     (
         "javax.net.ssl.trustStore=",
@@ -81,6 +81,14 @@ impl Notes {
         match protection {
             Some(protection) => self.unread.push(Unread { protection, fault, warning }),
             None => self.warnings.extend(warning),
+        }
+    }
+
+    /// Takes note of a variable that stops the start on any server.
+    pub(super) fn refuse(&mut self, origin: &Origin, text: String) {
+        let fault = ConfigFault::Contradiction { origin: origin.clone(), text };
+        if self.unread.iter().all(|it| it.fault != fault) {
+            self.not_read(Some(Protection::Any), fault, None);
         }
     }
 

@@ -184,6 +184,8 @@ impl Controller {
             |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
         let (shared, mut records) = (&self.broker.shared, Vec::from_iter(missing.map(record)));
         if is_missing(METADATA_VERSION) {
+            let users = shared.listeners.initial_users.iter().cloned();
+            records.extend(users.map(MetadataRecord::UserScramCredential));
             records.extend(formatted_users(&shared.directory)?);
         }
         first_user::add(&mut records, &shared.listeners, self.log.image().settings());

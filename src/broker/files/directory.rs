@@ -150,16 +150,25 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Takes the directory, making it when it isn't there.
+    /// Takes the directory, making it when it isn't there. A new one gets `cluster_id`.
     ///
     /// # Errors
     /// Which file, why, and what to do.
-    pub fn open(path: &Path, node: BrokerId, now: Timestamp) -> Result<Self, DirectoryError> {
+    pub fn open(
+        path: &Path,
+        node: BrokerId,
+        cluster_id: Option<&str>,
+        now: Timestamp,
+    ) -> Result<Self, DirectoryError> {
         create_directories(path)
             .map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
         let lock = DirectoryLock::acquire(path)?;
         let mended = Known::load(path).mend_identity(node)?;
-        let identity = identity(path, node, now)?;
+        let identity = identity(path, node, cluster_id, now)?;
+        if let Some(wanted) = cluster_id.filter(|it| *it != identity.cluster_id) {
+            let own = &identity.cluster_id;
+            tracing::warn!("the data directory keeps its cluster id {own:?}, not {wanted:?}");
+        }
         crate::disk::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
         let was_clean = marker.exists();
@@ -408,13 +417,16 @@ fn print(reports: &[PartitionReport], offset: fn(&PartitionReport) -> Option<Off
 fn identity(
     directory: &Path,
     node: BrokerId,
+    cluster_id: Option<&str>,
     now: Timestamp,
 ) -> Result<MetaProperties, DirectoryError> {
     let path = directory.join(properties::FILE_NAME);
     let bytes = match fs::read(&path).map_err(|error| broken_link(&path).unwrap_or(error)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return write_identity(&path, new_identity(node), now);
+            let random = new_identity(node);
+            let cluster_id = cluster_id.map_or(random.cluster_id, str::to_owned);
+            return write_identity(&path, MetaProperties { cluster_id, ..random }, now);
         }
         Err(error) => return Err(DirectoryError::File { path, error }),
     };
@@ -603,7 +615,7 @@ mod tests {
     }
 
     fn open(path: &Path) -> Result<DataDirectory, DirectoryError> {
-        DataDirectory::open(path, BrokerId(1), NOW)
+        DataDirectory::open(path, BrokerId(1), None, NOW)
     }
 
     fn key(topic: &str, partition: u32) -> PartitionKey {

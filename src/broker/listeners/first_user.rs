@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::Listeners;
 use super::mechanisms::Verifier;
-use crate::broker::config::{self, ConfigFault, ServerConfig};
+use crate::broker::config::{self, ConfigFault, ScramUser, ServerConfig};
 use crate::broker::metadata::settings::Settings;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
@@ -36,6 +36,14 @@ pub(super) fn credentials(
         );
     }
     Ok(Scram::ALL.map(|it| it.credential(user, &password, scram::random_word().into())).into())
+}
+
+/// Unlike the first user these are added only to a new log, so one who is deleted stays so.
+pub(super) fn initial_users(config: &ServerConfig) -> Vec<ScramRecord> {
+    let credential = |ScramUser { mechanism, name, password }: &ScramUser| {
+        mechanism.credential(name, password, scram::random_word().into())
+    };
+    config.scram_users.iter().map(credential).collect()
 }
 
 /// Adds it to what a start writes to the metadata log. A user who exists is left alone.

@@ -36,6 +36,8 @@ pub struct Listeners {
     pub first_user: Vec<ScramRecord>,
     /// About their logins, a line each.
     pub warnings: Vec<String>,
+    /// The credentials that a new metadata log begins with.
+    pub initial_users: Vec<ScramRecord>,
 }
 
 /// One listener.
@@ -59,7 +61,8 @@ impl Listeners {
         limits.enforce(limits::rules(config, &Settings::default())?);
         let mut warnings = Vec::from_iter(all.iter().flat_map(Listener::warnings));
         let first_user = first_user::credentials(config, &mut warnings)?;
-        Ok(Listeners { all, limits, first_user, warnings })
+        let initial_users = first_user::initial_users(config);
+        Ok(Listeners { all, limits, first_user, warnings, initial_users })
     }
 
     /// Fetches the keys of tokens, and keeps them and the certificates current from here on.

@@ -108,7 +108,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     options.config.first_task_delay_ms = NEVER_MS;
     options.config.retention_check_ms = NEVER_MS;
     options.config.cleaner.is_enabled = false;
-    let opened = DataDirectory::open(&options.directory, options.config.node_id, now());
+    let opened = DataDirectory::open(&options.directory, options.config.node_id, None, now());
     let directory = opened.map_err(StartError::from)?;
     let (root, id) = (directory.path(), directory.id());
     if are_journals_retired(root, id).map_err(StartError::from)? && directory.was_clean {

@@ -183,7 +183,8 @@ impl Server {
         let chosen = choose(options.engine)?;
         let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
-        let directory = DataDirectory::open(&options.directory, options.config.node_id, now())?;
+        let (node, cluster_id) = (options.config.node_id, options.config.cluster_id.as_deref());
+        let directory = DataDirectory::open(&options.directory, node, cluster_id, now())?;
         let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
         let recovers = !directory.was_clean && directory.metadata_log()?.is_some();
         let wanted = options.config.journal;

@@ -1,0 +1,73 @@
+//! The JAAS file that a JVM would be given. It counts for each mechanism of a listener that has no
+//! `sasl.jaas.config`.
+
+use std::path::Path;
+
+use super::{Image, Variable};
+use crate::broker::config::environment::JVM_VARIABLES;
+use crate::broker::config::source::Origin;
+use crate::broker::config::{Sources, file};
+use crate::security::jaas::{Jaas, JaasFile};
+use crate::security::protocol::Mechanism;
+use crate::security::scram::Scram;
+
+const OPTION: &str = "-Djava.security.auth.login.config=";
+const SECTION: &str = "KafkaServer";
+const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
+
+/// The path in the last option that names one.
+pub(super) fn named_in(sources: &Sources) -> Option<Variable> {
+    JVM_VARIABLES.iter().rev().find_map(|name| {
+        let options = sources.environment.get(*name)?.to_string_lossy().replace(['"', '\''], "");
+        let path = options.split_whitespace().rev().find_map(|it| it.strip_prefix(OPTION))?;
+        let path = path.trim_start_matches('=').trim_start_matches("file:");
+        Some(Variable { origin: Origin::Variable((*name).to_owned()), value: path.to_owned() })
+    })
+}
+
+pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Variable) {
+    let wanted = image.without_module();
+    if wanted.is_empty() {
+        return;
+    }
+    let text = file::text(Path::new(path));
+    // SCRAM has its users in the metadata log.
+    if text.is_err() && wanted.iter().all(|it| matches!(it.1, Mechanism::Scram(_))) {
+        return;
+    }
+    let modules = text.map_err(|it| it.to_string()).and_then(|text| {
+        let file = text.parse::<JaasFile>()?;
+        wanted.iter().map(|it| module(&file, &it.0, it.1)).collect::<Result<Vec<_>, _>>()
+    });
+    match modules {
+        Ok(modules) => {
+            for ((_, _, name), module) in wanted.iter().zip(modules) {
+                if let Some(module) = module {
+                    image.set(name, module.to_setting(), origin);
+                }
+            }
+        }
+        Err(why) => image.notes.refuse(origin, format!("the JAAS file {path:?}: {why}")),
+    }
+}
+
+/// The modules of a mechanism as one. As in Kafka, the first that has an option decides it.
+fn module(file: &JaasFile, listener: &str, mechanism: Mechanism) -> Result<Option<Jaas>, String> {
+    let own = file.0.get(&format!("{}.{SECTION}", listener.to_lowercase()));
+    let section = own.or(file.0.get(SECTION)).map(Vec::as_slice).unwrap_or_default();
+    let built_in = [Mechanism::Plain, Mechanism::Scram(Scram::Sha256), Mechanism::OAuthBearer];
+    let is_known = |it: &str| it == KERBEROS || built_in.map(Mechanism::login_module).contains(&it);
+    if let Some(Jaas { class, .. }) = section.iter().find(|it| !is_known(&it.class)) {
+        return Err(format!("Java plugins can't be loaded; remove {class}"));
+    }
+    let class = mechanism.login_module();
+    let modules = Vec::from_iter(section.iter().filter(|it| it.class == class));
+    match mechanism {
+        Mechanism::Scram(_) => Ok(None),
+        _ if modules.is_empty() => Err(format!("{listener} needs {class} in its {SECTION} entry")),
+        _ => {
+            let options = modules.iter().rev().flat_map(|it| it.options.clone()).collect();
+            Ok(Some(Jaas { class: class.to_owned(), options }))
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! Certificates, passwords and tokens, as broker and client both need them. The cryptography is
-//! that of rustls and ring; here are the formats around it. An error is a sentence for an operator
-//! and never holds a secret.
+//! that of rustls, ring and RustCrypto; here are the formats around it. An error is a sentence for
+//! an operator and never holds a secret.
 //!
 //! This module is not a stable interface.
 
@@ -25,8 +25,14 @@ mod key_choice;
 #[doc(hidden)]
 pub mod keystore;
 
+mod signature;
+
+mod path;
+
 #[doc(hidden)]
 pub mod trust;
+
+mod server_name;
 
 pub mod principal;
 

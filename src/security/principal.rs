@@ -23,7 +23,7 @@ impl MappingRules {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
             Rule::Replace { whole, pattern, replacement, case } => {
-                whole.is_match(subject).then(|| case(&pattern.replace_all(subject, replacement)))
+                whole.is_match(subject).then(|| case(&replace_all(pattern, subject, replacement)))
             }
         })
     }
@@ -51,11 +51,12 @@ impl FromStr for MappingRules {
 
 fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
     let compile = |text: &str| {
-        Regex::new(&with_ascii_classes(text)).map_err(|error| {
+        Regex::new(text).map_err(|error| {
             format!("pattern {pattern:?}: {}", error.to_string().lines().last().unwrap_or_default())
         })
     };
-    let (pattern, whole) = (compile(pattern)?, compile(&format!("^(?:{pattern})$"))?);
+    let translated = with_java_escapes(pattern);
+    let (pattern, whole) = (compile(&translated)?, compile(&format!("^(?:{translated})$"))?);
     let case = match case {
         "L" => str::to_lowercase,
         "U" => str::to_uppercase,
@@ -65,10 +66,36 @@ fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
     Ok(Rule::Replace { whole, pattern, replacement, case })
 }
 
-/// In Java `\w`, `\d` and `\s` match ASCII only, so a rule with them refuses other names.
-fn with_ascii_classes(pattern: &str) -> String {
-    let escape = Regex::new(r"\\.").expect("valid");
+/// Unlike `Regex::replace_all`, Java also replaces an empty match right after another match.
+fn replace_all(pattern: &Regex, subject: &str, replacement: &str) -> String {
+    let (mut result, mut copied, mut next) = (String::new(), 0, Some(0));
+    while let Some(found) = next.and_then(|at| pattern.captures_at(subject, at)) {
+        let whole = found.get_match();
+        result.push_str(&subject[copied..whole.start()]);
+        found.expand(replacement, &mut result);
+        copied = whole.end();
+        next = match whole.is_empty() {
+            true => subject[copied..].chars().next().map(|it| copied + it.len_utf8()),
+            false => Some(copied),
+        };
+    }
+    result + &subject[copied..]
+}
+
+/// In Java `\w`, `\d`, `\s` and the POSIX classes match ASCII only, so a rule with them refuses
+/// other names. `\<` and `\>` are plain characters there, and `\Q` quotes up to `\E`.
+fn with_java_escapes(pattern: &str) -> String {
+    let posix = "Lower|Upper|ASCII|Alpha|Digit|Alnum|Punct|Graph|Print|Blank|Cntrl|XDigit|Space";
+    let escape = format!(r"\\Q(.*?)(?:\\E|$)|\\([pP])\{{({posix})\}}|\\.");
+    let escape = Regex::new(&escape).expect("valid");
     let translated = escape.replace_all(pattern, |found: &regex::Captures<'_>| {
+        if let Some(quoted) = found.get(1) {
+            return regex::escape(quoted.as_str());
+        }
+        if let Some(class) = found.get(3) {
+            let not = if &found[2] == "P" { "^" } else { "" };
+            return format!("[[:{not}{}:]]", class.as_str().to_ascii_lowercase());
+        }
         let class = match &found[0] {
             r"\w" => "[[:word:]]",
             r"\W" => "[[:^word:]]",
@@ -76,6 +103,8 @@ fn with_ascii_classes(pattern: &str) -> String {
             r"\D" => "[[:^digit:]]",
             r"\s" => "[[:space:]]",
             r"\S" => "[[:^space:]]",
+            r"\<" => "<",
+            r"\>" => ">",
             other => other,
         };
         class.to_owned()
@@ -111,6 +140,8 @@ mod tests {
             (r"RULE:CN=x/y/ , RULE:CN=(\w+),OU=a\/(.)/$1_$20\/\$$7/U", Some("ADA_B0/$$7")),
             ("RULE:CN=Ada/x/, DEFAULT", Some("CN=Ada,OU=a/b")),
             ("RULE:CN=Ada|x/x/", None),
+            ("RULE:(.*)/cert-$1/", Some("cert-CN=Ada,OU=a/bcert-")),
+            (r"RULE:\QCN=\E([\w-.]+),\p{Upper}+\P{Alpha}.*/$1/", Some("Ada")),
         ] {
             assert_eq!(user(rules), Ok(expected.map(str::to_owned)), "{rules}");
         }

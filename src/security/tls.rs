@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustls::crypto::CryptoProvider;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -17,7 +18,8 @@ use super::key_choice::Keys;
 use super::keystore::{Store, Trusted, read_file};
 use super::principal::{ANONYMOUS, MappingRules};
 use super::quoted;
-use super::trust::{Trust, Unfit};
+use super::server_name::{self, Configs};
+use super::trust::{self, Trust, Unfit};
 use super::x509::Certificate;
 
 /// The first byte of every TLS connection.
@@ -115,7 +117,7 @@ impl TlsSettings {
             true => read_trusted(&self.trusted)?.certificates,
             false => self.public_authorities()?,
         };
-        let trust = Arc::new(Trust::new(certificates, provider.clone(), self.checks_name));
+        let trust = Arc::new(Trust::new(certificates, self.checks_name));
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has a suite")
@@ -152,26 +154,33 @@ impl TlsSettings {
             let why = format!("none is for the certificate's {algorithm:?} key; add one that is");
             return Err(SettingError::new("ssl.cipher.suites", why));
         }
-        let builder = ServerConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .expect("the provider has a suite");
-        let is_required = self.requires_certificate();
-        let (builder, warnings) = match self.client_auth {
+        let mut warnings = Vec::from_iter(self.unknown_suites(&provider));
+        let verifier: Arc<dyn ClientCertVerifier> = match self.client_auth {
             Some(_) => {
-                let Trusted { certificates, warnings } = read_trusted(&self.trusted)?;
-                let trust = Arc::new(Trust::new(certificates, provider, is_required));
-                (builder.with_client_cert_verifier(trust), warnings)
+                let Trusted { certificates, warnings: of_store } = read_trusted(&self.trusted)?;
+                warnings.extend(of_store.into_iter().chain(trust::warnings(&certificates)));
+                Arc::new(Trust::new(certificates, self.requires_certificate()))
             }
-            None => (builder.with_no_client_auth(), Vec::new()),
+            None => WebPkiClientVerifier::no_client_auth(),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(keys));
-        // Connections live long, and a resumed one would get in on a certificate that has expired.
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
+        let keys = Arc::new(keys);
+        let config = |provider: Arc<CryptoProvider>| {
+            let mut config = ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()
+                .expect("the provider has a suite")
+                .with_client_cert_verifier(verifier.clone())
+                .with_cert_resolver(keys.clone());
+            // Connections live long, and a resumed one would get in on an expired certificate.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            Arc::new(config)
+        };
+        let for_invalid_names = config(server_name::hashing_as_sent(&provider));
+        let configs = Configs { usual: config(provider), for_invalid_names };
         let rules = self.rules.as_deref().unwrap_or("DEFAULT").parse();
         let rules =
             rules.map_err(|why: String| SettingError::new("ssl.principal.mapping.rules", why))?;
-        Ok(Loaded { config: Arc::new(config), rules, expires, warnings })
+        Ok(Loaded { configs, rules, expires, warnings })
     }
 
     fn keys(&self) -> Result<Keys, SettingError> {
@@ -186,17 +195,14 @@ impl TlsSettings {
         #[expect(deprecated, reason = "ring has no post-quantum key exchange; see Cargo.toml")]
         let mut provider = rustls::crypto::ring::default_provider();
         let suites = &mut provider.cipher_suites;
-        let name = |it: &rustls::SupportedCipherSuite| {
-            format!("{:?}", it.suite()).replace("TLS13_", "TLS_")
-        };
         if let Some(wanted) = &self.suites {
-            let known = suites.iter().map(name).collect::<Vec<_>>().join(", ");
-            let find = |word: &str| {
-                suites.iter().copied().find(|it| name(it) == word.trim()).ok_or_else(|| {
-                    SettingError::new("ssl.cipher.suites", format!("{word:?} is none of {known}"))
-                })
-            };
-            *suites = wanted.split(',').map(find).collect::<Result<_, _>>()?;
+            let known = suites.iter().map(suite_name).collect::<Vec<_>>().join(", ");
+            let find = |word: &str| suites.iter().copied().find(|it| suite_name(it) == word.trim());
+            *suites = wanted.split(',').filter_map(find).collect();
+            if suites.is_empty() {
+                let why = format!("{wanted:?} has none of {known}");
+                return Err(SettingError::new("ssl.cipher.suites", why));
+            }
         }
         if let Some(wanted) = &self.protocols {
             let has = |version| wanted.split(',').any(|it| it.trim().eq_ignore_ascii_case(version));
@@ -209,6 +215,21 @@ impl TlsSettings {
         Ok(Arc::new(provider))
     }
 
+    /// A warning of the suites that are named and not offered. Leaving one out admits nobody more.
+    fn unknown_suites(&self, provider: &CryptoProvider) -> Option<String> {
+        let is_offered =
+            |word: &str| provider.cipher_suites.iter().any(|it| suite_name(it) == word);
+        let words = self.suites.as_deref()?.split(',').map(str::trim);
+        let others = Vec::from_iter(words.filter(|it| !it.is_empty() && !is_offered(it)));
+        (!others.is_empty()).then(|| {
+            format!(
+                "ssl.cipher.suites: {} left out; there are only ECDHE and TLS 1.3 suites with \
+                 AES-GCM or ChaCha20, in the versions of ssl.enabled.protocols",
+                others.join(", ")
+            )
+        })
+    }
+
     /// Changes with what the files hold, however they are replaced and whatever their times say.
     fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -216,6 +237,11 @@ impl TlsSettings {
         files.for_each(|path| read_file(path).hash(&mut hasher));
         hasher.finish()
     }
+}
+
+/// Its name at IANA.
+fn suite_name(suite: &rustls::SupportedCipherSuite) -> String {
+    format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }
 
 /// Which of the two settings gives the store.
@@ -252,7 +278,7 @@ struct Tried {
 }
 
 struct Loaded {
-    config: Arc<ServerConfig>,
+    configs: Configs,
     rules: MappingRules,
     expires: i64,
     warnings: Vec<String>,
@@ -294,7 +320,7 @@ impl ServerTls {
         lock(&self.current).expires
     }
 
-    /// About the authorities in the trust store that don't count, a line each.
+    /// About cipher suites and trusted certificates that don't count, a line each.
     pub fn warnings(&self) -> Vec<String> {
         lock(&self.current).warnings.clone()
     }
@@ -314,9 +340,9 @@ impl ServerTls {
                         probably not SSL or SASL_SSL"
                 .to_owned());
         }
-        let acceptor = TlsAcceptor::from(lock(&self.current).config.clone());
+        let configs = lock(&self.current).configs.clone();
         // Boxed, so that a client that sends nothing holds next to nothing.
-        Box::pin(acceptor.accept(stream)).await.map(Some).map_err(|error| explain(&error))
+        Box::pin(shake_hands(stream, configs)).await.map(Some).map_err(|error| explain(&error))
     }
 
     /// Who the client is by its certificate.
@@ -335,6 +361,12 @@ impl ServerTls {
     }
 }
 
+async fn shake_hands(mut stream: TcpStream, configs: Configs) -> io::Result<TlsStream<TcpStream>> {
+    let acceptor = TlsAcceptor::from(configs.usual.clone());
+    let session = server_name::begin(&mut stream, configs).await?;
+    acceptor.accept_with(stream, |fresh| *fresh = session).await
+}
+
 /// A client's handshake.
 ///
 /// # Errors
@@ -344,7 +376,7 @@ pub async fn connect(
     host: &str,
     config: Arc<ClientConfig>,
 ) -> io::Result<client::TlsStream<TcpStream>> {
-    let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(io::Error::other)?;
+    let (name, config) = server_name::for_client(host.trim_matches(['[', ']']), config)?;
     TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::InvalidData => explain(&error),
@@ -366,7 +398,10 @@ pub fn explain(error: &io::Error) -> String {
             "is its issuer in ssl.truststore.location? In PKCS12 it must be a trusted entry \
              (keytool -importcert)"
         }
-        Some(Error::NoCertificatesPresented) => "ssl.client.auth requires one",
+        Some(Error::NoCertificatesPresented) => {
+            "ssl.client.auth requires one. A client also sends none if it has none from a trusted \
+             issuer, or if its key is DSA, Ed448, or RSA-PSS in TLS 1.2"
+        }
         Some(Error::AlertReceived(CertificateRequired)) => "set ssl.keystore.location",
         Some(Error::AlertReceived(UnknownCA | CertificateUnknown | BadCertificate)) => {
             "the peer does not trust our certificate, or expects another name in it"

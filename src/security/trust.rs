@@ -1,27 +1,42 @@
-//! Which peers are believed. webpki decides, but for two kinds of certificates that it refuses and
-//! Kafka's guides make: one that stands in the trust store itself, and one of X.509 version 1
-//! (`openssl x509 -req` before 3.2), which is taken straight from a trusted authority.
-//! Java's checks of key usage, which webpki lacks, are added.
+//! Which peers are believed: one whose certificate stands in the trust store itself, and one with a
+//! path to an authority there. Java's checks of key usage, which webpki lacks, are added.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved,
     SignatureScheme,
 };
+use webpki::KeyUsage;
 
-use super::x509::{ALTERNATIVE_NAMES, Certificate, NAME_CONSTRAINTS, POLICY_CONSTRAINTS};
+use super::path::{self, Path};
+use super::signature::{Key, Kind, SCHEMES};
+use super::x509::{ALTERNATIVE_NAMES, Certificate, DNS_NAME};
+use super::{quoted, server_name};
+
+/// The subjects that a client is told to choose its certificate by. Their list has a length of 16
+/// bits, and a Java client refuses a handshake message of more than 32 KiB.
+const HINT_BYTES_MAX: usize = 32_000;
+
+/// What a client may send, as in Java's `jdk.tls.maxCertificateChainLength`.
+const CERTIFICATES_MAX: usize = 10;
 
 /// Why a certificate is refused, with the remedy.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unfit(&'static str);
+pub struct Unfit(String);
+
+impl Unfit {
+    pub(super) fn of(certificate: &Certificate<'_>, why: &str) -> Unfit {
+        Unfit(format!("the certificate of {} {why}", quoted(&certificate.subject)))
+    }
+}
 
 impl From<Unfit> for Error {
     fn from(unfit: Unfit) -> Error {
@@ -31,58 +46,60 @@ impl From<Unfit> for Error {
 
 #[derive(Debug)]
 pub struct Trust {
-    certificates: Vec<Vec<u8>>,
+    certificates: HashSet<Vec<u8>>,
     /// Those of them that may vouch for others: a client that is trusted itself must not.
-    authorities: Arc<RootCertStore>,
-    /// `None` without authorities.
-    of_clients: Option<Arc<dyn ClientCertVerifier>>,
-    subjects: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
+    authorities: Vec<TrustAnchor<'static>>,
+    /// Empty beyond `HINT_BYTES_MAX`, which lets a client send any certificate.
+    hints: Vec<DistinguishedName>,
     /// Whether a client must show a certificate, or a server's must have the name asked for.
     is_strict: bool,
 }
 
-impl Trust {
-    pub fn new(
-        certificates: Vec<Vec<u8>>,
-        provider: Arc<CryptoProvider>,
-        is_strict: bool,
-    ) -> Trust {
-        let store = |wanted: fn(&Certificate<'_>) -> bool| {
-            let mut store = RootCertStore::empty();
-            let parsed = certificates.iter().filter_map(|der| Certificate::parse(der));
-            store.add_parsable_certificates(parsed.filter(wanted).map(|it| it.der.into()));
-            store
+/// A line for each trusted certificate by which nobody can get in.
+pub fn warnings(certificates: &[Vec<u8>]) -> impl Iterator<Item = String> {
+    certificates.iter().filter_map(|der| {
+        let it = Certificate::parse(der)?;
+        let why = match Key::parse(it.key_info) {
+            Err(why) => why,
+            Ok(_) if it.is_authority() && path::constrains_subjects(&it) => {
+                "has nameConstraints on directory names, which are not evaluated".to_owned()
+            }
+            Ok(_) => return None,
         };
-        let authorities = Arc::new(store(|it| it.is_authority()));
-        let subjects = store(|_| true).subjects();
-        let algorithms = provider.signature_verification_algorithms;
-        let of_clients =
-            WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider).build().ok();
-        Trust { certificates, authorities, of_clients, subjects, algorithms, is_strict }
+        Some(format!("{} in the trust store vouches for nobody: it {why}", quoted(&it.subject)))
+    })
+}
+
+impl Trust {
+    pub fn new(certificates: Vec<Vec<u8>>, is_strict: bool) -> Trust {
+        let parsed = Vec::from_iter(certificates.iter().filter_map(|der| Certificate::parse(der)));
+        let authorities =
+            parsed.iter().filter(|it| it.is_authority()).filter_map(path::anchor).collect();
+        let subjects = BTreeSet::from_iter(parsed.iter().map(|it| it.subject_der));
+        let mut hints = Vec::from_iter(subjects.into_iter().map(DistinguishedName::in_sequence));
+        let bytes: usize = hints.iter().map(|it| size_of::<u16>() + it.as_ref().len()).sum();
+        if HINT_BYTES_MAX < bytes {
+            hints.clear();
+        }
+        Trust { certificates: certificates.into_iter().collect(), authorities, hints, is_strict }
     }
 
-    /// Whether it is believed without webpki.
+    /// Whether it is believed without a path.
     fn knows(&self, peer: &Certificate<'_>, now: UnixTime) -> Result<bool, Error> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let has_issued = |it: Certificate<'_>| {
-            it.is_authority()
-                && it.extension(NAME_CONSTRAINTS).is_none()
-                && it.has_issued(peer, self.algorithms.all)
-        };
         if peer.not_after < now {
             Err(CertificateError::Expired.into())
         } else if now < peer.not_before {
             Err(CertificateError::NotValidYet.into())
-        } else if self.certificates.iter().any(|der| der == peer.der) {
-            Ok(true)
-        } else if !peer.is_version_1 {
-            Ok(false)
-        } else if self.certificates.iter().filter_map(|it| Certificate::parse(it)).any(has_issued) {
-            Ok(true)
         } else {
-            Err(CertificateError::UnknownIssuer.into())
+            Ok(self.certificates.contains(peer.der))
         }
+    }
+
+    /// A path ends at a trusted certificate, so none of those is an intermediate.
+    fn intermediates<'a>(&self, sent: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
+        let parsed = sent.iter().filter_map(|der| Certificate::parse(der));
+        parsed.filter(|it| !self.certificates.contains(it.der)).collect()
     }
 }
 
@@ -90,31 +107,29 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Error> {
     Certificate::parse(der).ok_or(CertificateError::BadEncoding.into())
 }
 
-/// Verifies a chain without the intermediates that Java could refuse and webpki would take.
-fn with_fit_intermediates<T>(
-    intermediates: &[CertificateDer<'_>],
-    verify: impl FnOnce(&[CertificateDer<'_>]) -> Result<T, Error>,
-) -> Result<T, Error> {
-    let is_unfit = |it: Certificate<'_>| {
-        it.claims_authority() && (!it.is_authority() || it.extension(POLICY_CONSTRAINTS).is_some())
+/// The proof that the peer has its certificate's key.
+fn verify_handshake(
+    message: &[u8],
+    peer: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let peer = parse(peer)?;
+    let key = Key::parse(peer.key_info).map_err(|why| Unfit::of(&peer, &why))?;
+    // In TLS 1.2 a scheme names no curve, and RSA may sign by PKCS #1.
+    let fits = |kind: Option<Kind>| match is_tls13 {
+        true => kind == Some(key.kind),
+        false => (kind == Some(Kind::RsaPss)) == (key.kind == Kind::RsaPss),
     };
-    let fit = intermediates.iter().filter(|der| !Certificate::parse(der).is_some_and(is_unfit));
-    let fit = Vec::from_iter(fit.map(|der| CertificateDer::from(&der[..])));
-    verify(&fit).map_err(|error| match error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer)
-            if fit.len() < intermediates.len() =>
-        {
-            Unfit(
-                "an intermediate authority lacks keyCertSign in its keyUsage, or has \
-                 policyConstraints, which are not evaluated; issue it anew",
-            )
-            .into()
-        }
-        other => other,
-    })
+    let scheme = SCHEMES.into_iter().find(|it| it.0 == signed.scheme && fits(it.2));
+    let (_, method, _) = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    match key.has_signed(method, message, signed.signature()) {
+        true => Ok(HandshakeSignatureValid::assertion()),
+        false => Err(CertificateError::BadSignature.into()),
+    }
 }
 
-/// The proof that the peer has its certificate's key, which both traits ask for alike.
+/// What both traits ask for alike.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(
@@ -123,15 +138,7 @@ macro_rules! handshake_signatures {
             peer: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let scheme = self.algorithms.mapping.iter().find(|it| it.0 == signed.scheme);
-            match parse(peer)?.has_signed(
-                message,
-                signed.signature(),
-                scheme.map_or(&[], |it| it.1),
-            ) {
-                true => Ok(HandshakeSignatureValid::assertion()),
-                false => Err(CertificateError::BadSignature.into()),
-            }
+            verify_handshake(&server_name::as_sent(message), peer, signed, false)
         }
 
         fn verify_tls13_signature(
@@ -140,12 +147,11 @@ macro_rules! handshake_signatures {
             peer: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let key = parse(peer)?.key_info.into();
-            crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
+            verify_handshake(message, peer, signed, true)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            SCHEMES.iter().map(|it| it.0).collect()
         }
     };
 }
@@ -156,7 +162,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.subjects
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -165,13 +171,18 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let own = parse(peer)?;
-        if self.knows(&own, now)? {
-            return Ok(ClientCertVerified::assertion());
+        let peer = &parse(peer)?;
+        if CERTIFICATES_MAX <= intermediates.len() {
+            let why = format!("is one of more than {CERTIFICATES_MAX}; send only its issuers");
+            return Err(Unfit::of(peer, &why).into());
         }
-        own.unfit_for_clients().map_or(Ok(()), |why| Err(Unfit(why)))?;
-        let webpki = self.of_clients.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        with_fit_intermediates(intermediates, |fit| webpki.verify_client_cert(peer, fit, now))
+        if !self.knows(peer, now)? {
+            peer.unfit_for_clients().map_or(Ok(()), |why| Err(Unfit(why.to_owned())))?;
+            let intermediates = self.intermediates(intermediates);
+            let path = Path { peer, intermediates, uses_common_name: false };
+            path.verify(&self.authorities, KeyUsage::client_auth(), now)?;
+        }
+        Ok(ClientCertVerified::assertion())
     }
 
     handshake_signatures!();
@@ -186,28 +197,35 @@ impl ServerCertVerifier for Trust {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (own, webpkis) = (parse(peer)?, || ParsedCertificate::try_from(peer));
-        if !self.knows(&own, now)? {
-            let (roots, by) = (&self.authorities, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&webpkis()?, roots, intermediates, now, by)?;
+        let peer = &parse(peer)?;
+        // Java falls back on the common name unless subjectAltName has a DNS name.
+        let uses_common_name = self.is_strict
+            && (matches!(name, ServerName::DnsName(_))
+                || peer.extension(ALTERNATIVE_NAMES).is_none());
+        if !self.knows(peer, now)? {
+            let intermediates = self.intermediates(intermediates);
+            let path = Path { peer, intermediates, uses_common_name };
+            path.verify(&self.authorities, KeyUsage::server_auth(), now)?;
         }
-        // Java falls back on the common name. Name constraints would not cover that one.
-        let is_free = |der: &[u8]| {
-            Certificate::parse(der).is_some_and(|it| it.extension(NAME_CONSTRAINTS).is_none())
-        };
-        let has_common_name = || {
-            own.common_name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&name.to_str()))
-                && intermediates.iter().all(|it| is_free(it))
-                && self.certificates.iter().all(|it| is_free(it))
-        };
-        match own.extension(ALTERNATIVE_NAMES) {
+        match server_name::invalid_host(&name.to_str()) {
             _ if !self.is_strict => {}
-            Some(_) => verify_server_name(&webpkis()?, name)?,
-            None if has_common_name() => {}
-            None => return Err(CertificateError::NotValidForName.into()),
+            Some(host) if has_exact_name(peer, host) => {}
+            Some(host) => return Err(Unfit::of(peer, &format!("is not for {host:?}")).into()),
+            None => {
+                let copy = path::copy(peer, false, uses_common_name);
+                verify_server_name(&ParsedCertificate::try_from(&copy)?, name)?;
+            }
         }
         Ok(ServerCertVerified::assertion())
     }
 
     handshake_signatures!();
+}
+
+fn has_exact_name(peer: &Certificate<'_>, host: &str) -> bool {
+    let mut names = peer.alternative_names(DNS_NAME);
+    if names.is_empty() {
+        names.extend(peer.common_name.as_deref().map(str::as_bytes));
+    }
+    names.iter().any(|it| it.eq_ignore_ascii_case(host.as_bytes()))
 }

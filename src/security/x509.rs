@@ -1,15 +1,16 @@
 //! What rustls doesn't tell of a certificate: its names as Java writes them, its dates, its key.
 
-use rustls::pki_types::SignatureVerificationAlgorithm;
-
 use super::der::{BITS, BOOLEAN, Der, EXPLICIT, Element, INTEGER, OCTETS, SEQUENCE, SET};
 
-const BASIC_CONSTRAINTS: &str = "2.5.29.19";
-const KEY_USAGE: &str = "2.5.29.15";
+pub const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+pub const KEY_USAGE: &str = "2.5.29.15";
 const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
 pub const ALTERNATIVE_NAMES: &str = "2.5.29.17";
 pub const NAME_CONSTRAINTS: &str = "2.5.29.30";
-pub const POLICY_CONSTRAINTS: &str = "2.5.29.36";
+
+/// Tags in subjectAltName.
+pub const DNS_NAME: u8 = 0x82;
+pub const IP_ADDRESS: u8 = 0x87;
 
 /// Bits in the first byte of keyUsage, and of nsCertType.
 const DIGITAL_SIGNATURE: u8 = 0x80;
@@ -34,42 +35,53 @@ pub struct Certificate<'a> {
     pub is_version_1: bool,
     /// As `X500Principal#getName` writes it, and so as ACLs name it.
     pub subject: String,
+    /// The content of its sequence.
+    pub subject_der: &'a [u8],
     pub issuer: String,
     /// The last CN of the subject.
     pub common_name: Option<String>,
     /// Seconds since the epoch.
     pub not_before: i64,
     pub not_after: i64,
+    /// Both dates as they are encoded.
+    pub validity: &'a [u8],
     /// The whole SubjectPublicKeyInfo.
     pub key_info: &'a [u8],
     pub key: &'a [u8],
-    key_algorithm: &'a [u8],
+    pub key_algorithm: &'a [u8],
     extensions: Vec<Der<'a>>,
-    signed: &'a [u8],
-    signature_algorithm: &'a [u8],
-    signature: &'a [u8],
+    /// The bytes that the signature covers.
+    pub signed: &'a [u8],
+    pub signature_algorithm: &'a [u8],
+    pub signature: &'a [u8],
 }
 
-type Algorithms<'a> = &'a [&'static dyn SignatureVerificationAlgorithm];
+pub struct Extension<'a> {
+    pub oid: String,
+    pub is_critical: bool,
+    pub value: Der<'a>,
+}
 
 impl<'a> Certificate<'a> {
     pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
         let mut outer = Der(der).inside(SEQUENCE)?;
         let signed = outer.any()?.whole;
         let mut fields = Der(signed).inside(SEQUENCE)?;
-        let has_version = fields.take(EXPLICIT).is_some();
+        let version = fields.inside(EXPLICIT).map_or(Some(0), |mut it| it.number())?;
         fields.take(INTEGER)?;
         let signature_algorithm = fields.take(SEQUENCE)?;
         outer.take(SEQUENCE).filter(|again| *again == signature_algorithm)?;
         let issuer = name(fields.inside(SEQUENCE)?)?;
         let mut validity = fields.inside(SEQUENCE)?;
-        let subject = name(fields.inside(SEQUENCE)?)?;
+        let subject_der = fields.take(SEQUENCE)?;
+        let subject = name(Der(subject_der))?;
         let key_info = fields.any()?.whole;
         let mut key = Der(key_info).inside(SEQUENCE)?;
-        let is_version_1 = !has_version && fields.0.is_empty();
+        let is_version_1 = version == 0 && fields.0.is_empty();
         let extensions = match std::iter::from_fn(|| fields.any()).find(|it| it.tag == EXPLICIT + 3)
         {
-            Some(list) => Der(list.content).inside(SEQUENCE)?.all(SEQUENCE)?,
+            Some(list) if version == 2 => Der(list.content).inside(SEQUENCE)?.all(SEQUENCE)?,
+            Some(_) => return None,
             None => Vec::new(),
         };
         Some(Certificate {
@@ -77,7 +89,9 @@ impl<'a> Certificate<'a> {
             is_version_1,
             common_name: subject.iter().find_map(|it| it.strip_prefix("CN=")).map(str::to_owned),
             subject: subject.join(","),
+            subject_der,
             issuer: issuer.join(","),
+            validity: validity.0,
             not_before: time(&validity.any()?)?,
             not_after: time(&validity.any()?)?,
             key_info,
@@ -90,12 +104,23 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    pub fn extension(&self, oid: &str) -> Option<Der<'a>> {
-        self.extensions.iter().copied().find_map(|mut extension| {
-            extension.oid().filter(|it| it == oid)?;
-            extension.take(BOOLEAN);
-            extension.inside(OCTETS)
+    /// `None` stands for a damaged one.
+    pub fn extensions(&self) -> impl Iterator<Item = Option<Extension<'a>>> {
+        self.extensions.iter().copied().map(|mut it| {
+            let (oid, is_critical) = (it.oid()?, it.take(BOOLEAN).is_some_and(|it| it != [0]));
+            Some(Extension { oid, is_critical, value: it.inside(OCTETS)? })
         })
+    }
+
+    pub fn extension(&self, oid: &str) -> Option<Der<'a>> {
+        self.extensions().flatten().find(|it| it.oid == oid).map(|it| it.value)
+    }
+
+    /// The names of one kind in subjectAltName.
+    pub fn alternative_names(&self, tag: u8) -> Vec<&'a [u8]> {
+        let names = self.extension(ALTERNATIVE_NAMES).and_then(|mut it| it.inside(SEQUENCE));
+        let mut names = names.unwrap_or(Der(&[]));
+        std::iter::from_fn(|| names.any()).filter(|it| it.tag == tag).map(|it| it.content).collect()
     }
 
     /// Whether it may vouch for others.
@@ -125,18 +150,6 @@ impl<'a> Certificate<'a> {
         self.extension(oid).is_none_or(
             |mut usage| matches!(usage.take(BITS), Some([_unused, first, ..]) if first & bit != 0),
         )
-    }
-
-    /// Whether its key has made the signature, by one of these algorithms.
-    pub fn has_signed(&self, message: &[u8], signature: &[u8], by: Algorithms<'_>) -> bool {
-        let mut fitting = by.iter().filter(|it| *it.public_key_alg_id() == *self.key_algorithm);
-        fitting.any(|it| it.verify_signature(self.key, message, signature).is_ok())
-    }
-
-    pub fn has_issued(&self, other: &Certificate<'_>, by: Algorithms<'_>) -> bool {
-        let mut named = by.iter().filter(|it| *it.signature_alg_id() == *other.signature_algorithm);
-        self.subject == other.issuer
-            && named.any(|it| self.has_signed(other.signed, other.signature, &[*it]))
     }
 }
 
@@ -222,8 +235,8 @@ mod tests {
         let (none, time, bits) = (list(&[]), of(0x17, &[b"240229235959Z"]), [3, 2, 0, 7]);
         let flag = list(&[b"\x06\x03\x55\x1d\x13\x04\x05\x30\x03\x01\x01\xff"]);
         let (key, extensions) = (list(&[&none, &bits]), of(EXPLICIT + 3, &[&list(&[&flag])]));
-        let signed =
-            list(&[&[2, 1, 1], &none, &name, &list(&[&time, &time]), &name, &key, &extensions]);
+        let (head, validity) = ([EXPLICIT, 3, 2, 1, 2, 2, 1, 1], list(&[&time, &time]));
+        let signed = list(&[&head, &none, &name, &validity, &name, &key, &extensions]);
         let whole = list(&[&signed, &none, &bits]);
         let read = |der: &[u8]| Certificate::parse(der).map(|it| (it.is_authority(), it.subject));
         assert_eq!(read(&whole), Some((true, "CN=ab".to_owned())));

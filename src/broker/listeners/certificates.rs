@@ -34,7 +34,7 @@ pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
     started.map_err(|it| SettingError::new("ssl.keystore.location", format!("no thread: {it}")))
 }
 
-/// About the authorities in its trust store that don't count.
+/// About its cipher suites and trusted certificates that don't count.
 pub fn warnings(listener: &str, tls: &ServerTls) -> impl Iterator<Item = String> {
     tls.warnings().into_iter().map(move |it| format!("listener {listener}: {it}"))
 }

@@ -1,7 +1,6 @@
 //! Certificates, key stores, logins and tokens. `samples/make` has made the keys, for this alone.
 
 use std::fs;
-use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64_URL, Engine};
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -41,12 +40,7 @@ const CLAIMS: &str = r#"{"sub":"a","exp":9000000000,"iat":1,"nbf":2.5,"iss":"i",
 #[test]
 fn certificates() {
     let _alone = counting::alone();
-    #[expect(deprecated, reason = "it is the server's provider")]
-    let trust = Trust::new(
-        vec![AUTHORITY.to_vec()],
-        Arc::new(rustls::crypto::ring::default_provider()),
-        true,
-    );
+    let trust = Trust::new(vec![AUTHORITY.to_vec()], true);
     let valid = Certificate::parse(CERTIFICATE).expect("a certificate");
     let now =
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(valid.not_before as u64 + 9));

@@ -86,6 +86,7 @@ pub fn advice(error: &CommandError) -> Option<String> {
         _ => return None,
     };
     match error {
+        _ if error.is_no_token() => None,
         _ if error.is_other_protocol() => Some(
             "--bootstrap wants the broker's Kafka port: that of serve --listen, usually 9092; \
              for TLS add --command-config"

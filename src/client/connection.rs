@@ -138,8 +138,7 @@ impl Connection {
     /// The same with TLS and a login, which is repeated before its session ends.
     ///
     /// # Errors
-    /// As [`Connection::open`]; [`ClientError::Refused`] for the login;
-    /// [`ClientError::Argument`] when no token can be had.
+    /// As [`Connection::open`]; [`ClientError::Refused`] for the login.
     pub async fn open_secured(
         address: &str,
         options: &ConnectionOptions,

@@ -6,6 +6,8 @@ use kafka_protocol::error::{ParseResponseErrorCode, ResponseError};
 
 use crate::wire::error::{ErrorCode, WireError};
 
+const NO_TOKEN: &str = "no token";
+
 /// How the answers of other servers begin, and what is said then. No frame is that long.
 pub(super) const OTHER_PROTOCOLS: &[(&[u8], &str)] = &[
     (b"HTTP", "it speaks HTTP, not Kafka's protocol"),
@@ -145,6 +147,17 @@ impl ClientError {
             ClientError::Refused { code, .. } => Some(*code),
             _ => None,
         }
+    }
+
+    /// A login fails before it reaches the broker.
+    pub(super) fn no_token(message: String) -> ClientError {
+        let code = ErrorCode::SaslAuthenticationFailed.to_wire();
+        ClientError::Refused { what: NO_TOKEN.to_owned(), code, message }
+    }
+
+    /// Whether no token for a login could be had.
+    pub(crate) fn is_no_token(&self) -> bool {
+        matches!(self, ClientError::Refused { what, .. } if what == NO_TOKEN)
     }
 
     /// Whether the peer has answered in a protocol that isn't plain Kafka.

@@ -95,7 +95,7 @@ impl Tokens {
         }
         let granted = self.fetch().await.and_then(|text| self.granted(&text));
         let (token, lifetime) =
-            granted.map_err(|why| ClientError::Argument(format!("no token: {URL}: {why}")))?;
+            granted.map_err(|why| ClientError::no_token(format!("{URL}: {why}")))?;
         if let Endpoint::Http(..) = self.request.0 {
             *shared = Instant::now().checked_add(lifetime / 2).map(|at| (token.clone(), at));
         }

@@ -395,8 +395,8 @@ pub fn explain(error: &io::Error) -> String {
             return why.0.to_string();
         }
         Some(Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_))) => {
-            "is its issuer in ssl.truststore.location? In PKCS12 it must be a trusted entry \
-             (keytool -importcert)"
+            "is its issuer in ssl.truststore.location? In PKCS12 and JKS it must be a trusted \
+             entry (keytool -importcert)"
         }
         Some(Error::NoCertificatesPresented) => {
             "ssl.client.auth requires one. A client also sends none if it has none from a trusted \

@@ -27,7 +27,7 @@ const KEYS_MAX: usize = 100;
 pub const PEM_AS_PATH: &str = "it holds PEM text, which only ssl.keystore.key, \
     ssl.keystore.certificate.chain and ssl.truststore.certificates take";
 
-const IMPORT: &str = "import the authority with keytool -importcert, or name a PEM file";
+const IMPORT: &str = "import the authority with keytool -importcert, or name a plain PEM file";
 
 /// What a trust store holds.
 pub struct Trusted {
@@ -88,7 +88,7 @@ impl Store {
         }
         let warning = |it: &Certificate<'_>| {
             let why = if !certificates.iter().any(|der| der == it.der) {
-                format!("it is no trusted entry; if it should, {IMPORT}")
+                format!("it is no trusted entry, or is marked as rejected; if it should, {IMPORT}")
             } else if !it.is_authority() {
                 "its keyUsage lacks keyCertSign".to_owned()
             } else {
@@ -183,11 +183,7 @@ fn pem(text: &str) -> Result<Vec<Item>, &'static str> {
         let der = BASE64_STANDARD.decode(body).map_err(|_| DAMAGED)?;
         items.push(match label {
             "CERTIFICATE" | "X509 CERTIFICATE" => Item::Certificate { der, is_trusted: true },
-            // OpenSSL's list of uses follows the certificate. Kafka doesn't read it either.
-            "TRUSTED CERTIFICATE" => {
-                let der = Der(&der).any().ok_or(DAMAGED)?.whole.to_vec();
-                Item::Certificate { der, is_trusted: true }
-            }
+            "TRUSTED CERTIFICATE" => with_uses(Der(&der)).ok_or(DAMAGED)?,
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => Item::Key(der),
             "ENCRYPTED PRIVATE KEY" => Item::encrypted_key(der),
             _ => continue,
@@ -197,6 +193,21 @@ fn pem(text: &str) -> Result<Vec<Item>, &'static str> {
         return Err("it has no key or certificate in PEM, PKCS12 or JKS");
     }
     Ok(items)
+}
+
+/// A certificate that OpenSSL's lists of trusted and rejected uses follow. Kafka reads neither, but
+/// an authority that somebody has rejected for TLS must not vouch for anybody.
+fn with_uses(mut block: Der<'_>) -> Option<Item> {
+    const SERVER_CLIENT_ANY: [&str; 3] = ["1.3.6.1.5.5.7.3.1", "1.3.6.1.5.5.7.3.2", "2.5.29.37.0"];
+    let der = block.any()?.whole.to_vec();
+    let mut uses = if block.0.is_empty() { block } else { block.inside(SEQUENCE)? };
+    let _trusted = uses.take(SEQUENCE);
+    let mut rejected = uses.inside(EXPLICIT).unwrap_or(Der(&[]));
+    let mut is_trusted = true;
+    while !rejected.0.is_empty() {
+        is_trusted &= !SERVER_CLIENT_ANY.contains(&rejected.oid()?.as_str());
+    }
+    Some(Item::Certificate { der, is_trusted })
 }
 
 /// A key with the chain that is stored with it, or else with one made of `all`, in whatever order.

@@ -15,7 +15,7 @@ const fn secret(name: &'static str, meaning: &'static str) -> Setting {
 }
 
 pub(super) const SECURITY: &[Setting] = &[
-    text("ssl.keystore.location", "File with the server's key and chain: PEM, PKCS12 or JKS."),
+    text("ssl.keystore.location", "The server's key and certificates: PEM, PKCS12 or JKS."),
     secret("ssl.keystore.password", "Of a PKCS12 or JKS key store."),
     text("ssl.key.location", "PEM file with the key, where the key store lacks it. Not in Kafka."),
     secret("ssl.key.password", "Of an encrypted key."),

@@ -5,8 +5,9 @@ import ssl
 from locked import PASSWORD
 
 from security.formats import add_key, as_ber, binary
+from security.peer import CLOSED
 from security.pki import NAMES
-from security.tls import SSL
+from security.tls import SSL, user
 from security.world import World, ours, until
 
 STORE_PASSWORD, KEY_PASSWORD = "störe-€-secret", "ключ-secret"
@@ -81,6 +82,18 @@ def check_a_password_that_was_read_as_latin_1(world: World) -> None:
     world.pki.write("latin.p12", world.pki.run(export, misread.encode()))
     with world.serving("store", *settings("latin.p12", STORE_PASSWORD)):
         world.expect("Kafka's reading of UTF-8", shows(world, "server"), True)
+
+
+@ours
+def check_an_authority_that_is_marked_as_rejected(world: World) -> None:
+    mark = "openssl x509 -in {}.crt -addreject {}".format
+    marked = world.pki.run(mark("ca", "clientAuth")) + world.pki.run(mark("pinned", "codeSigning"))
+    world.pki.write("marked.pem", marked)
+    lines = ["ssl.client.auth=required", "ssl.truststore.location=marked.pem"]
+    with world.serving("store", *settings("server.pem"), *lines):
+        found = [user(world, "store", it) for it in ("server", "pinned")]
+    world.expect("only a rejection for TLS counts", found, [CLOSED, "CN=pinned"])
+    world.says(world.pki.read("store.log"), '"CN=ca" vouches for nobody', "marked as rejected")
 
 
 @ours

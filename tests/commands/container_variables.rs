@@ -124,8 +124,9 @@ fn stores_are_found_where_the_scripts_look() {
     assert_eq!(found["settings"]["ssl.client.auth"], "none");
     assert_eq!(found["settings"]["listener.name.ssl.ssl.client.auth"], "required");
     check(&format!("{bitnamis}|KAFKA_TLS_OTHER_CLIENT_AUTH=required"), "errors", "TLS_OTHER");
+    check(&format!("{bitnamis}|KAFKA_SSL_CLIENT_AUTH=none"), "errors", "doesn't read it");
     fs::write(folder.path().join("server.properties"), "").expect("written");
-    check(&bitnamis, "errors", "give that file to --config");
+    check(&format!("{bitnamis}|URINGLOG_CONFIG={at}/server.properties"), "errors", "no variable");
 }
 
 #[test]
@@ -135,6 +136,8 @@ fn bitnamis_users_log_in_and_a_deleted_one_stays_deleted() {
                      KAFKA_CLIENT_USERS=ada,bob|KAFKA_INTER_BROKER_PASSWORD=inner";
     check(&format!("{variables}|KAFKA_CLIENT_PASSWORDS=hunter2"), "errors", "has 2 entries");
     let variables = format!("{variables}|KAFKA_CLIENT_PASSWORDS=a\"\\1;b2");
+    check(&variables.replace("_CFG", ""), "errors", "only Bitnami's image");
+    check(&format!("{variables}|KAFKA_BROKER_PASSWORD=hunter2"), "errors", "keep one");
     let data = tempfile::tempdir().expect("a folder");
     let server = serve(data.path(), &variables);
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {

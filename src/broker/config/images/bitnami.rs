@@ -69,8 +69,11 @@ struct Users {
 pub(super) fn apply(image: &mut Image<'_>) -> Vec<ScramUser> {
     let Some(origin) = first_variable(image) else { return Vec::new() };
     let mounted = mounted(image).join("server.properties");
-    if mounted.is_file() && image.sources.file.as_ref() != Some(&mounted) {
-        let why = format!("Bitnami's image would obey {mounted:?}; give that file to --config");
+    if mounted.is_file() {
+        let why = format!(
+            "Bitnami's image would obey {mounted:?} and no variable; give that file to --config, \
+             and drop --kafka-env"
+        );
         image.notes.refuse(&origin, why);
     }
     for (old, name) in OLD_NAMES {
@@ -104,6 +107,12 @@ fn first_variable(image: &Image<'_>) -> Option<Origin> {
     let listeners = image.setting("listeners").filter(|it| is_own(it)).map(|it| it.origin.clone());
     let any = image.sources.environment.keys().find(is_bitnamis).cloned().map(Origin::Variable);
     listeners.or(any)
+}
+
+/// A `KAFKA_CFG_*` variable about the listeners: no other image would start with those.
+fn own_listeners(image: &Image<'_>) -> Option<Origin> {
+    let mut all = image.given.iter().filter(|it| listeners::NAMES.contains(&it.name.as_str()));
+    all.find(|it| is_own(it)).map(|it| it.origin.clone())
 }
 
 fn is_own(setting: &Given) -> bool {
@@ -145,15 +154,20 @@ fn client_auth(image: &mut Image<'_>) {
         set(image, CLIENT_AUTH, &variable);
     }
     // Kafka's default is none, and this image's is required.
-    let is_of_listeners = |it: &&Given| listeners::NAMES.contains(&it.name.as_str()) && is_own(it);
-    let by_listeners = image.given.iter().find(is_of_listeners).map(|it| it.origin.clone());
     let by_stores = ["KAFKA_CERTIFICATE_PASSWORD", "KAFKA_TLS_TYPE", "KAFKA_TLS_TRUSTSTORE_FILE"];
-    let origin = by_listeners
+    let origin = own_listeners(image)
         .or_else(|| by_stores.iter().find_map(|it| image.variable(it)).map(|it| it.origin))
         .or_else(|| first_variable(image).filter(|_| !image.has_key_store()));
     let has_ssl = image.listeners.iter().any(|it| it.1.has_tls && !it.1.has_sasl);
     if let Some(origin) = origin.filter(|_| has_ssl) {
         image.set_default(CLIENT_AUTH, "required".to_owned(), &origin);
+        let apaches = Origin::Variable("KAFKA_SSL_CLIENT_AUTH".to_owned());
+        let mut all = image.given.iter().filter(|it| it.name == CLIENT_AUTH);
+        if all.all(|it| it.origin == apaches && it.value != "required") {
+            let why = "Bitnami's image doesn't read it, and requires client certificates; write \
+                       KAFKA_TLS_CLIENT_AUTH";
+            image.notes.refuse(&apaches, why.to_owned());
+        }
     }
 }
 
@@ -194,8 +208,12 @@ fn stores(image: &mut Image<'_>, origin: &Origin) {
 
 /// Writes the login modules of PLAIN, and returns the users of SCRAM.
 fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
-    let clients = listed(image, "KAFKA_BROKER_USER", "KAFKA_BROKER_PASSWORD")
-        .or_else(|| listed(image, "KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS"));
+    let old = listed(image, "KAFKA_BROKER_USER", "KAFKA_BROKER_PASSWORD");
+    let clients = listed(image, "KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS");
+    if let Some((old, new)) = old.as_ref().zip(clients.as_ref()) {
+        image.notes.refuse(&old.origin, format!("{} is set too; keep one", new.origin));
+    }
+    let clients = clients.or(old);
     if image.listeners.iter().all(|it| !it.1.has_sasl) {
         if let Some(Users { origin, .. }) = &clients {
             let text = "it has no effect without a SASL_SSL or SASL_PLAINTEXT listener";
@@ -208,6 +226,14 @@ fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
         let user = user.map_or(USER_DEFAULT.to_owned(), |it| it.value);
         Users { origin: password.origin, passwords: [(user, password.value)].into() }
     });
+    if own_listeners(image).is_none() {
+        for Users { origin, .. } in clients.iter().chain(&broker) {
+            let why = "only Bitnami's image adds users by it, and no KAFKA_CFG_* variable names \
+                       the listeners; remove it, or write KAFKA_CFG_LISTENERS";
+            image.notes.refuse(origin, why.to_owned());
+        }
+        return Vec::new();
+    }
     image.set_default(MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(), origin);
     if jaas_file(image).is_none() {
         plain_modules(image, clients.as_ref(), broker.as_ref());

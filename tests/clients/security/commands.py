@@ -58,6 +58,21 @@ def check_files_of_clients(world):
     world.says(run(world, "topic list", "BOTH", [ssl])[1], "--command-config")
 
 
+@ours
+def check_the_common_name_counts_without_a_dns_name(world):
+    port = lib.free_port(1)
+    lines = [f"listeners=SSL://127.0.0.1:{port}", f"advertised.listeners=SSL://localhost:{port}"]
+    for subject, extensions, words in (
+        ("/CN=localhost", "subjectAltName=IP:127.0.0.9\nbasicConstraints=CA:TRUE", "healthy"),
+        ("/CN=localhost", "subjectAltName=DNS:other", "invalid peer certificate"),
+        ("/CN=other", "subjectAltName=IP:127.0.0.1", "invalid peer certificate"),
+    ):
+        world.pki.issue("common", subject, extensions=extensions)
+        with world.serving("common", *lines, "ssl.keystore.location=common.pem"):
+            options = "--command-config", properties(world, "security.protocol=SSL")
+            world.says(world.uringlog("health", "-b", f"localhost:{port}", *options)[1], words)
+
+
 def check_the_name_in_a_certificate(world):
     ssl = "security.protocol=SSL"
     for extensions in ("subjectAltName=DNS:other", ""):

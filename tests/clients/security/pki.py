@@ -35,7 +35,7 @@ class Pki:
         (self.folder / "new").write_bytes(text if isinstance(text, bytes) else text.encode())
         return (self.folder / "new").replace(self.folder / name)
 
-    def issue(self, name, subject=None, by="ca", extensions=LEAF, days=99, key=EC):
+    def issue(self, name, subject=None, by="ca", extensions=LEAF, days=99, key=EC, signing=""):
         """NAME.key, NAME.crt, and both in NAME.pem. Without extensions it has version 1."""
         subject = shlex.quote(subject or f"/CN={name}")
         request = self.run(
@@ -43,7 +43,8 @@ class Pki:
         )
         signer = f"-CA {by}.crt -CAkey {by}.key -CAcreateserial" if by else f"-signkey {name}.key"
         more = f"-extfile {self.write('extensions', extensions)}" if extensions else ""
-        self.run(f"openssl x509 -req {signer} -days {days} {more} -out {name}.crt", request)
+        more += f" {signing} -days {days}"
+        self.run(f"openssl x509 -req {signer} {more} -out {name}.crt", request)
         self.write(f"{name}.pem", self.read(f"{name}.key", f"{name}.crt"))
 
     def authority(self, name, by=None):

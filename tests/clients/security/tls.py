@@ -98,6 +98,34 @@ def check_versions(world):
     world.expect("TLS 1.1 to 1.3", found, [CLOSED, "ANONYMOUS", "ANONYMOUS"])
 
 
+def check_server_names_that_are_no_dns_names(world):
+    def user_asking_for(name, version, certificate="server"):
+        context = world.context(certificate, version)
+        context.check_hostname = False
+        return Peer(context.wrap_socket(world.tcp("TLS").socket, server_hostname=name)).user()
+
+    for name in ("123456789012", "kafka.0", "-odd-"):
+        found = [outcome(user_asking_for, name, it) for it in VERSIONS]
+        kafka = [CLOSED if name == "-odd-" else "CN=localhost"] * 2
+        world.expect(name, found, ["CN=localhost"] * 2, kafka=kafka)
+    world.pki.issue("stranger", by=None)
+    found = [outcome(user_asking_for, "kafka.0", it, "stranger") for it in VERSIONS]
+    world.expect("a stranger", found, [CLOSED] * 2)
+    # The server has no use for the first group's key, and asks for a second hello.
+    client = f"openssl s_client -connect {world.address('RENEWED')} -servername kafka.0 -tls1_3"
+    world.says(world.pki.run(f"{client} -groups ffdhe2048:X25519").decode(), "New, TLSv1.3")
+
+
+@ours
+def check_a_cipher_suite_that_is_missing_among_usable_ones(world):
+    cbc, gcm = (f"TLS_ECDHE_ECDSA_WITH_AES_256_{it}_SHA384" for it in ("CBC", "GCM"))
+    lines = [SSL, "ssl.keystore.location=server.pem", f"ssl.cipher.suites={cbc}, {gcm}"]
+    with world.serving("suites", *lines):
+        chosen = world.tls("suites").socket.cipher()[0]
+        world.expect("the usable one", chosen, "ECDHE-ECDSA-AES256-GCM-SHA384")
+    world.says(world.pki.read("suites.log"), f"{cbc} left out")
+
+
 def check_the_wrong_protocol(world):
     peer = world.tcp("TLS")
     peer.send(raw.METADATA, 1, raw.array([]))

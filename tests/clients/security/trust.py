@@ -7,6 +7,7 @@ import lib
 import server
 from locked import PASSWORD
 
+from security import kinds
 from security.formats import add_key, as_ber, binary, keytool
 from security.peer import CLOSED
 from security.pki import LEAF, Pki
@@ -116,7 +117,8 @@ def serving(world: World, stores: dict[str, str]) -> Iterator[None]:
         f"controller.quorum.bootstrap.servers={world.address('QUORUM')}",
         "inter.broker.listener.name=INNER",
         "ssl.client.auth=required",
-        r"listener.name.rules.ssl.principal.mapping.rules=RULE:^CN=(\\w+)$/$1/",
+        r"listener.name.rules.ssl.principal.mapping.rules=RULE:^CN=([\\w-.]+)$/$1/",
+        r"listener.name.many.ssl.principal.mapping.rules=RULE:\\QCN=\\E\\p{Lower}|.*/<$0>/",
         *store_settings(world, "ssl.keystore", "server.pem"),
         *store_settings(world, "listener.name.shared.ssl.keystore", "shared.p12"),
         *store_settings(world, "listener.name.jksshared.ssl.keystore", "shared.jks"),
@@ -137,8 +139,11 @@ def serving(world: World, stores: dict[str, str]) -> Iterator[None]:
 def check_trust_stores_against_client_certificates(world: World) -> None:
     make_certificates(world.pki)
     make_stores(world.pki)
+    kinds.make(world.pki)
     table = TABLE | (WITHOUT_TRUST if world.is_kafka else {})
-    with serving(world, {name: row[0] for name, row in table.items()}):
+    stores = {name: row[0] for name, row in table.items()}
+    with serving(world, stores | {"KINDS": "kinds.pem", "MANY": "many.pem"}):
+        expect_kinds_of_certificates(world)
         for listener, (file, admitted) in table.items():
             for version in VERSIONS:
                 found = {it: user(world, listener, it, version) for it in (*CLIENTS, *OWN, None)}
@@ -148,12 +153,25 @@ def check_trust_stores_against_client_certificates(world: World) -> None:
         expect_causes_and_remedies(world)
 
 
+def expect_kinds_of_certificates(world: World) -> None:
+    for version in VERSIONS:
+        admitted = kinds.admitted(world.is_kafka, version)
+        for name in kinds.KINDS:
+            found = user(world, "KINDS", name, version)
+            world.expect(f"{name} with {version.name}", found, admitted.get(name, CLOSED))
+    found = [user(world, "MANY", "catrue", it) for it in VERSIONS]
+    # Java replaces every match, the empty one at the end too.
+    mapped = "<CN=c><atrue><>"
+    world.expect("a large trust store", found, [mapped] * 2, kafka=[CLOSED, mapped])
+
+
 def expect_causes_and_remedies(world: World) -> None:
     world.says(
         world.pki.read("trusting.log"),
         '"CN=ca" vouches for nobody: it is no trusted entry',
         '"CN=badroot" vouches for nobody: its keyUsage lacks keyCertSign',
         "keyUsage lacks digitalSignature",
+        *kinds.log_lines(),
     )
     for file, _ in WITHOUT_TRUST.values():
         lines = [SSL, "ssl.keystore.location=server.pem", "ssl.client.auth=required"]

@@ -179,11 +179,11 @@ class World:
     def context(self, certificate=None, version=None, trusted="ca.crt"):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(self.folder / trusted)
-        if certificate:
-            context.load_cert_chain(self.folder / f"{certificate}.pem")
         if version:
             context.set_ciphers("DEFAULT:@SECLEVEL=0")
             context.minimum_version = context.maximum_version = version
+        if certificate:
+            context.load_cert_chain(self.folder / f"{certificate}.pem")
         return context
 
     def tcp(self, listener, source="127.0.0.1"):

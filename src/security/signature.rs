@@ -185,7 +185,8 @@ impl<'a> Key<'a> {
     fn verify_pss(&self, hash: Hash, salt: usize, message: &[u8], signature: &[u8]) -> Option<()> {
         let (modulus, exponent) = rsa_numbers(self.bytes)?;
         let [modulus, exponent] = [modulus, exponent].map(BoxedUint::from_be_slice_vartime);
-        let key = rsa::PublicKey::new_with_max_size(modulus, exponent, RSA_BITS_MAX).ok()?;
+        let sizes = RSA_BITS_MIN..=RSA_BITS_MAX;
+        let key = rsa::PublicKey::new_with_size_limits(modulus, exponent, sizes).ok()?;
         let hashed = hash.of(message);
         let hashed = hashed.as_ref();
         match hash {

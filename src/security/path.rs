@@ -92,7 +92,9 @@ impl Path<'_> {
             webpki::Error::InvalidSignatureForPublicKey => {
                 return CertificateError::BadSignature.into();
             }
-            webpki::Error::CertExpired { .. } => "has an intermediate authority that has expired",
+            webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => {
+                "has an intermediate authority that has expired"
+            }
             webpki::Error::CertNotValidYet { .. } => {
                 "has an intermediate authority that is not valid yet"
             }

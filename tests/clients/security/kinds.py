@@ -98,12 +98,12 @@ KINDS = {
     "qualified": Kind(NEITHER, {"extensions": QUALIFIED}, "has critical certificatePolicies"),
     "unknown": Kind(NEITHER, {"extensions": "1.2.3=critical,DER:0500"}, "has the critical"),
     "points": Kind(NEITHER, {"extensions": "crlDistributionPoints=critical,URI:http://x"}),
+    "ed448": Kind(NEITHER, {"key": "ed448"}),
     "md5": Kind(NEITHER, {"by": "rootrsa", "signing": "-md5"}, "is signed with MD5"),
     "sha1": Kind(KAFKA_ONLY, {"signing": "-sha1"}, "is signed with SHA-1"),
     "sha224": Kind(KAFKA_ONLY, {"signing": "-sha224"}, "is signed with SHA-224"),
     "rsa1024": Kind(KAFKA_ONLY, {"key": "rsa:1024"}, "has an RSA key of 1024 bits"),
     "of1024": Kind(KAFKA_ONLY, {"by": "root1024"}, 'is issued by "CN=root1024", who has an RSA'),
-    "ed448": Kind(KAFKA_ONLY, {"key": "ed448"}),
     "ofservers": Kind(KAFKA_ONLY, {"by": "servers"}, "or an intermediate authority has"),
     "ofdirectory": Kind(KAFKA_ONLY, {"by": "rootdirectory"}),
     "beyond": Kind(KAFKA_ONLY, {"by": "rootdomain", "extensions": "subjectAltName=DNS:other"}),
@@ -133,6 +133,8 @@ def admitted(is_kafka: bool, version: ssl.TLSVersion) -> dict[str, str]:
     names = [name for name, it in KINDS.items() if it.admitted_by in wanted]
     if not is_kafka and version == ssl.TLSVersion.TLSv1_2:
         names.remove("psskey")
+    if is_kafka and version == ssl.TLSVersion.TLSv1_3:
+        names.remove("sha224")
     return {it: f"CN={it}" for it in names}
 
 

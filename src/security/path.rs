@@ -31,7 +31,7 @@ const ANY_USAGE: &str = "2.5.29.37.0";
 const POLICIES: &str = "2.5.29.32";
 const ANY_POLICY: &str = "2.5.29.32.0";
 const POLICY_CONSTRAINTS: &str = "2.5.29.36";
-/// It has an effect only together with policyConstraints.
+/// It has an effect only together with requireExplicitPolicy.
 const INHIBIT_ANY_POLICY: &str = "2.5.29.54";
 
 /// Tags of a GeneralName.
@@ -216,7 +216,8 @@ fn check_extensions(it: &Certificate<'_>) -> Result<(), String> {
         let extension = extension.filter(|it| seen.insert(it.oid.clone()));
         let extension = extension.ok_or("has an extension that is damaged or repeated")?;
         let why = match extension.oid.as_str() {
-            POLICY_CONSTRAINTS => "has policyConstraints, which are not evaluated",
+            POLICY_CONSTRAINTS if requires_no_policy(extension.value) => continue,
+            POLICY_CONSTRAINTS => "has requireExplicitPolicy, which is not evaluated",
             _ if !extension.is_critical => continue,
             POLICIES if lacks_qualifiers(extension.value) => continue,
             POLICIES => "has critical certificatePolicies with qualifiers, which Java refuses too",
@@ -227,6 +228,13 @@ fn check_extensions(it: &Certificate<'_>) -> Result<(), String> {
         return Err(format!("{why}; issue it anew"));
     }
     Ok(())
+}
+
+/// Without requireExplicitPolicy a path is valid whatever its policies are.
+fn requires_no_policy(mut constraints: Der<'_>) -> bool {
+    const INHIBIT_POLICY_MAPPING: u8 = 0x81;
+    let only_other = |mut it: Der<'_>| it.take(INHIBIT_POLICY_MAPPING).is_some() && it.0.is_empty();
+    constraints.inside(SEQUENCE).is_some_and(only_other)
 }
 
 fn lacks_qualifiers(mut policies: Der<'_>) -> bool {

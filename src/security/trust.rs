@@ -17,7 +17,7 @@ use webpki::KeyUsage;
 
 use super::path::{self, Path};
 use super::signature::{Key, Kind, SCHEMES};
-use super::x509::{ALTERNATIVE_NAMES, Certificate, DNS_NAME};
+use super::x509::{Certificate, DNS_NAME};
 use super::{quoted, server_name};
 
 /// The subjects that a client is told to choose its certificate by. Their list has a length of 16
@@ -198,10 +198,8 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let peer = &parse(peer)?;
-        // Java falls back on the common name unless subjectAltName has a DNS name.
-        let uses_common_name = self.is_strict
-            && (matches!(name, ServerName::DnsName(_))
-                || peer.extension(ALTERNATIVE_NAMES).is_none());
+        // Java falls back on the common name, but never for an address.
+        let uses_common_name = self.is_strict && matches!(name, ServerName::DnsName(_));
         if !self.knows(peer, now)? {
             let intermediates = self.intermediates(intermediates);
             let path = Path { peer, intermediates, uses_common_name };

@@ -75,8 +75,12 @@ def check_the_common_name_counts_without_a_dns_name(world):
 
 def check_the_name_in_a_certificate(world):
     ssl = "security.protocol=SSL"
-    for extensions in ("subjectAltName=DNS:other", ""):
-        world.pki.issue("other", extensions=extensions)
+    for subject, extensions in (
+        (None, "subjectAltName=DNS:other"),
+        (None, ""),
+        ("/CN=127.0.0.1", ""),
+    ):
+        world.pki.issue("other", subject, extensions=extensions)
         with world.serving(
             "named", "listeners=SSL://127.0.0.1:0", "ssl.keystore.location=other.pem"
         ):

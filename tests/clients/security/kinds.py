@@ -140,9 +140,8 @@ def admitted(is_kafka: bool, version: ssl.TLSVersion) -> dict[str, str]:
     return {it: f"CN={it}" for it in names}
 
 
-def log_lines() -> list[str]:
-    lines = [f'"CN={name}" {it.cause}' for name, it in KINDS.items() if it.cause]
-    return lines + [
+def warnings_at_the_start() -> list[str]:
+    return [
         '"CN=root1024" in the trust store vouches for nobody: it has an RSA key of 1024 bits',
         '"CN=rootdirectory" in the trust store vouches for nobody: it has nameConstraints',
     ]

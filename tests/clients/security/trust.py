@@ -12,7 +12,7 @@ from security.formats import add_key, as_ber, binary, keytool
 from security.peer import CLOSED
 from security.pki import LEAF, Pki
 from security.tls import SSL, VERSIONS, user
-from security.world import World, ours
+from security.world import World, ours, until
 
 AUTHORITY = "basicConstraints=critical,CA:TRUE"
 
@@ -163,6 +163,21 @@ def expect_kinds_of_certificates(world: World) -> None:
     # Java replaces every match, the empty one at the end too.
     mapped = "<CN=c><atrue><>"
     world.expect("a large trust store", found, [mapped] * 2, kafka=[CLOSED, mapped])
+    if not world.is_kafka:
+        expect_cause(world, "signsonlycertificates", "keyUsage lacks digitalSignature")
+        for name, kind in kinds.KINDS.items():
+            if kind.cause:
+                expect_cause(world, name, f'"CN={name}" {kind.cause}')
+
+
+def expect_cause(world: World, name: str, words: str) -> None:
+    """The log takes only so many refusals a second, so the client tries until its own is there."""
+
+    def is_logged() -> bool:
+        user(world, "KINDS", name, VERSIONS[-1])
+        return words in world.pki.read("trusting.log")
+
+    until(f"{words!r} in the log", is_logged)
 
 
 def expect_causes_and_remedies(world: World) -> None:
@@ -170,8 +185,7 @@ def expect_causes_and_remedies(world: World) -> None:
         world.pki.read("trusting.log"),
         '"CN=ca" vouches for nobody: it is no trusted entry',
         '"CN=badroot" vouches for nobody: its keyUsage lacks keyCertSign',
-        "keyUsage lacks digitalSignature",
-        *kinds.log_lines(),
+        *kinds.warnings_at_the_start(),
     )
     for file, _ in WITHOUT_TRUST.values():
         lines = [SSL, "ssl.keystore.location=server.pem", "ssl.client.auth=required"]

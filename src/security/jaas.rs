@@ -42,6 +42,13 @@ impl FromStr for JaasFile {
         const FORM: &str = "write each entry as: NAME { MODULE; ... }; (with the semicolons)";
         let tokens = tokens(text, "{}").ok_or(NOT_CLOSED)?;
         let (mut entries, mut rest) = (BTreeMap::new(), &tokens[..]);
+        let is_hashed = |it: &[Token]| match it {
+            [before, Token::Text(word)] => *before != Token::Equals && word.starts_with('#'),
+            _ => false,
+        };
+        if text.trim_start().starts_with('#') || tokens.windows(2).any(is_hashed) {
+            return Err("# begins no comment there, for Java either; write //");
+        }
         while !rest.is_empty() {
             let end = rest.iter().position(|it| *it == Token::Close).ok_or(FORM)?;
             let ([Token::Text(name), Token::Open, inner @ ..], [_, Token::End, after @ ..]) =

@@ -216,8 +216,8 @@ fn identity(
     password: &str,
     all: &[Certificate<'_>],
 ) -> Result<CertifiedKey, &'static str> {
-    const LOCKED: &str = "the key can't be decrypted: ssl.key.password is missing or wrong, or the \
-                          cipher is neither AES-CBC nor 3DES";
+    const LOCKED: &str = "the key can't be decrypted: ssl.key.password is missing or wrong, or \
+                          (PEM, PKCS12) the cipher is neither AES-CBC nor 3DES";
     let (key, stored) = match key {
         Item::Key(der) => (der.clone(), &[][..]),
         Item::EncryptedKey(it) => {

@@ -160,7 +160,7 @@ fn the_jaas_file_of_the_jvm_has_the_users_of_plain() {
     let variables = format!(
         "KAFKA_LISTENERS=OUT://127.0.0.1:0|KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=OUT:SASL_PLAINTEXT|
          KAFKA_SASL_ENABLED_MECHANISMS=PLAIN,GSSAPI,OAUTHBEARER|
-         KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={}",
+         KAFKA_OPTS=-Xmx1g -Dpw=b -Djava.security.auth.login.config={}",
         path.display()
     );
     check(&variables, "errors", "the JAAS file");
@@ -171,6 +171,8 @@ fn the_jaas_file_of_the_jvm_has_the_users_of_plain() {
         (common.replace("KafkaServer", "KafkaClient"), "errors", "OUT needs"),
         (common.replace("};", "my.Ldap required; };"), "errors", "remove my.Ldap"),
         (common.repeat(2), "errors", "same name"),
+        (common.replace("};", "\n# old\n};"), "errors", "write //"),
+        (common.replace("hunter2", "${hunter2}"), "errors", "user_all names a property"),
     ] {
         fs::write(&path, text).expect("written");
         check(&variables, kind, cause);
@@ -178,13 +180,13 @@ fn the_jaas_file_of_the_jvm_has_the_users_of_plain() {
     let text = format!(
         "\u{feff}// users\r\n{common}\r\nout.KafkaServer{{\r\n {SCRAM} required;\r\n \
          {PLAIN} required /* first */ user_ada=\"a}};1\";\r\n \
-         {PLAIN} optional user_ada=second user_bob=b;\r\n}};\r\n"
+         {PLAIN} optional user_ada=second user_bob=\"<${{pw}}>\";\r\n}};\r\n"
     );
     fs::write(&path, text).expect("written");
     let server = serve(&folder.path().join("data"), &variables);
     for (user, password, expected) in [
         ("ada", "a};1", true),
-        ("bob", "b", true),
+        ("bob", "<b>", true),
         ("ada", "second", false),
         ("all", "hunter2", false),
     ] {

@@ -11,18 +11,41 @@ use crate::security::jaas::{Jaas, JaasFile};
 use crate::security::protocol::Mechanism;
 use crate::security::scram::Scram;
 
-const OPTION: &str = "-Djava.security.auth.login.config=";
+const PATH_PROPERTY: &str = "java.security.auth.login.config";
 const SECTION: &str = "KafkaServer";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// The path in the last option that names one.
 pub(super) fn named_in(sources: &Sources) -> Option<Variable> {
+    let Variable { origin, value } = property(sources, PATH_PROPERTY)?;
+    let value = value.trim_start_matches('=').trim_start_matches("file:").to_owned();
+    Some(Variable { origin, value })
+}
+
+/// A system property, by the last option that sets it.
+fn property(sources: &Sources, name: &str) -> Option<Variable> {
+    let start = format!("-D{name}=");
     JVM_VARIABLES.iter().rev().find_map(|name| {
         let options = sources.environment.get(*name)?.to_string_lossy().replace(['"', '\''], "");
-        let path = options.split_whitespace().rev().find_map(|it| it.strip_prefix(OPTION))?;
-        let path = path.trim_start_matches('=').trim_start_matches("file:");
-        Some(Variable { origin: Origin::Variable((*name).to_owned()), value: path.to_owned() })
+        let value = options.split_whitespace().rev().find_map(|it| it.strip_prefix(&start))?;
+        Some(Variable { origin: Origin::Variable((*name).to_owned()), value: value.to_owned() })
     })
+}
+
+/// As in Java, `${name}` in an option's value stands for a system property.
+fn expand(sources: &Sources, mut module: Jaas) -> Result<Jaas, String> {
+    for (option, value) in &mut module.options {
+        let (mut expanded, mut rest) = (String::new(), value.as_str());
+        while let Some((before, from)) = rest.split_once("${")
+            && let Some((name, after)) = from.split_once('}')
+        {
+            let unset = || format!("{option} names a property that no -D in KAFKA_OPTS sets");
+            expanded.extend([before, &property(sources, name).ok_or_else(unset)?.value]);
+            rest = after;
+        }
+        *value = expanded + rest;
+    }
+    Ok(module)
 }
 
 pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Variable) {
@@ -37,7 +60,10 @@ pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Va
     }
     let modules = text.map_err(|it| it.to_string()).and_then(|text| {
         let file = text.parse::<JaasFile>()?;
-        wanted.iter().map(|it| module(&file, &it.0, it.1)).collect::<Result<Vec<_>, _>>()
+        let modules = wanted.iter().map(|(listener, mechanism, _)| {
+            module(&file, listener, *mechanism)?.map(|it| expand(image.sources, it)).transpose()
+        });
+        modules.collect::<Result<Vec<_>, _>>()
     });
     match modules {
         Ok(modules) => {

@@ -413,8 +413,8 @@ fn a_start_that_the_metadata_log_refuses_leaves_the_clean_marker() {
         let log = directory.path().join("__cluster_metadata-0/00000000000000000000.log");
         let whole = std::fs::read(&log).expect("the metadata log");
         let mut damaged = whole.clone();
-        // In the name of the first feature.
-        damaged[80] ^= 1;
+        // In the name of the first feature. A single flipped bit would be turned back.
+        damaged[80] ^= 3;
         std::fs::write(&log, damaged).expect("written");
         let refused = Server::start(setup.options(directory.path())).err().expect("it is damaged");
         assert!(refused.to_string().contains("__cluster_metadata-0"), "{refused}");

@@ -28,6 +28,9 @@ const LAYERS: &[&str] = &[
     "net",
     "broker",
     "inspect",
+    "backup",
+    "ingest",
+    "rest",
     "cli",
 ];
 /// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.

@@ -96,6 +96,13 @@ groups:
           summary: "{{ $labels.group }} reads partitions without committing offsets"
           description: Its lag there is unknown, so no alert would notice it falling behind.
 
+      - alert: UringlogTransactionOpenTooLong
+        expr: uringlog_oldest_open_transaction_age_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}"
+          description: Consumers with read_committed wait for it. See uringlog transaction list, describe and abort.
+
       - alert: UringlogSyncsSlow
         expr: histogram_quantile(0.99, sum without (shard) (rate(uringlog_stage_sync_seconds_bucket[5m]))) > 0.5
         for: 10m

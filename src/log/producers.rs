@@ -14,7 +14,7 @@
 
 mod saved;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::error::AppendError;
 use crate::format::aborted::{self, AbortedTransaction};
@@ -323,6 +323,11 @@ impl Producers {
         self.transactions.first_unstable()
     }
 
+    /// The open transaction with the lowest first offset.
+    pub fn oldest_open(&self) -> Option<OpenTransaction> {
+        self.transactions.ongoing.values().next().copied()
+    }
+
     /// Ends of transactions before the high watermark hold readers up no longer.
     pub fn replicated(&mut self, high_watermark: Offset) {
         self.transactions.replicated(high_watermark);
@@ -381,7 +386,7 @@ impl Producers {
         });
         if header.is_transactional() && producer.transaction.is_none() {
             producer.transaction = Some(base_offset);
-            self.transactions.begin(base_offset);
+            self.transactions.begin(header.producer_id, base_offset, now);
         }
         None
     }
@@ -419,7 +424,9 @@ impl Producers {
             producers.arrivals += 1;
             producers.listed += usize::from(!producer.is_unlisted);
             producers.listed_max = producers.listed;
-            producers.transactions.ongoing.extend(entry.transaction);
+            if let Some(first) = entry.transaction {
+                producers.transactions.begin(entry.producer_id, first, now);
+            }
             producers.producers.insert(entry.producer_id, producer);
         }
         producers
@@ -510,6 +517,17 @@ pub struct ProducerState {
     pub last_offset: Offset,
 }
 
+/// A transaction that has records in a partition and no marker yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OpenTransaction {
+    /// Whose it is.
+    pub producer_id: ProducerId,
+    /// Its first record.
+    pub first_offset: Offset,
+    /// When that was appended or replayed, by this server's clock.
+    pub first_seen: Timestamp,
+}
+
 /// A transaction that a marker has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ended {
@@ -550,20 +568,21 @@ impl Ended {
 /// Transactions by where they began.
 #[derive(Clone, Debug, Default)]
 struct Transactions {
-    ongoing: BTreeSet<Offset>,
+    ongoing: BTreeMap<Offset, OpenTransaction>,
     /// Over, by first offset, with the marker's offset, while that is not replicated.
     unreplicated: BTreeMap<Offset, Offset>,
 }
 
 impl Transactions {
-    fn begin(&mut self, first: Offset) {
-        self.ongoing.insert(first);
+    fn begin(&mut self, producer_id: ProducerId, first_offset: Offset, now: Timestamp) {
+        let open = OpenTransaction { producer_id, first_offset, first_seen: now };
+        self.ongoing.insert(first_offset, open);
     }
 
     fn end(&mut self, producer_id: ProducerId, first: Offset, last: Offset) -> Ended {
         self.ongoing.remove(&first);
         self.unreplicated.insert(first, last);
-        let last_stable_offset = self.ongoing.first().copied().unwrap_or(last + 1);
+        let last_stable_offset = self.ongoing.keys().next().copied().unwrap_or(last + 1);
         Ended { producer_id, first_offset: first, last_offset: last, last_stable_offset }
     }
 
@@ -573,7 +592,7 @@ impl Transactions {
 
     fn first_unstable(&self) -> Option<Offset> {
         let unreplicated = self.unreplicated.keys().next();
-        self.ongoing.first().into_iter().chain(unreplicated).min().copied()
+        self.ongoing.keys().next().into_iter().chain(unreplicated).min().copied()
     }
 }
 

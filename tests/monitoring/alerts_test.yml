@@ -205,3 +205,12 @@ tests:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogCertificateExpires", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_oldest_open_transaction_age_seconds{instance="ill"}', values: 0+60x60}
+      - {series: 'uringlog_oldest_open_transaction_age_seconds{instance="well"}', values: 0+60x10 0x49}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogTransactionOpenTooLong", instance="ill"}', value: 1}]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::time::Instant;
 
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -15,7 +16,7 @@ use uringlog::broker::config::{ServerConfig, Sources};
 use uringlog::broker::monitor::{http, lock::Lock};
 use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
 use uringlog::disk::faults::FaultHook;
-use uringlog::units::u64_of;
+use uringlog::units::{Timestamp, u64_of};
 
 use crate::commits::coordinated;
 use crate::limits::problems;
@@ -23,6 +24,7 @@ use crate::support::client::{Client, PRODUCE, produce_request, text};
 use crate::support::mount::Mount;
 use crate::support::process::{Broker, Launch, directory, http_get};
 use crate::support::{batch, wait};
+use crate::transactions::client::Cluster;
 
 /// The series of a scrape, without the common prefix and with `'` for `"`.
 #[derive(Debug)]
@@ -143,6 +145,38 @@ fn lag_is_summed_over_shards_and_never_zero_for_unknown() {
     wait::until("groups are loaded", || broker.gauge("coordinators_loading") == 0);
     Scrape::of(&broker).check(&expected);
     Scrape::of(&broker).check(&[("partitions{state='offline'}", 0)]);
+}
+
+#[test]
+fn an_open_transaction_ages_by_the_servers_clock_and_across_a_restart() {
+    const OLDEST: &str = "oldest_open_transaction_age_seconds";
+    let own = |number: i32| format!("partition_{OLDEST}{{topic='t',partition='{number}'}}");
+    let stable = "partition_last_stable_offset{topic='t',partition='0'}";
+    let cluster = Cluster::new(launch().set("transaction.state.log.num.partitions=2").start());
+    cluster.broker.connect().create("t", 2, &[]);
+    cluster.broker.connect().accepted("t", 0, batch::of(&["a", "b"]));
+    let (producer, before) = (cluster.init("copier", 600_000), Instant::now());
+    let of_2001 = batch::transactional_at(Timestamp(1_000_000_000_000), producer, 0, &["c"]);
+    assert_eq!(cluster.produce(("copier", 12), ("t", 0), of_2001), 0);
+    let after = Instant::now();
+
+    let cluster = Cluster::new(cluster.broker.stop().1.start());
+    assert_eq!((cluster.stable("t", 0), cluster.stable("t", 1)), (2, 0));
+    wait::until("it is loaded", || cluster.broker.gauge("open_transactions") == 1);
+    // The server counts in whole milliseconds.
+    let least = after.elapsed().as_secs_f64() - 0.002;
+    let scrape = Scrape::of(&cluster.broker);
+    let possible = least..before.elapsed().as_secs_f64() + 0.002;
+    for series in [OLDEST, &own(0)] {
+        let age: f64 = scrape.0[series].parse().expect("a number");
+        assert!(possible.contains(&age), "{series} is {age}, not in {possible:?}");
+    }
+    scrape.check(&[(stable, 2), (&own(1), 0)]);
+
+    cluster.end(("copier", 5), producer, true).expect("it is open");
+    wait::until("it is finished", || cluster.broker.gauge("open_transactions") == 0);
+    cluster.settled("t", 0);
+    Scrape::of(&cluster.broker).check(&[(stable, 4), (&own(0), 0), (OLDEST, 0)]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::monitor::limits::{self, Usage};
 use crate::broker::monitor::mismatches::Mismatches;
 use crate::broker::monitor::segments::Segments;
+use crate::broker::monitor::transactions::{self, Oldest, Unfinished};
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
@@ -32,6 +33,7 @@ pub struct Census {
     pub coordinators_loading: usize,
     /// Partitions of `__transaction_state` that answer no producer yet.
     pub transaction_coordinators_loading: usize,
+    pub transactions: Vec<Unfinished>,
     /// How often a client lacked a right.
     pub denials: u64,
 }
@@ -57,6 +59,10 @@ pub struct Figures {
     pub is_damaged: bool,
     pub log_start: Option<Offset>,
     pub high_watermark: Option<Offset>,
+    /// Where readers of committed records stop.
+    pub last_stable: Option<Offset>,
+    /// As the partition alone knows it; a survey's row has the true age.
+    pub transaction: Option<Oldest>,
     /// Where its log ended when it was opened, if it is older than the start.
     pub opened_end: Option<Offset>,
     /// How many producers it remembers.
@@ -92,6 +98,8 @@ impl Figures {
         is_damaged: false,
         log_start: None,
         high_watermark: None,
+        last_stable: None,
+        transaction: None,
         opened_end: None,
         producers: 0,
         bytes: None,
@@ -122,6 +130,11 @@ pub async fn take(broker: &BrokerShard) -> Census {
             pace.keep().await;
         }
     }
+    let mut unfinished = Vec::new();
+    for number in broker.coordinators.transactions.partitions() {
+        unfinished.extend(transactions::unfinished(broker, number, now));
+        pace.keep().await;
+    }
     Census {
         stats,
         image,
@@ -132,6 +145,7 @@ pub async fn take(broker: &BrokerShard) -> Census {
         groups,
         coordinators_loading,
         transaction_coordinators_loading: broker.coordinators.transactions.loading(),
+        transactions: unfinished,
         denials: broker.denials.borrow().total,
     }
 }
@@ -167,6 +181,8 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         is_damaged: log.has_corrupt_ranges(),
         log_start: Some(log_start),
         high_watermark: Some(high_watermark),
+        last_stable: Some(log.last_stable()),
+        transaction: log.producers().oldest_open().map(|it| Oldest::of(it, now)),
         opened_end: None,
         producers: log.producers().len(),
         bytes: Some(segments.all.bytes),

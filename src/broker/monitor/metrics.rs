@@ -3,6 +3,8 @@
 //! Those that name topics, partitions or groups have a bounded number of series. The totals of the
 //! broker count everything, so the first alerts don't depend on the bound.
 
+use std::time::Duration;
+
 use crate::broker::monitor::census::State;
 use crate::broker::monitor::damage;
 use crate::broker::monitor::exposition::{Exposition, Labels};
@@ -11,6 +13,10 @@ use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::broker::monitor::{beyond_end, mismatches};
 use crate::shard::{ShardStats, Traffic};
+
+/// From this age on, an open transaction keeps its partition's series within the bound. Younger
+/// ones come and go, and their partitions would take turns.
+const LONG_TRANSACTION: Duration = Duration::from_secs(60);
 
 type Count = fn(Traffic) -> u64;
 
@@ -31,6 +37,7 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     survey.usages.write(out);
     beyond_end::write(out, &survey.beyond_end);
     mismatches::write(out, survey);
+    of_transactions(out, survey, &topics);
     of_broker(out, survey, &topics, &groups);
     let omitted = [
         ("topic", of_topics(out, &topics, series_max)),
@@ -112,6 +119,16 @@ fn of_broker(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>, groups:
     damage::write(out, topics);
 }
 
+fn of_transactions(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) {
+    let help = "Transactions that their coordinators have not finished.";
+    out.single("uringlog_open_transactions", help, Some(survey.transactions().count()));
+    // Only partitions know of hanging ones, and only coordinators of those in unopened partitions.
+    let ages = topics.values().flatten().filter_map(|row| Some(row.transaction?.age));
+    let oldest = ages.chain(survey.transactions().map(|it| it.age)).max().unwrap_or_default();
+    let help = "Age of the oldest open transaction, hanging ones included; 0 without one.";
+    out.single("uringlog_oldest_open_transaction_age_seconds", help, Some(oldest.as_secs_f64()));
+}
+
 fn of_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
     let (listed, omitted) = highest(topics, limit, |(_, rows)| magnitude(bytes_of(*rows)));
     let series = labelled(listed, |(name, _)| Labels::of("topic", name));
@@ -128,7 +145,10 @@ fn of_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
 }
 
 fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
-    let rank = |row: &&Row<'_>| (row.state.has_failed(), magnitude(row.figures.bytes));
+    let rank = |row: &&Row<'_>| {
+        let is_held = row.transaction.is_some_and(|it| LONG_TRANSACTION <= it.age);
+        (row.state.has_failed(), is_held, magnitude(row.figures.bytes))
+    };
     let (listed, omitted) = highest(topics.values().flatten(), limit, rank);
     let series = labelled(listed, |row| with_partition(&Labels::default(), row));
     let failed = series.iter().filter(|(_, row)| row.state.has_failed());
@@ -143,6 +163,13 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
     out.family(family, &series, |row| row.figures.log_start);
     let family = ("uringlog_partition_high_watermark", "First offset that can't be read yet.");
     out.family(family, &series, |row| row.figures.high_watermark);
+    let family = ("uringlog_partition_last_stable_offset", "Where read_committed consumers stop.");
+    out.family(family, &series, |row| row.figures.last_stable);
+    let help = "Age of its oldest open transaction; 0 without one.";
+    out.family(("uringlog_partition_oldest_open_transaction_age_seconds", help), &series, |row| {
+        let age = row.transaction.map_or(0.0, |it| it.age.as_secs_f64());
+        row.figures.last_stable.map(|_| age)
+    });
     for (name, help, count) in TRAFFIC {
         let name = format!("uringlog_partition_{name}");
         out.family((&name, help), &series, |row| Some(count(row.figures.traffic)));

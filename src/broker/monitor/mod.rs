@@ -7,6 +7,8 @@
 
 mod segments;
 
+mod transactions;
+
 mod census;
 
 mod host;

@@ -68,7 +68,7 @@ impl Query {
         self.part_of_name.is_empty() || name.to_string().to_lowercase().contains(&self.part_of_name)
     }
 
-    fn wants(&self, Row { topic, number, state, figures }: &Row<'_>) -> bool {
+    fn wants(&self, Row { topic, number, state, figures, .. }: &Row<'_>) -> bool {
         let is_unused = topic.name.is_internal() && figures.bytes.unwrap_or(0) == 0;
         (!is_unused || state.has_failed()) && self.matches(format_args!("{}-{number}", topic.name))
     }
@@ -193,7 +193,7 @@ fn deleted_in((row, rates): &Rated<'_>, now: Timestamp) -> Option<Duration> {
     }
 }
 
-fn partition((Row { topic, number, state, figures }, rates): &Rated<'_>) -> Value {
+fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> Value {
     let segments = figures.segments.as_ref();
     json!({
         "topic": topic.name.as_str(),

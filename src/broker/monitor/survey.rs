@@ -8,6 +8,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::monitor::census::{Census, Figures, State};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::Usages;
+use crate::broker::monitor::transactions::{Oldest, Unfinished};
 use crate::broker::state::Shared;
 use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::units::{PartitionId, Timestamp, usize_of};
@@ -40,6 +41,10 @@ pub struct Row<'a> {
     /// Unknown, whatever the figures say, when they are old.
     pub state: State,
     pub figures: &'a Figures,
+    /// Its oldest open transaction.
+    pub transaction: Option<Oldest>,
+    /// That transaction's id; none if it hangs, or while its coordinator loads.
+    pub transactional_id: Option<&'a str>,
 }
 
 /// Each topic by name, with all its partitions by number.
@@ -56,20 +61,37 @@ impl Survey {
         let image = self.censuses().map(|(.., it)| &it.image).max_by_key(|it| it.version);
         let mut by_id = HashMap::new();
         for topic in image.into_iter().flat_map(|image| image.topics()) {
-            let row =
-                |number| Row { topic, number, state: State::Unknown, figures: &Figures::NONE };
+            let row = |number| Row {
+                topic,
+                number,
+                state: State::Unknown,
+                figures: &Figures::NONE,
+                transaction: None,
+                transactional_id: None,
+            };
             let rows = Vec::from_iter(topic.partitions().map(row));
             by_id.insert(topic.id, (topic.name.as_str(), rows));
         }
+        let unfinished: HashMap<_, _> =
+            self.transactions().map(|it| (it.producer_id, it)).collect();
         for (_, is_up, census) in self.censuses() {
             for (id, number, figures) in &census.partitions {
                 let at = usize_of(number.0.into());
                 let Some(row) = by_id.get_mut(id).and_then(|it| it.1.get_mut(at)) else { continue };
                 row.figures = figures;
                 row.state = if is_up { figures.state } else { State::Unknown };
+                let Some(oldest) = figures.transaction else { continue };
+                let coordinated = unfinished.get(&oldest.producer_id).copied();
+                row.transaction = Some(oldest.with(coordinated));
+                row.transactional_id = coordinated.map(|it| &*it.id);
             }
         }
         by_id.into_values().collect()
+    }
+
+    /// Those that coordinators have not finished.
+    pub fn transactions(&self) -> impl Iterator<Item = &Unfinished> {
+        self.censuses().flat_map(|(.., it)| &it.transactions)
     }
 
     /// A counter of all shards together.

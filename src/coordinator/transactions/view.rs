@@ -1,4 +1,4 @@
-//! DescribeTransactions and ListTransactions.
+//! DescribeTransactions, ListTransactions and what monitoring sees.
 
 use std::collections::BTreeSet;
 
@@ -47,6 +47,12 @@ impl Transactions {
         }
         let entry = self.entries.get(id).ok_or(Refused::NotFound)?;
         Ok(&entry.now)
+    }
+
+    /// The transactions that are open, or decided and not yet marked in all their partitions.
+    pub fn unfinished(&self) -> impl Iterator<Item = (&TransactionalId, &Described)> {
+        let all = self.entries.iter().map(|(id, entry)| (id, &entry.now));
+        all.filter(|(_, it)| it.state == State::Ongoing || it.state.is_prepared())
     }
 
     /// All ids that the filter lets pass.

@@ -59,7 +59,9 @@ impl Producers {
                 arrival: all.arrivals,
             };
             all.arrivals += 1;
-            all.transactions.ongoing.extend(producer.transaction);
+            if let Some(first) = producer.transaction {
+                all.transactions.begin(id, first, now);
+            }
             all.producers.insert(id, producer);
         }
         (all.listed, all.listed_max) = (all.len(), all.len());

@@ -55,9 +55,19 @@ pub fn sequenced(producer: (i64, i16), sequence: i32, values: &[String]) -> Vec<
 
 /// The same, as part of its transaction.
 pub fn transactional(producer: (i64, i16), sequence: i32, values: &[&str]) -> Vec<u8> {
+    transactional_at(now(), producer, sequence, values)
+}
+
+/// The same, all of this time.
+pub fn transactional_at(
+    at: Timestamp,
+    producer: (i64, i16),
+    sequence: i32,
+    values: &[&str],
+) -> Vec<u8> {
     let (id, epoch) = (ProducerId(producer.0), ProducerEpoch(producer.1));
     let builder = BatchBuilder::new(Codec::None).with_producer(id, epoch, Sequence(sequence));
-    build(builder.transactional(), now(), values)
+    build(builder.transactional(), at, values)
 }
 
 /// One record with a value of this many bytes that follow from `seed` and don't compress well.

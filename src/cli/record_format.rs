@@ -15,6 +15,7 @@ use std::io::{self, Write};
 
 use super::command::CommandError;
 use crate::format::record::RecordView;
+pub use crate::inspect::record_json::Located;
 use crate::inspect::time;
 
 /// What is printed unless the user says otherwise: the value on a line of its own.
@@ -39,19 +40,6 @@ enum Piece {
     Offset,
     Timestamp,
     Utc,
-}
-
-/// A record and where it stands.
-#[derive(Clone, Copy, Debug)]
-pub struct Located<'a> {
-    /// The topic's name.
-    pub topic: &'a str,
-    /// The partition.
-    pub partition: i32,
-    /// The record's offset.
-    pub offset: i64,
-    /// The record.
-    pub record: RecordView<'a>,
 }
 
 impl RecordFormat {

@@ -23,6 +23,10 @@ mod produce;
 
 mod fetch;
 
+mod batches;
+
+mod aborted;
+
 mod cluster;
 
 mod cluster_admin;
@@ -43,6 +47,8 @@ mod nodes;
 
 pub mod member;
 
+pub(crate) use aborted::Aborted;
+pub(crate) use batches::Batches;
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;

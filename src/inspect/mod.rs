@@ -7,6 +7,10 @@ pub(crate) mod words;
 
 pub mod time;
 
+pub mod bounds;
+
+pub mod record_json;
+
 mod object;
 
 mod holder;

@@ -7,7 +7,6 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{ADDRESS_DEFAULT, BATCH_BYTES_MAX, HostPort, parse_pair};
-use crate::cli::command::CommandError;
 use crate::cli::command_config;
 use crate::cli::consume::{From, Until};
 use crate::cli::output::{ColourChoice, Output};
@@ -510,11 +509,11 @@ pub(super) fn parse_topic(text: &str) -> Result<TopicName, String> {
 }
 
 fn parse_from(text: &str) -> Result<From, String> {
-    text.parse().map_err(|error: CommandError| error.to_string())
+    text.parse()
 }
 
 fn parse_until(text: &str) -> Result<Until, String> {
-    text.parse().map_err(|error: CommandError| error.to_string())
+    text.parse()
 }
 
 fn parse_format(text: &str) -> Result<RecordFormat, String> {

@@ -10,11 +10,10 @@ use tokio::task::JoinSet;
 use super::summary::{Latencies, Summary};
 use crate::cli::args::bench::BenchConsume;
 use crate::cli::command::{CommandError, Interrupt};
-use crate::cli::consume::Batches;
 use crate::cli::{output, topic};
 use crate::client::{
-    Asker, Client, ClientError, Connection, FetchFrom, FetchLimits, TopicPartition, decode_fetched,
-    encode_fetch, timestamp,
+    Asker, Batches, Client, ClientError, Connection, FetchFrom, FetchLimits, TopicPartition,
+    decode_fetched, encode_fetch, timestamp,
 };
 use crate::units::u64_of;
 

@@ -9,12 +9,9 @@ use tokio::sync::mpsc;
 
 use super::ConsumeOptions;
 use crate::client::{
-    AbortedTransaction, Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched,
+    AbortedTransaction, Batches, Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched,
     Isolation, decode_fetched, encode_fetch,
 };
-use crate::format::batch::{BatchError, BatchHeader};
-use crate::format::stored;
-use crate::units::usize_of;
 
 /// Bytes of one partition in one answer, but for a first batch that is larger.
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
@@ -138,36 +135,6 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
     let has_more = cursor.next > before.next;
     let Fetched { records, aborted, .. } = fetched;
     Ok(has_more.then_some(Chunk { cursor: before, next: cursor.next, aborted, records }))
-}
-
-/// The whole batches of an answer; one that is cut at its end is left for the next answer.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::cli) struct Batches<'a> {
-    rest: &'a [u8],
-}
-
-impl<'a> Batches<'a> {
-    pub(in crate::cli) fn new(records: &'a [u8]) -> Batches<'a> {
-        Batches { rest: records }
-    }
-}
-
-impl<'a> Iterator for Batches<'a> {
-    type Item = Result<(BatchHeader, &'a [u8]), BatchError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let header = match stored::header(self.rest) {
-            Ok(header) => header,
-            Err(BatchError::Truncated { .. }) => return None,
-            Err(error) => {
-                self.rest = &[];
-                return Some(Err(error));
-            }
-        };
-        let (batch, rest) = self.rest.split_at_checked(usize_of(header.size.0))?;
-        self.rest = rest;
-        Some(Ok((header, batch)))
-    }
 }
 
 /// The leaders of these partitions, with those that each leads.

@@ -1,12 +1,8 @@
 //! `uringlog consume`: prints records.
 
-mod aborted;
-
 mod follower;
 
 mod group;
-
-mod place;
 
 mod print;
 
@@ -15,10 +11,7 @@ mod reading;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-pub(super) use self::follower::Batches;
 use self::follower::{Cursor, Source};
-use self::place::in_range;
-pub use self::place::{From, Until};
 use self::print::Printer;
 pub use self::print::Style;
 use self::reading::Reading;
@@ -29,6 +22,8 @@ use super::{time, topic};
 use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
+use crate::inspect::bounds::in_range;
+pub use crate::inspect::bounds::{From, Until};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
@@ -148,7 +143,8 @@ async fn start_one(
         From::Earliest => find(timestamp::EARLIEST).await?,
         From::Latest => latest,
         From::Offset(offset) => {
-            in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest))?
+            in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest))
+                .map_err(CommandError::Usage)?
         }
         From::Time(when) => match find(when.ms(time::now_ms())).await? {
             // No record is that young.

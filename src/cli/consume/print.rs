@@ -2,17 +2,14 @@
 
 use std::io::{self, Write};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use serde_json::{Value, json};
-
-use super::aborted::Aborted;
-use super::follower::{Batches, Chunk};
+use super::follower::Chunk;
 use crate::cli::command::CommandError;
 use crate::cli::record_format::{Located, RecordFormat};
+use crate::client::{Aborted, Batches};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
 use crate::format::stored::{self, check_crc};
+use crate::inspect::record_json;
 use crate::units::{ByteCount, u64_of};
 
 /// Unpacked size of a batch, against bombs.
@@ -88,35 +85,8 @@ impl<W: Write> Printer<'_, W> {
     fn print_one(&mut self, one: &Located<'_>) -> io::Result<()> {
         match self.style {
             Style::Format(format) => format.print(self.out, one),
-            Style::Json => writeln!(self.out, "{}", record_json(one)),
+            Style::Json => record_json::write_line(self.out, one),
         }
-    }
-}
-
-fn record_json(one: &Located<'_>) -> Value {
-    let record = &one.record;
-    let header = |(name, value): (&[u8], Option<&[u8]>)| {
-        json!({
-            "name": String::from_utf8_lossy(name), "value": bytes_json(value),
-        })
-    };
-    json!({
-        "topic": one.topic,
-        "partition": one.partition,
-        "offset": one.offset,
-        "timestamp": record.timestamp.0,
-        "key": bytes_json(record.key),
-        "value": bytes_json(record.value),
-        "headers": record.headers.map(header).collect::<Vec<_>>(),
-    })
-}
-
-/// Text as it is; what isn't text as an object with its base64.
-fn bytes_json(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
-        None => Value::Null,
-        Some((_, Ok(text))) => json!(text),
-        Some((bytes, Err(_))) => json!({"base64": BASE64_STANDARD.encode(bytes)}),
     }
 }
 
@@ -186,23 +156,5 @@ mod tests {
         let bad = Chunk { records: bytes.into(), ..good };
         let error = print(&bad, None, None).expect_err("the CRC is wrong").to_string();
         assert!(error.contains("CRC-32C"), "{error}");
-    }
-
-    #[test]
-    fn json_keeps_null_text_and_bytes_apart() {
-        let headers: [(&[u8], Option<&[u8]>); 2] = [(b"a", Some(b"1")), (b"b", None)];
-        let mut builder = BatchBuilder::new(Codec::None);
-        let value = NewRecord::value(Timestamp(5), &[0xff, 0x00]);
-        builder.push(&NewRecord { headers: &headers, ..value });
-        let batch = builder.build();
-        let mut records = RecordsIter::new(batch.header(), batch.payload());
-        let record = records.next().expect("one").expect("well-formed");
-        let json = record_json(&Located { topic: "t", partition: 3, offset: 42, record });
-        let expected = json!({
-            "topic": "t", "partition": 3, "offset": 42, "timestamp": 5,
-            "key": null, "value": {"base64": "/wA="},
-            "headers": [{"name": "a", "value": "1"}, {"name": "b", "value": null}],
-        });
-        assert_eq!(json, expected);
     }
 }

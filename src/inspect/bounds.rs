@@ -1,8 +1,7 @@
-//! Where to begin and where to stop.
+//! Where a reader of records begins and where it stops.
 
 use std::str::FromStr;
 
-use crate::cli::command::CommandError;
 use crate::inspect::time::When;
 
 /// Where to begin.
@@ -19,10 +18,10 @@ pub enum From {
 }
 
 impl FromStr for From {
-    type Err = CommandError;
+    type Err = String;
 
     /// `earliest`, `latest`, an offset, or a time.
-    fn from_str(text: &str) -> Result<From, CommandError> {
+    fn from_str(text: &str) -> Result<From, String> {
         let parsed = match text {
             "earliest" | "beginning" => Some(From::Earliest),
             "latest" | "end" => Some(From::Latest),
@@ -42,10 +41,10 @@ pub enum Until {
 }
 
 impl FromStr for Until {
-    type Err = CommandError;
+    type Err = String;
 
     /// An offset, or a time.
-    fn from_str(text: &str) -> Result<Until, CommandError> {
+    fn from_str(text: &str) -> Result<Until, String> {
         let parsed = offset(text).map(Until::Offset).or_else(|| text.parse().ok().map(Until::Time));
         parsed.ok_or_else(|| wrong(text, "stop: OFFSET"))
     }
@@ -55,26 +54,26 @@ fn offset(text: &str) -> Option<i64> {
     text.parse::<i64>().ok().filter(|number| *number >= 0)
 }
 
-fn wrong(text: &str, forms: &str) -> CommandError {
+fn wrong(text: &str, forms: &str) -> String {
     let times = "2026-11-30T14:00, @MILLISECONDS or 15m (ago)";
-    CommandError::Usage(format!("{text:?} is no place to {forms}, {times}"))
+    format!("{text:?} is no place to {forms}, {times}")
 }
 
 /// The offset, when the partition has it or ends there.
 ///
 /// # Errors
-/// [`CommandError::Usage`].
-pub(super) fn in_range(
+/// A message with the offsets that it has.
+pub(crate) fn in_range(
     offset: i64,
     partition: i32,
     (earliest, latest): (i64, i64),
-) -> Result<i64, CommandError> {
+) -> Result<i64, String> {
     if (earliest..=latest).contains(&offset) {
         return Ok(offset);
     }
-    Err(CommandError::Usage(format!(
+    Err(format!(
         "offset {offset} is out of range: partition {partition} has {earliest} to {latest}"
-    )))
+    ))
 }
 
 #[cfg(test)]
@@ -86,7 +85,7 @@ mod tests {
         assert_eq!(in_range(5, 0, (5, 9)).expect("the first"), 5);
         assert_eq!(in_range(9, 0, (5, 9)).expect("the end"), 9);
         for offset in [4, 10] {
-            let error = in_range(offset, 3, (5, 9)).expect_err("outside").to_string();
+            let error = in_range(offset, 3, (5, 9)).expect_err("outside");
             assert!(error.contains("partition 3 has 5 to 9"), "{error}");
         }
     }
@@ -112,7 +111,7 @@ mod tests {
         assert_eq!(parse("42").expect("fine"), Until::Offset(42));
         assert_eq!(parse("now").expect("fine"), Until::Time(When::Ago(0)));
         for bad in ["latest", "-1", ""] {
-            assert!(parse(bad).expect_err(bad).to_string().contains("no place to stop"));
+            assert!(parse(bad).expect_err(bad).contains("no place to stop"));
         }
     }
 }

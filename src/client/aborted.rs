@@ -1,4 +1,4 @@
-//! Records of transactions that were aborted, which `--isolation read-committed` leaves out.
+//! Records of transactions that were aborted, which a reader of committed records leaves out.
 //!
 //! They stand in the log like any others. A broker that is asked for what is committed says with
 //! its batches which transactions were aborted: the producer, and the first offset. Such a one ends
@@ -11,7 +11,7 @@ use crate::format::batch::BatchHeader;
 
 /// Tells the batches of one answer apart, in their order.
 #[derive(Clone, Debug)]
-pub(super) struct Aborted {
+pub(crate) struct Aborted {
     /// Those that have not begun yet, the last one first.
     later: Vec<AbortedTransaction>,
     /// Producers in the middle of one.
@@ -19,14 +19,14 @@ pub(super) struct Aborted {
 }
 
 impl Aborted {
-    pub(super) fn new(told: &[AbortedTransaction]) -> Aborted {
+    pub(crate) fn new(told: &[AbortedTransaction]) -> Aborted {
         let mut later = told.to_vec();
         later.sort_by_key(|one| std::cmp::Reverse(one.first_offset));
         Aborted { later, open: BTreeSet::new() }
     }
 
     /// Whether the batch is not to be shown. Control batches never are.
-    pub(super) fn is_hidden(&mut self, header: &BatchHeader) -> bool {
+    pub(crate) fn is_hidden(&mut self, header: &BatchHeader) -> bool {
         let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
         while let Some(begun) = self.later.pop_if(|one| one.first_offset <= last) {
             self.open.insert(begun.producer_id);

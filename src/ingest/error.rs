@@ -1,0 +1,152 @@
+//! Why an input is refused.
+
+use super::{CSV_COLUMNS_MAX, JSON_DEPTH_MAX};
+
+/// Names that a message lists.
+const NAMES_MAX: usize = 20;
+/// Characters of a name or a time that a message repeats.
+const EXCERPT_CHARS_MAX: usize = 48;
+
+const TIME_FORMAT: &str = "--time-format (time_format over HTTP)";
+
+/// Where an input is wrong, and how.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("line {line}: {cause}")]
+pub struct ParseError {
+    /// The line of the input, from 1.
+    pub line: u64,
+    /// What is wrong there.
+    pub cause: Cause,
+}
+
+/// What is wrong with a record. Of its contents only names and times are repeated.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Cause {
+    /// It is larger than this limit.
+    #[error("the record is larger than {0} bytes")]
+    TooLarge(usize),
+    /// The input is of another kind, which the text names with the remedy.
+    #[error("{0}")]
+    NotText(&'static str),
+    /// It is in another encoding.
+    #[error("the text is not UTF-8; save it as UTF-8, or convert it: iconv -f CP1252 -t UTF-8")]
+    NotUtf8,
+    /// It breaks JSON's grammar.
+    #[error("invalid JSON: {0}")]
+    Json(String),
+    /// Arrays and objects are nested too deeply.
+    #[error("the JSON is nested deeper than {JSON_DEPTH_MAX} levels")]
+    TooDeep,
+    /// A quoted field of CSV has no end.
+    #[error("a quote that opens in this row is never closed")]
+    UnclosedQuote,
+    /// A quoted field of CSV goes on after its end.
+    #[error(
+        "text follows a closing quote: a quote in this row is not closed, or a quote inside a \
+         field is not written twice (\"\")"
+    )]
+    TextAfterQuote,
+    /// A row of CSV has too many columns.
+    #[error("the row has more than {CSV_COLUMNS_MAX} columns")]
+    TooManyColumns,
+    /// The first row of CSV names one of many columns.
+    #[error("this looks like a title, not a header; remove the lines above the column names")]
+    Title,
+    /// A row of CSV doesn't fit the header.
+    #[error(
+        "the row has {found} field(s), but the header on line {header_line} has {wanted} \
+         (separated by {separator:?}): {names}"
+    )]
+    Ragged {
+        /// Fields of the row.
+        found: usize,
+        /// Columns of the header.
+        wanted: usize,
+        /// Where the header is.
+        header_line: u64,
+        /// The separator in use.
+        separator: char,
+        /// The header's names.
+        names: String,
+    },
+    /// The key field or the time field isn't there.
+    #[error("no field {field:?}; there are: {names}")]
+    NoField {
+        /// What was asked for.
+        field: String,
+        /// What there is.
+        names: String,
+    },
+    /// Several columns or members answer to this name.
+    #[error("more than one field is named {0:?}")]
+    AmbiguousField(String),
+    /// This field was asked of a value that has no members.
+    #[error("no field {0:?}: the value is not a JSON object")]
+    NoObject(String),
+    /// The time field is `null` or empty.
+    #[error("the time is empty")]
+    EmptyTime,
+    /// This text is in no known spelling, or names a day that doesn't exist.
+    #[error(
+        "{0:?} is not a valid time; write 2026-11-30T14:00:00Z or seconds since 1970, or give \
+         its layout with {TIME_FORMAT}, such as '%d.%m.%Y %H:%M'"
+    )]
+    NoTime(String),
+    /// This date doesn't show which number is the day.
+    #[error(
+        "the time {0:?} is ambiguous: day or month may come first; give its layout with \
+         {TIME_FORMAT}, such as '%d/%m/%Y %H:%M' or '%m/%d/%Y %H:%M'"
+    )]
+    AmbiguousDate(String),
+    /// The size of this number doesn't show its unit.
+    #[error(
+        "the time {0:?} is ambiguous: its size doesn't show a unit; give {TIME_FORMAT} as s, ms, \
+         us or ns since 1970, or as a layout such as '%Y%m%d%H%M'"
+    )]
+    AmbiguousNumber(String),
+    /// The time doesn't fit the format that was given.
+    #[error("the time {text:?} doesn't fit the format {format:?}: {why}")]
+    TimeFormat {
+        /// The time.
+        text: String,
+        /// The format.
+        format: String,
+        /// Where they differ.
+        why: String,
+    },
+    /// Kafka has no negative timestamps.
+    #[error("the time {0:?} is before 1970, which a record's timestamp can't be")]
+    Before1970(String),
+}
+
+/// The start of a text, for a message.
+pub(super) fn excerpt(text: &str) -> String {
+    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((at, _)) => format!("{}...", &text[..at]),
+        None => text.to_owned(),
+    }
+}
+
+/// The names of columns or members, for a message.
+#[derive(Default)]
+pub(super) struct Names {
+    listed: Vec<String>,
+    count: usize,
+}
+
+impl Names {
+    pub(super) fn push(&mut self, name: &str) {
+        self.count += 1;
+        if self.count <= NAMES_MAX {
+            self.listed.push(format!("{:?}", excerpt(name)));
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        match self.count {
+            0 => "none".to_owned(),
+            1..=NAMES_MAX => self.listed.join(", "),
+            count => format!("{} and {} more", self.listed.join(", "), count - NAMES_MAX),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Finds where the values of a JSON input end, so that an array of any length is read element by
+//! element. Only what stands between the values is checked here.
+
+use memchr::memchr3;
+
+use super::Cause;
+use super::parser::Scan;
+
+/// What has come before the next value.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Place {
+    #[default]
+    Top,
+    ArrayStart,
+    AfterElement,
+    AfterComma,
+}
+
+/// What the scan is in the middle of.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Inside {
+    #[default]
+    Nothing,
+    /// A number or a word that is a value of its own.
+    Scalar,
+    Brackets,
+    String,
+    Escape,
+}
+
+#[derive(Default)]
+pub(super) struct Values {
+    place: Place,
+    inside: Inside,
+    /// Open brackets of the current value.
+    depth: usize,
+}
+
+impl Values {
+    /// Looks at the next bytes, of which there is at least one.
+    pub(super) fn scan(&mut self, text: &[u8]) -> Result<Scan, Cause> {
+        if self.inside != Inside::Nothing {
+            return Ok(self.scan_value(text));
+        }
+        let blank = text.iter().take_while(|it| b" \t\r\n".contains(it)).count();
+        if blank > 0 {
+            return Ok(Scan::Between(blank));
+        }
+        self.place = match (self.place, text[0]) {
+            (Place::Top, b'[') => Place::ArrayStart,
+            (Place::ArrayStart | Place::AfterElement, b']') => Place::Top,
+            (Place::AfterElement, b',') => Place::AfterComma,
+            (Place::AfterElement, _) => return Err(wrong("expected `,` or `]` after an element")),
+            (Place::AfterComma, b']') => return Err(wrong("trailing comma")),
+            (_, b',' | b']' | b'}') => return Err(wrong("expected a value")),
+            (place, first) => {
+                self.place = if place == Place::Top { place } else { Place::AfterElement };
+                self.inside = if is_delimiter(first) { Inside::Brackets } else { Inside::Scalar };
+                return Ok(self.scan_value(text));
+            }
+        };
+        Ok(Scan::Between(1))
+    }
+
+    /// Fails if the input has ended inside the top-level array.
+    pub(super) fn finish(&self) -> Result<(), Cause> {
+        if self.place == Place::Top { Ok(()) } else { Err(wrong("the array is not closed")) }
+    }
+
+    fn scan_value(&mut self, text: &[u8]) -> Scan {
+        let mut at = 0;
+        while at < text.len() {
+            if self.inside == Inside::String {
+                let Some(plain) = memchr3(b'"', b'\\', b'\n', &text[at..]) else { break };
+                at += plain;
+            }
+            match (self.inside, text[at]) {
+                (Inside::Scalar, byte) if is_delimiter(byte) => return self.end(at),
+                (Inside::Brackets, b'"') | (Inside::Escape, _) => self.inside = Inside::String,
+                (Inside::Brackets, b'{' | b'[') => self.depth += 1,
+                (Inside::Brackets, b'}' | b']') => self.depth -= 1,
+                (Inside::String, b'\\') => self.inside = Inside::Escape,
+                (Inside::String, b'"') => self.inside = Inside::Brackets,
+                // No string spans lines, so the value is refused now and not at the input's end.
+                (Inside::String, _) => return self.end(at),
+                _ => {}
+            }
+            at += 1;
+            if self.inside == Inside::Brackets && self.depth == 0 {
+                return self.end(at);
+            }
+        }
+        Scan::More
+    }
+
+    fn end(&mut self, used: usize) -> Scan {
+        (self.inside, self.depth) = (Inside::Nothing, 0);
+        Scan::End(used)
+    }
+}
+
+fn is_delimiter(byte: u8) -> bool {
+    b" \t\r\n,[]{}\"".contains(&byte)
+}
+
+fn wrong(why: &str) -> Cause {
+    Cause::Json(why.to_owned())
+}

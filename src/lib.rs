@@ -83,6 +83,9 @@ pub mod inspect;
 pub mod ingest;
 
 #[cfg(feature = "server")]
+pub mod rest;
+
+#[cfg(feature = "server")]
 pub mod cli;
 
 #[doc(inline)]

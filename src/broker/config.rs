@@ -24,6 +24,7 @@ mod notes;
 mod prefixed;
 mod providers;
 mod refusals;
+mod rest;
 mod security;
 mod security_settings;
 mod server_settings;
@@ -62,6 +63,7 @@ pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
 pub use providers::Providers;
+pub use rest::{RestConfig, RestLimits};
 pub use security::is_secret;
 pub use source::Origin;
 pub use topic::{TopicConfigError, TopicConfigs};
@@ -125,6 +127,8 @@ pub struct ServerConfig {
     pub is_http_public: bool,
     /// `uringlog.metrics.series.max`.
     pub series_max: usize,
+    /// `uringlog.rest` and its settings.
+    pub rest: RestConfig,
     /// `uringlog.shards`, when given.
     pub shards: Option<usize>,
     /// `uringlog.engine`.
@@ -391,6 +395,7 @@ impl ServerConfig {
         faults.extend(notes.unread_faults(&config));
         faults.extend(security::ambiguities(&written, &config));
         faults.extend(config.contradictions());
+        faults.extend(config.rest_faults());
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
         notes.warnings.extend(config.shadowed());
@@ -433,6 +438,7 @@ impl ServerConfig {
             http_token_file: values.parsed("uringlog.metrics.token.file"),
             is_http_public: values.text("uringlog.metrics.public") == "true",
             series_max: values.parsed("uringlog.metrics.series.max").expect("it has a default"),
+            rest: RestConfig::from_values(&values),
             shards: values.parsed("uringlog.shards"),
             engine: values.text("uringlog.engine").to_owned(),
             partitions_default: values.count("num.partitions"),
@@ -728,6 +734,7 @@ fn check_one(given: Given) -> Result<(&'static str, Value), ConfigFault> {
     let Some(setting) = prefixed::setting(&name) else {
         return Err(not_a_setting(name, origin));
     };
+    let value = if setting.name == rest::ADDRESS { rest::with_host(value) } else { value };
     match setting.kind.check(&value) {
         Ok(text) => Ok((setting.name, Value { text, origin })),
         Err(mut why) => {

@@ -53,6 +53,8 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     security: Security,
+    /// The connection that stands for every address, if there is one.
+    only: Option<Connection>,
     /// Never held across a wait.
     state: Mutex<State>,
 }
@@ -143,10 +145,17 @@ impl Client {
         for address in &bootstrap {
             check_address(address)?;
         }
-        let state = Mutex::default();
-        let client = Client { inner: Arc::new(Inner { bootstrap, options, security, state }) };
+        let inner = Inner { bootstrap, options, security, only: None, state: Mutex::default() };
+        let client = Client { inner: Arc::new(inner) };
         client.any_connection().await?;
         Ok(client)
+    }
+
+    /// A client that uses this connection for everything, whatever addresses the broker tells.
+    pub(crate) fn over(connection: Connection, options: ClientOptions) -> Client {
+        let (bootstrap, only) = (vec![connection.address().to_owned()], Some(connection));
+        let (security, state) = (Security::default(), Mutex::default());
+        Client { inner: Arc::new(Inner { bootstrap, options, security, only, state }) }
     }
 
     /// Another client of the same brokers, as the same user, with connections of its own.
@@ -158,8 +167,11 @@ impl Client {
         Client::connect_secured(&bootstrap.join(","), options, security.clone()).await
     }
 
-    /// A connection that nobody shares.
+    /// A connection that nobody shares, unless the client has only one.
     pub(super) async fn open(&self, address: &str) -> Result<Connection, ClientError> {
+        if let Some(only) = &self.inner.only {
+            return if only.is_closed() { Err(only.lost()) } else { Ok(only.clone()) };
+        }
         Connection::open_secured(address, &self.options().connection, &self.inner.security).await
     }
 
@@ -358,7 +370,9 @@ pub(super) struct Tries<'a> {
 impl Tries<'_> {
     /// Waits before the next try, if there may be one after `error`.
     pub(super) async fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if !error.is_retriable() {
+        if !error.is_retriable()
+            || self.client.inner.only.as_ref().is_some_and(Connection::is_closed)
+        {
             return Err(error);
         }
         let before = std::mem::replace(&mut self.last, error.to_string());

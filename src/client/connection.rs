@@ -15,7 +15,7 @@ use kafka_protocol::protocol::{Decodable, Request};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
 };
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::apis;
@@ -168,7 +168,7 @@ impl Connection {
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        let mut inner = match security.tls.clone() {
+        let inner = match security.tls.clone() {
             None => Inner::start(stream.into_split(), address, options),
             Some(config) => {
                 let host = address.rsplit_once(':').map_or(address, |it| it.0);
@@ -176,6 +176,30 @@ impl Connection {
                 Inner::start(tokio::io::split(stream), address, options)
             }
         };
+        let mut connection = Connection::greet(inner).await?;
+        if let Some(credentials) = security.sasl.clone() {
+            connection.session = Session::begin(connection.clone(), credentials).await?;
+        }
+        Ok(connection)
+    }
+
+    /// A connection to the broker of this process, which has the other end of the socket pair.
+    pub(crate) async fn over(
+        stream: std::os::unix::net::UnixStream,
+        options: &ConnectionOptions,
+    ) -> Result<Connection, ClientError> {
+        const ADDRESS: &str = "the broker";
+        let stream = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream));
+        let failed = |source| ClientError::Connect { address: ADDRESS.to_owned(), source };
+        let inner = Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options);
+        let (what, after) = (format!("connecting to {ADDRESS}"), options.connect_timeout);
+        let greeted = tokio::time::timeout(after, Connection::greet(inner)).await;
+        greeted.map_err(|_| ClientError::Timeout { what, after, last: String::new() })?
+    }
+
+    /// Asks which versions the broker speaks.
+    async fn greet(mut inner: Inner) -> Result<Connection, ClientError> {
+        let address = inner.address.clone();
         // Version 0 is answered by every broker, without tagged fields to be wary of.
         inner.versions = HashMap::from([(api::API_VERSIONS, 0)]);
         let first = Connection { inner: Arc::new(inner), session: None };
@@ -186,11 +210,7 @@ impl Connection {
         let mut inner = Arc::into_inner(first.inner).expect("the call above has ended");
         inner.theirs = theirs.collect();
         inner.versions = common_versions(inner.theirs.iter().copied());
-        let mut connection = Connection { inner: Arc::new(inner), session: None };
-        if let Some(credentials) = security.sasl.clone() {
-            connection.session = Session::begin(connection.clone(), credentials).await?;
-        }
-        Ok(connection)
+        Ok(Connection { inner: Arc::new(inner), session: None })
     }
 
     /// Host and port.
@@ -211,6 +231,13 @@ impl Connection {
     /// Whether it has ended; what is sent from now on fails.
     pub fn is_closed(&self) -> bool {
         self.inner.ending.get().is_some() || self.inner.outgoing.is_closed()
+    }
+
+    /// Whether it is open, has no clone, and no answer is due, not even one that nobody awaits.
+    pub(crate) fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.inner) == 1
+            && self.inner.permits.available_permits() == self.inner.outgoing.max_capacity()
+            && !self.is_closed()
     }
 
     /// A header with a new correlation id, in the highest version that both sides know.

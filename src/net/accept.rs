@@ -7,6 +7,8 @@
 use std::any::Any;
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -34,6 +36,9 @@ const WARNINGS_PER_SECOND_MAX: u32 = 10;
 /// Connections beyond their address's rate that are held before they are closed, so that their
 /// clients don't come again at once. Further ones are closed without that.
 const HELD_MAX: usize = 64;
+
+/// Asked for in each direction of a socket pair, which unlike TCP doesn't grow its buffers.
+const PAIR_BUFFER_BYTES: usize = 1 << 20;
 
 /// A listening socket.
 pub struct ListenSocket {
@@ -115,6 +120,32 @@ impl Dispatcher {
         let end = |(shard, receiver)| Arrivals { shard, dispatcher: dispatcher.clone(), receiver };
         let ends = receivers.into_iter().enumerate().map(end).collect();
         (dispatcher, ends)
+    }
+
+    /// Hands a shard one end of a socket pair, as a connection of this principal from this address,
+    /// and returns the other.
+    ///
+    /// # Errors
+    /// A limit is reached, or no descriptor is left.
+    pub fn connect(
+        &self,
+        (principal, peer): (Arc<str>, SocketAddr),
+        policy: Arc<ListenerPolicy>,
+        limits: &ConnectionLimits,
+    ) -> Result<UnixStream, String> {
+        let permit = limits.admit(policy.number, peer.ip(), Instant::now()).map_err(|excess| {
+            self.refuse(format_args!("{peer}: refused: {excess}"));
+            excess.to_string()
+        })?;
+        let (ours, theirs) = UnixStream::pair().map_err(|it| it.to_string())?;
+        for end in [&ours, &theirs] {
+            // A smaller one only costs wake-ups.
+            let _ = rustix::net::sockopt::set_socket_send_buffer_size(end, PAIR_BUFFER_BYTES);
+        }
+        let mut arrival = Arrival::new(OwnedFd::from(ours).into(), peer, policy, permit);
+        arrival.peer_state.principal = principal;
+        self.dispatch(self.choose(None), arrival);
+        Ok(theirs)
     }
 
     pub(super) fn is_alive(&self, shard: usize) -> bool {

@@ -16,6 +16,8 @@ pub struct ListenerPolicy {
     pub number: usize,
     /// `None`: plain text.
     pub tls: Option<Arc<ServerTls>>,
+    /// Whether its clients are the REST port's, which waits for the producer's quota itself.
+    pub is_in_process: bool,
     /// The largest frame before the login; `None`: there is no login.
     pub login_bytes_max: Option<ByteCount>,
     /// For the TLS handshake, and again for each login.

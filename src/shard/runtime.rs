@@ -204,7 +204,11 @@ impl Socket {
         // a kernel worker. Receives and sends of the edge's ring are poll-armed all the same.
         let flags = fcntl_getfl(&descriptor)?;
         fcntl_setfl(&descriptor, flags | OFlags::NONBLOCK)?;
-        rustix::net::sockopt::set_tcp_nodelay(&descriptor, true)?;
+        match rustix::net::sockopt::set_tcp_nodelay(&descriptor, true) {
+            // A connection from inside the process is a socket pair, which delays nothing.
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOPROTOOPT) => {}
+            Err(error) => return Err(error.into()),
+        }
         Ok(Socket { stream: Rc::new(stream), descriptor: Rc::new(descriptor) })
     }
 

@@ -18,7 +18,13 @@ pub fn produced(
 ) -> i32 {
     let Some(limit) = limit(broker, PRODUCER_BYTE_RATE, header, connection) else { return 0 };
     let key = (PRODUCER_BYTE_RATE, &limit);
-    let wait_ms = meters(broker).record(key, bytes, broker.uptime_ms());
+    let mut meters = meters(broker);
+    let now_ms = broker.uptime_ms();
+    let wait_ms = meters.record(key, bytes, now_ms);
+    if wait_ms != 0 && connection.policy().is_in_process {
+        meters.hold(key, wait_ms, now_ms);
+        return 0;
+    }
     mute(connection, wait_ms)
 }
 

@@ -57,7 +57,7 @@ impl Limit {
 }
 
 /// The quota that goes for a client, by Kafka's precedence; `None` when nobody set one.
-fn limit(
+pub fn limit(
     quotas: &BTreeMap<QuotaEntity, Quotas>,
     (user, client_id): (&str, &str),
     key: &str,
@@ -92,6 +92,8 @@ fn limit(
 struct Meter {
     samples: Vec<Sample>,
     current: usize,
+    /// Until when the REST port holds its requests back, and at which rate that was reckoned.
+    held: Option<(u64, f64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +111,7 @@ impl Sample {
 
 impl Meter {
     fn new(now_ms: u64) -> Meter {
-        Meter { samples: vec![Sample::at(now_ms)], current: 0 }
+        Meter { samples: vec![Sample::at(now_ms)], current: 0, held: None }
     }
 
     fn record(&mut self, value: f64, now_ms: u64) {
@@ -208,6 +210,18 @@ impl Meters {
             return 0;
         }
         wait_ms(rate, limit.rate, window_ms)
+    }
+
+    /// Notes a wait that no connection is muted for.
+    pub fn hold(&mut self, (key, limit): (&'static str, &Limit), wait_ms: u64, now_ms: u64) {
+        let until_ms = self.held_until_ms((key, limit)).max(now_ms.saturating_add(wait_ms));
+        self.meter(key, limit, now_ms).held = Some((until_ms, limit.rate));
+    }
+
+    /// When that wait ends; 0 if there was none, or the quota has changed since.
+    pub fn held_until_ms(&self, (key, limit): (&'static str, &Limit)) -> u64 {
+        let held = self.clients.get(&(key, limit.shared_by.clone())).and_then(|it| it.held);
+        held.filter(|(_, rate)| *rate == limit.rate).map_or(0, |(until_ms, _)| until_ms)
     }
 
     /// Takes back what was counted but not sent.

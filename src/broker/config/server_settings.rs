@@ -2,6 +2,7 @@
 
 use super::coordinator_settings::COORDINATORS;
 use super::metadata_log::METADATA_LOG;
+use super::rest::REST;
 use super::security_settings::SECURITY;
 use super::table::{
     CLEANUP, COMPRESSION, INDEX_BYTES, LZ4_LEVEL, ONE, SEGMENT_BYTES, Setting, TIMESTAMP_TYPE,
@@ -22,11 +23,12 @@ pub(super) const fn of(
 }
 
 /// The server's settings, in the order of the documentation.
-pub const SERVER: &[Setting] =
-    &joined::<{ BROKER.len() + METADATA_LOG.len() + COORDINATORS.len() + SECURITY.len() }>();
+pub const SERVER: &[Setting] = &joined::<
+    { BROKER.len() + METADATA_LOG.len() + COORDINATORS.len() + SECURITY.len() + REST.len() },
+>();
 
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
-    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY];
+    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY, REST];
     let mut all = [BROKER[0]; COUNT];
     let (mut at, mut part, mut first) = (0, 0, 0);
     while at < COUNT {

@@ -76,7 +76,7 @@ pub(super) fn own_name(name: &str) -> Option<&'static str> {
         "broker.id" => server("node.id"),
         "http-token-file" => server("uringlog.metrics.token.file"),
         "dir" | "uringlog.dir" => server("log.dirs"),
-        "listen" | "advertise" | "http" | "shards" | "engine" => {
+        "listen" | "advertise" | "http" | "rest" | "shards" | "engine" => {
             server(&format!("uringlog.{name}"))
         }
         _ => server(name),

@@ -177,6 +177,9 @@ impl BrokerShard {
         let (before, mut applied) = (self.image(), Applied::default());
         let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
         let gone: Vec<Arc<Topic>> = gone.cloned().collect();
+        if self.shard == 0 {
+            self.shared.listeners.show(image.settings().clone());
+        }
         self.show(image);
         self.update_coordinators();
         self.coordinators.topics_deleted(&gone);

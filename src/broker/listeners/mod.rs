@@ -11,7 +11,7 @@ mod limits;
 
 pub mod first_user;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::broker::config::{ConfigFault, ListenerConfig, ServerConfig};
@@ -38,6 +38,8 @@ pub struct Listeners {
     pub warnings: Vec<String>,
     /// The credentials that a new metadata log begins with.
     pub initial_users: Vec<ScramRecord>,
+    /// Those of the newest image, for threads that have none.
+    settings: Mutex<Arc<Settings>>,
 }
 
 /// One listener.
@@ -62,7 +64,24 @@ impl Listeners {
         let mut warnings = Vec::from_iter(all.iter().flat_map(Listener::warnings));
         let first_user = first_user::credentials(config, &mut warnings)?;
         let initial_users = first_user::initial_users(config);
-        Ok(Listeners { all, limits, first_user, warnings, initial_users })
+        Ok(Listeners {
+            all,
+            limits,
+            first_user,
+            warnings,
+            initial_users,
+            settings: Mutex::default(),
+        })
+    }
+
+    /// The users and quotas that the shards go by.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The first shard shows an image with these.
+    pub fn show(&self, settings: Arc<Settings>) {
+        *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = settings;
     }
 
     /// Fetches the keys of tokens, and keeps them and the certificates current from here on.

@@ -13,6 +13,7 @@ use crate::broker::monitor::beyond_end::{self, Loaded, Tracker};
 use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::{Usages, Warned};
+use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::monitor::survey::{Shard, Survey};
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
@@ -28,6 +29,7 @@ const OPENING_WAIT: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub struct Monitor {
     pub(super) shared: Arc<Shared>,
+    pub(crate) rest: Arc<RestTraffic>,
     shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
     asking: Arc<Mutex<Asking>>,
@@ -57,7 +59,14 @@ impl Monitor {
         let asking = Asking { shards: sources, host: Source::new(), newest: None, warned, tracker };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
-        Monitor { shared, shards, started, asking: Arc::new(Mutex::new(asking)), loaded }
+        Monitor {
+            shared,
+            rest: Arc::default(),
+            shards,
+            started,
+            asking: Arc::new(Mutex::new(asking)),
+            loaded,
+        }
     }
 
     /// Counters and histograms of every shard; `None` when one has stopped.

@@ -136,6 +136,9 @@ async fn scrape(
             Access::Totals | Access::Nothing => 0,
         };
         logins::write(&mut out, &monitor.shared.listeners, sources.tls.as_deref());
+        if monitor.shared.config.rest.address.is_some() {
+            monitor.rest.write(&mut out);
+        }
         metrics::write(&mut out, &*monitor.survey().await, series_max);
     }
     ([(header::CONTENT_TYPE, format.content_type())], out.finish()).into_response()

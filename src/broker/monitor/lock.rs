@@ -131,12 +131,18 @@ fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
         && headers.get(header::HOST).is_none_or(|host| host.to_str().is_ok_and(is_own_name))
 }
 
-fn is_own_name(host: &str) -> bool {
+/// The name or address in a `Host`, without port, brackets and last dot.
+pub fn name_of_host(host: &str) -> &str {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),
         None => host.split(':').next(),
     };
-    let name = name.unwrap_or_default().trim_end_matches('.');
+    name.unwrap_or_default().trim_end_matches('.')
+}
+
+/// Whether a `Host` is one that no other site can have.
+pub fn is_own_name(host: &str) -> bool {
+    let name = name_of_host(host);
     name.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")
         || name.as_bytes().eq_ignore_ascii_case(rustix::system::uname().nodename().to_bytes())

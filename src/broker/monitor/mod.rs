@@ -43,6 +43,8 @@ pub mod lock;
 
 mod logins;
 
+pub mod rest;
+
 mod connections;
 
 pub mod http;

@@ -10,6 +10,8 @@ mod write_cache;
 
 mod shards;
 
+pub mod in_process;
+
 pub mod server;
 
 pub mod recover;

@@ -22,6 +22,7 @@ use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
 use crate::broker::monitor::unattended;
+use crate::broker::start::in_process::InProcess;
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::shards::{Shards, Starting};
 use crate::broker::start::write_cache::{self, WriteThrough};
@@ -158,6 +159,7 @@ pub struct Server {
     /// Whether the last run has crashed.
     recovers: bool,
     acceptor: Acceptor,
+    dispatcher: Dispatcher,
     addresses: Vec<(usize, SocketAddr)>,
     shards: Shards,
     background_tasks: BackgroundTasks,
@@ -266,7 +268,8 @@ impl Server {
         if shared.listeners.have_locks() {
             limits.hold();
         }
-        let acceptor = Acceptor::start(sockets, dispatcher, limits).map_err(StartError::Accept)?;
+        let acceptor =
+            Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
         let starting = Starting { chosen, arrivals, faults: options.faults };
         let (mut lines, mut unwritten_max) = (Vec::new(), ByteCount(0));
         let shards = Shards::start(&shared, starting, || {
@@ -289,6 +292,7 @@ impl Server {
             monitor,
             recovers: false,
             acceptor,
+            dispatcher,
             addresses,
             shards,
             background_tasks,
@@ -314,6 +318,11 @@ impl Server {
     /// For whoever scrapes.
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
+    }
+
+    /// For the REST port.
+    pub fn in_process(&self) -> InProcess {
+        InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.rest.clone())
     }
 
     /// Stops in order: answers that are due leave, every partition is closed, checkpoints and the

@@ -90,9 +90,9 @@ pub enum Command {
     /// Serve Kafka clients from a data directory.
     ///
     /// Options can also stand in the configuration file (uringlog.listen) and in the environment
-    /// (URINGLOG_DIR, URINGLOG_LISTEN, URINGLOG_ADVERTISE, URINGLOG_HTTP, URINGLOG_SHARDS,
-    /// URINGLOG_ENGINE, URINGLOG_DURABILITY), as can every setting (URINGLOG_NUM_PARTITIONS). An
-    /// option beats a variable, and a variable the file.
+    /// (URINGLOG_DIR, URINGLOG_LISTEN, URINGLOG_ADVERTISE, URINGLOG_HTTP, URINGLOG_REST,
+    /// URINGLOG_SHARDS, URINGLOG_ENGINE, URINGLOG_DURABILITY), as can every setting
+    /// (URINGLOG_NUM_PARTITIONS). An option beats a variable, and a variable the file.
     Serve(Serve),
     /// Bring a data directory in order after a crash, without serving anybody.
     Recover(Recover),

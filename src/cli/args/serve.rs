@@ -50,6 +50,10 @@ pub struct Serve {
     /// in URINGLOG_HTTP_TOKEN, or none].
     #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
     pub http_token_file: Option<String>,
+    /// Address for writing and reading records over HTTP, with the TLS and logins of the Kafka
+    /// port; a port alone is on 127.0.0.1.
+    #[arg(long, value_name = "[HOST:]PORT")]
+    pub rest: Option<String>,
     /// What is logged to standard error [default: the filter in RUST_LOG, or warn].
     #[arg(long, value_name = "LEVEL", env = "URINGLOG_LOG_LEVEL", ignore_case = true,
           value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
@@ -150,6 +154,7 @@ impl Serve {
         flags.extend(address(&self.advertise).map(|value| ("--advertise", value)));
         flags.extend(address(&self.http).map(|value| ("--http", value)));
         flags.extend(self.http_token_file.clone().map(|value| ("--http-token-file", value)));
+        flags.extend(self.rest.clone().map(|value| ("--rest", value)));
         let durability = self.durability.map(Durability::from);
         Sources { flags, durability, ..self.overrides.sources(self.config.clone()) }
     }

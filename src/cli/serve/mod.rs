@@ -2,6 +2,7 @@
 
 mod http_port;
 pub(super) mod listeners;
+mod rest_port;
 mod systemd;
 
 use std::cell::Cell;
@@ -24,6 +25,7 @@ use crate::broker::start::ports::Listen;
 use crate::broker::start::server::{Server, ServerOptions};
 use crate::broker::{StartError, StopError, default_shards};
 use crate::format::properties;
+use crate::rest::RestPort;
 use crate::ring::limits;
 
 /// Why serving ends with a failure.
@@ -46,7 +48,15 @@ pub enum ServeError {
         /// What the system said.
         error: std::io::Error,
     },
-    /// Its token can't be had.
+    /// The REST port can't be had.
+    #[error("cannot listen on {address} (--rest): {error}")]
+    Rest {
+        /// The address.
+        address: SocketAddr,
+        /// What the system said.
+        error: std::io::Error,
+    },
+    /// The HTTP port's token can't be had.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// Signals can't be waited for, or the cores can't be asked for.
@@ -82,6 +92,7 @@ pub fn run(
     let has_tls = config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls);
     orders.stops_on_hangup.store(!has_tls && io::stderr().is_terminal(), Ordering::Release);
     let http = HttpPort::start(&config, version)?;
+    let rest = rest_port::bind(&config)?;
     let advertise = config.advertise.clone();
     let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
     let server = Server::begin(ServerOptions {
@@ -94,10 +105,12 @@ pub fn run(
         log_levels: Some(Arc::new(log_levels)),
         faults: None,
     })?;
+    let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
     orders.expect();
     http.iter().for_each(|http| http.show(&server));
     if server.wait_until_ready(|| orders.is_given()).is_some() {
         http.iter().for_each(HttpPort::say_ready);
+        rest.iter().for_each(RestPort::say_ready);
         announce(&server, &config, is_new);
     }
     let signal = orders.next();
@@ -105,6 +118,9 @@ pub fn run(
     tracing::info!(signal, "stopping");
     if let Some(http) = http {
         http.stop();
+    }
+    if let Some(rest) = rest {
+        rest.stop();
     }
     match server.stop() {
         Ok(()) => say("stopped: all data is safe on disk"),

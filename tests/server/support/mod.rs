@@ -8,6 +8,7 @@ pub mod files;
 pub mod load;
 pub mod mount;
 pub mod process;
+pub mod rest;
 pub mod wait;
 
 use process::Launch;

@@ -1,0 +1,221 @@
+//! The settings of the REST port, and which listener's locks it takes.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::server_settings::of;
+use super::table::Setting;
+use super::value::{Kind, items};
+use super::{ConfigFault, HostPort, ListenerConfig, ServerConfig, Values};
+use crate::units::usize_of;
+
+pub(super) const ADDRESS: &str = "uringlog.rest";
+const LISTENER: &str = "uringlog.rest.listener";
+const HOSTS: &str = "uringlog.rest.hosts";
+const ORIGINS: &str = "uringlog.rest.origins";
+const BODY: &str = "uringlog.rest.body.bytes.max";
+const DECODED: &str = "uringlog.rest.decoded.bytes.max";
+const IN_FLIGHT: &str = "uringlog.rest.in.flight.bytes.max";
+const CONNECTIONS: &str = "uringlog.rest.connections.max";
+const FOLLOWERS: &str = "uringlog.rest.followers.max";
+const RECEIVE: &str = "uringlog.rest.receive.timeout.ms";
+const SEND: &str = "uringlog.rest.send.timeout.ms";
+const IDLE: &str = "uringlog.rest.idle.timeout.ms";
+
+/// A request is in memory as it was sent, decompressed, and as batches.
+const COPIES_OF_A_BODY: usize = 3;
+
+pub(super) const REST: &[Setting] = &[
+    of(
+        ADDRESS,
+        Kind::Address,
+        None,
+        "Where records are written and read over HTTP: `--rest`. A port alone is on 127.0.0.1.",
+    ),
+    of(
+        LISTENER,
+        Kind::Text,
+        None,
+        "The listener whose TLS, logins and limits the REST port has. Not set: the strictest.",
+    ),
+    of(
+        HOSTS,
+        Kind::List,
+        None,
+        "Names that the REST port answers to, beside addresses, localhost, the host's name and \
+         those of the listeners; `*` is any.",
+    ),
+    of(
+        ORIGINS,
+        Kind::List,
+        None,
+        "Origins whose web pages may use the REST port, such as `https://app.example.org`; `*` is \
+         any.",
+    ),
+    of(BODY, Kind::INT_POSITIVE, Some("16777216"), "Largest body of a REST request, as sent."),
+    of(
+        DECODED,
+        Kind::INT_POSITIVE,
+        Some("67108864"),
+        "Largest body after decompression. Unless set, it is at least the limit as sent.",
+    ),
+    of(
+        IN_FLIGHT,
+        Kind::Long(1, 1 << 40),
+        Some("201326592"),
+        "Memory for the records of all REST requests. Unless set, it is at least three times the \
+         limit after decompression.",
+    ),
+    of(
+        CONNECTIONS,
+        Kind::INT_POSITIVE,
+        Some("1024"),
+        "Connections to the REST port. Beyond it an idle one is closed, or the new one gets 503.",
+    ),
+    of(FOLLOWERS, Kind::INT_NOT_NEGATIVE, Some("512"), "REST requests that follow a topic."),
+    of(RECEIVE, Kind::INT_POSITIVE, Some("30000"), "How long a slow sender is waited for."),
+    of(SEND, Kind::INT_POSITIVE, Some("30000"), "How long a REST client may read nothing."),
+    of(
+        IDLE,
+        Kind::INT_POSITIVE,
+        Some("120000"),
+        "How long a REST connection is kept between two requests.",
+    ),
+];
+
+/// `uringlog.rest` and `uringlog.rest.*`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestConfig {
+    /// `None`: there is no such port.
+    pub address: Option<HostPort>,
+    /// `uringlog.rest.hosts`.
+    pub hosts: Vec<String>,
+    /// `uringlog.rest.origins`, as browsers write them.
+    pub origins: Vec<String>,
+    /// The others.
+    pub limits: RestLimits,
+}
+
+/// The limits of the REST port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RestLimits {
+    /// `uringlog.rest.body.bytes.max`.
+    pub body_bytes_max: usize,
+    /// `uringlog.rest.decoded.bytes.max`.
+    pub decoded_bytes_max: usize,
+    /// `uringlog.rest.in.flight.bytes.max`.
+    pub in_flight_bytes_max: usize,
+    /// `uringlog.rest.connections.max`.
+    pub connections_max: usize,
+    /// `uringlog.rest.followers.max`.
+    pub followers_max: usize,
+    /// `uringlog.rest.receive.timeout.ms`.
+    pub receive_timeout: Duration,
+    /// `uringlog.rest.send.timeout.ms`.
+    pub send_timeout: Duration,
+    /// `uringlog.rest.idle.timeout.ms`.
+    pub idle_timeout: Duration,
+}
+
+impl RestConfig {
+    pub(super) fn from_values(values: &Values<'_>) -> RestConfig {
+        let count = |name: &str| usize_of(values.bytes(name).0);
+        let span = |name: &str| Duration::from_millis(values.bytes(name).0);
+        let list = |name: &str| items(values.optional(name).unwrap_or_default());
+        let grown = |name: &str, least: usize| match values.0.contains_key(name) {
+            true => count(name),
+            false => count(name).max(least),
+        };
+        let decoded_bytes_max = grown(DECODED, count(BODY));
+        RestConfig {
+            address: values.parsed(ADDRESS),
+            hosts: list(HOSTS).map(str::to_owned).collect(),
+            origins: list(ORIGINS).filter_map(origin).collect(),
+            limits: RestLimits {
+                body_bytes_max: count(BODY),
+                decoded_bytes_max,
+                in_flight_bytes_max: grown(IN_FLIGHT, COPIES_OF_A_BODY * decoded_bytes_max),
+                connections_max: count(CONNECTIONS),
+                followers_max: count(FOLLOWERS),
+                receive_timeout: span(RECEIVE),
+                send_timeout: span(SEND),
+                idle_timeout: span(IDLE),
+            },
+        }
+    }
+}
+
+impl ServerConfig {
+    /// The numbers of the listeners whose logins, and whose TLS, the REST port has.
+    ///
+    /// Unless one is named, the first is the strictest: one that demands a name, then one that
+    /// encrypts, then one for other hosts, whose users are the clients and not the operators. If
+    /// any listener has TLS, so has the port.
+    pub fn rest_listeners(&self) -> (usize, Option<usize>) {
+        let encrypting =
+            |number: usize| self.listeners.get(number).filter(|it| it.protocol.has_tls);
+        if let Some(named) = self.named_rest_listener() {
+            return (named, encrypting(named).map(|_| named));
+        }
+        let mut numbers = Vec::from_iter(0..self.listeners.len());
+        numbers.sort_by_key(|it| std::cmp::Reverse(self.strictness(&self.listeners[*it])));
+        let first = numbers.first().copied().unwrap_or_default();
+        (first, numbers.into_iter().find(|it| encrypting(*it).is_some()))
+    }
+
+    pub(super) fn rest_faults(&self) -> Vec<ConfigFault> {
+        let list = |name: &str| items(self.value(name).unwrap_or_default());
+        let mut faults = Vec::new();
+        if self.value(LISTENER).is_some_and(|it| !it.is_empty())
+            && self.named_rest_listener().is_none()
+        {
+            let names = Vec::from_iter(self.listeners.iter().map(|it| it.name.as_str()));
+            let why = format!("there is no such listener; choose of {}", names.join(", "));
+            faults.push(self.fault(LISTENER, &why));
+        }
+        for wrong in list(ORIGINS).filter(|it| origin(it).is_none()) {
+            let why = format!("{wrong:?} is no origin; write https://HOST[:PORT], or *");
+            faults.push(self.fault(ORIGINS, &why));
+        }
+        for wrong in list(HOSTS).filter(|it| *it != "*" && !is_authority(it)) {
+            faults.push(self.fault(HOSTS, &format!("{wrong:?} is no name of a host, nor *")));
+        }
+        faults
+    }
+
+    fn named_rest_listener(&self) -> Option<usize> {
+        let name = self.value(LISTENER)?;
+        self.listeners.iter().position(|it| it.name.eq_ignore_ascii_case(name))
+    }
+
+    fn strictness(&self, listener: &ListenerConfig) -> [bool; 5] {
+        let (has_tls, has_sasl) = (listener.protocol.has_tls, listener.protocol.has_sasl);
+        let wants_certificate =
+            has_tls && self.of_listener(&listener.name).tls(has_sasl).requires_certificate();
+        let host = &listener.address.host;
+        let is_local = host.eq_ignore_ascii_case("localhost")
+            || host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback());
+        [has_sasl || wants_certificate, has_tls, !is_local, has_sasl, wants_certificate]
+    }
+}
+
+/// The address for a value that is only a port.
+pub(super) fn with_host(value: String) -> String {
+    value.trim().parse::<u16>().map_or(value, |port| format!("127.0.0.1:{port}"))
+}
+
+/// As a browser sends it: in lower case, without a path and without the scheme's usual port.
+fn origin(written: &str) -> Option<String> {
+    if written == "*" {
+        return Some(written.to_owned());
+    }
+    let lower = written.trim_end_matches('/').to_ascii_lowercase();
+    let (scheme, authority) = lower.split_once("://").filter(|it| is_authority(it.1))?;
+    let usual_port = if scheme == "https" { ":443" } else { ":80" };
+    Some(format!("{scheme}://{}", authority.strip_suffix(usual_port).unwrap_or(authority)))
+}
+
+/// Whether it is a host, with or without a port.
+fn is_authority(text: &str) -> bool {
+    text.parse::<HostPort>().is_ok() || format!("{text}:0").parse::<HostPort>().is_ok()
+}

@@ -1,0 +1,102 @@
+//! What every request passes before its route, and every answer after it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request, Response, StatusCode, header};
+use axum::response::IntoResponse;
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use super::activity::{Activity, Phase};
+use super::bodies::{AnswerBody, RequestBody};
+use super::browser;
+use super::caller::Caller;
+use super::error::RestError;
+use super::gateway::{Gateway, Shared, Stage};
+use super::login::Login;
+
+/// A connection, as its requests see it.
+pub(super) struct Peer {
+    pub gateway: Gateway,
+    pub router: Router,
+    pub address: SocketAddr,
+    pub activity: Activity,
+    /// Who it is unless a login is demanded, or why none of its requests is served.
+    pub identity: Result<Arc<Login>, RestError>,
+}
+
+impl Peer {
+    pub async fn answer(&self, request: Request<Incoming>) -> Response<AnswerBody> {
+        let Shared { browsers, logins, traffic, .. } = &*self.gateway.shared;
+        self.activity.state().enter(Phase::Busy);
+        let (parts, body) = request.into_parts();
+        let body = Body::new(RequestBody::new(body, self.activity.clone(), traffic.clone()));
+        let origin = parts.headers.get(header::ORIGIN).cloned();
+        let (method, uri) = (parts.method.clone(), parts.uri.clone());
+        let (mut response, caller) =
+            self.route(parts, body).await.unwrap_or_else(|error| (error.into_response(), None));
+        let (status, headers) = (response.status(), response.headers_mut());
+        traffic.count_request(status.as_u16());
+        tracing::debug!(peer = %self.address, %method, path = uri.path(), %status, "REST request");
+        browsers.mark(origin, headers);
+        if status == StatusCode::UNAUTHORIZED {
+            for challenge in logins.challenges() {
+                headers.append(header::WWW_AUTHENTICATE, challenge);
+            }
+        }
+        // The rest of a body would be taken for the next request.
+        if self.activity.state().has_unread_body || self.identity.is_err() {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response.map(|body| AnswerBody::new(body, caller, self.activity.clone(), traffic.clone()))
+    }
+
+    async fn route(
+        &self,
+        mut parts: Parts,
+        body: Body,
+    ) -> Result<(Response<Body>, Option<Caller>), RestError> {
+        let Shared { broker, browsers, logins, .. } = &*self.gateway.shared;
+        browsers.check(&parts).inspect_err(|why| {
+            logins.complain(|| format!("{}: refused at the REST port: {why}", self.address));
+        })?;
+        if let Some(response) = browser::preflight(&parts) {
+            return Ok((response, None));
+        }
+        let caller = self.admit(&parts).await?;
+        parts.extensions.insert(caller.clone());
+        let routes = TowerToHyperService::new(self.router.clone());
+        let Ok(response) = routes.call(Request::from_parts(parts, body)).await;
+        // A long poll may bring records from after the end of its login.
+        if caller.fetches {
+            caller.login.check(broker)?;
+        }
+        Ok((response, Some(caller)))
+    }
+
+    async fn admit(&self, request: &Parts) -> Result<Caller, RestError> {
+        let shared = &self.gateway.shared;
+        let mut login = self.identity.clone()?;
+        let stage = *shared.stage.borrow();
+        match stage {
+            Stage::Starting => return Err(RestError::unavailable("the server is starting")),
+            Stage::Stopping => return Err(RestError::unavailable("the server is stopping")),
+            Stage::Serving => {}
+        }
+        if shared.logins.are_demanded() {
+            login = shared.logins.prove(&request.headers, self.address).await?;
+        }
+        let writes = !request.method.is_safe();
+        let fetches = !writes && request.uri.path().ends_with("/records");
+        let caller = Caller { shared: shared.clone(), login, peer: self.address, fetches };
+        if writes {
+            caller.await_quota().await?;
+        }
+        Ok(caller)
+    }
+}

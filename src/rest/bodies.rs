@@ -1,0 +1,130 @@
+//! The bodies of requests and answers on their way between hyper and the routes: they are counted,
+//! and a stream ends with its login.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use hyper::body::{Frame, Incoming, SizeHint};
+use tokio::time::{Instant, Sleep};
+
+use super::activity::{Activity, Phase};
+use super::caller::Caller;
+use crate::broker::monitor::rest::RestTraffic;
+use crate::units::u64_of;
+
+/// How often a stream with nothing to send looks at its login and its reader.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct RequestBody {
+    body: Incoming,
+    activity: Activity,
+    traffic: Arc<RestTraffic>,
+}
+
+/// The connection is busy until this is dropped.
+pub(super) struct AnswerBody {
+    body: Body,
+    activity: Activity,
+    traffic: Arc<RestTraffic>,
+    /// Of a stream: whose it is, and when it is looked at next.
+    stream: Option<(Caller, Pin<Box<Sleep>>)>,
+}
+
+impl RequestBody {
+    pub fn new(body: Incoming, activity: Activity, traffic: Arc<RestTraffic>) -> RequestBody {
+        activity.state().has_unread_body = !body.is_end_stream();
+        RequestBody { body, activity, traffic }
+    }
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(context));
+        self.traffic.received_bytes.fetch_add(bytes_of(&frame), Ordering::Relaxed);
+        if frame.is_none() || self.body.is_end_stream() {
+            self.activity.state().has_unread_body = false;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl AnswerBody {
+    pub fn new(
+        body: Body,
+        caller: Option<Caller>,
+        activity: Activity,
+        traffic: Arc<RestTraffic>,
+    ) -> AnswerBody {
+        let caller = caller.filter(|_| body.size_hint().exact().is_none());
+        let stream = caller.map(|it| (it, Box::pin(tokio::time::sleep(LOOK_EVERY))));
+        AnswerBody { body, activity, traffic, stream }
+    }
+}
+
+impl HttpBody for AnswerBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let AnswerBody { body, activity, traffic, stream } = self.get_mut();
+        let polled = Pin::new(body).poll_frame(context);
+        if let Some((caller, look)) = stream {
+            // An error cuts the answer short; a regular end would pass for the end of the records.
+            if let Err(ended) = caller.login.check(&caller.shared.broker) {
+                return Poll::Ready(Some(Err(axum::Error::new(ended))));
+            }
+            if polled.is_ready() {
+                look.as_mut().reset(Instant::now() + LOOK_EVERY);
+            }
+            while look.as_mut().poll(context).is_ready() {
+                activity.state().wants_probe = true;
+                look.as_mut().reset(Instant::now() + LOOK_EVERY);
+            }
+        }
+        if let Poll::Ready(frame) = &polled {
+            traffic.sent_bytes.fetch_add(bytes_of(frame), Ordering::Relaxed);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for AnswerBody {
+    fn drop(&mut self) {
+        self.activity.state().enter(Phase::Idle);
+    }
+}
+
+fn bytes_of<E>(frame: &Option<Result<Frame<Bytes>, E>>) -> u64 {
+    let data = frame.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
+    u64_of(data.map_or(0, Bytes::len))
+}

@@ -1,0 +1,115 @@
+//! One HTTP connection, from its TLS handshake to its close.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::activity::{Phase, Watched};
+use super::admission::Peer;
+use super::error::RestError;
+use super::gateway::{Shared, Stage};
+use super::login::Login;
+use crate::security::tls::HANDSHAKE_RECORD;
+
+/// A request's line and headers; more is answered with 431.
+const REQUEST_HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// What hyper buffers in each direction.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+/// How long the rest of a refused request is waited for between two pieces.
+const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(2);
+const DRAIN_PIECE_BYTES: usize = 64 << 10;
+
+/// Serves the connection to its end.
+pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
+    // Without either it is only slower, or a reader whose host is gone is noticed later.
+    let _ = stream.set_nodelay(true);
+    let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
+    let shared = peer.gateway.shared.clone();
+    let Shared { broker, logins, .. } = &*shared;
+    let Some((tls, policy)) = broker.tls() else { return converse(stream, |it| it, peer).await };
+    let mut first = [HANDSHAKE_RECORD];
+    if stream.peek(&mut first).await.is_ok() && first != [HANDSHAKE_RECORD] {
+        peer.identity = Err(RestError::bad_request("this port speaks TLS; use https://"));
+        return converse(stream, |it| it, peer).await;
+    }
+    let why = match tls.accept(stream).await {
+        Ok(None) => return,
+        // As on a SASL listener, the user counts and never the certificate.
+        Ok(Some(stream)) if logins.are_demanded() => {
+            return converse(stream, |it| it.get_ref().0, peer).await;
+        }
+        Ok(Some(stream)) => match tls.principal(stream.get_ref().1) {
+            Ok(principal) => {
+                peer.identity = peer.identity.map(|_| Login::lasting(&principal));
+                return converse(stream, |it| it.get_ref().0, peer).await;
+            }
+            Err(why) => why,
+        },
+        Err(why) => why,
+    };
+    policy.failed_handshakes.count();
+    logins.complain(|| format!("{}: TLS handshake failed at the REST port: {why}", peer.address));
+}
+
+async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    socket: fn(&S) -> &TcpStream,
+    peer: Peer,
+) {
+    let peer = Arc::new(peer);
+    let mut watched = Watched { stream, socket, activity: peer.activity.clone() };
+    let outcome = exchange(&mut watched, peer.clone()).await;
+    if let Err(error) = &outcome {
+        tracing::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
+    }
+    let has_unread_body = peer.activity.state().has_unread_body;
+    if outcome.map_or_else(|error| error.is_parse(), |()| has_unread_body) {
+        peer.activity.state().enter(Phase::Idle);
+        let _ = timeout(peer.gateway.limits.receive_timeout, drain(&mut watched.stream)).await;
+    }
+}
+
+/// Answers requests until either side ends. At a stop the request in progress is the last.
+async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+    watched: &mut Watched<S>,
+    peer: Arc<Peer>,
+) -> Result<(), hyper::Error> {
+    let stopping = peer.gateway.stopping();
+    // Whoever comes during the stop is told 503 instead of being closed without a word.
+    let is_late = *peer.gateway.shared.stage.borrow() == Stage::Stopping;
+    let service = service_fn(move |request| {
+        let peer = peer.clone();
+        async move { Ok::<_, Infallible>(peer.answer(request).await) }
+    });
+    let mut http = http1::Builder::new();
+    http.max_buf_size(BUFFER_BYTES_MAX).max_header_size(REQUEST_HEAD_BYTES_MAX);
+    // The port keeps the times.
+    http.header_read_timeout(None).half_close(true).keep_alive(!is_late);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(watched), service));
+    tokio::select! {
+        biased;
+        outcome = connection.as_mut() => return outcome,
+        () = stopping, if !is_late => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    connection.await
+}
+
+/// Closing a socket with unread bytes resets the connection, and a client that is still sending
+/// would never see why it was refused.
+async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
+    // It may have been shut down already.
+    let _ = stream.shutdown().await;
+    let mut piece = vec![0; DRAIN_PIECE_BYTES];
+    while let Ok(Ok(1..)) = timeout(DRAIN_SILENCE_MAX, stream.read(&mut piece)).await {}
+}

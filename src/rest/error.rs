@@ -1,0 +1,131 @@
+//! Refusals, in the form of Confluent's REST Proxy.
+//!
+//! The status decides what a log shipper does: all of them send again after 503, and most drop
+//! their records after a 4xx. So whatever may pass is 503, and 4xx is for what never will.
+
+use std::time::Duration;
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+use crate::client::ClientError;
+use crate::ingest::{Cause, ParseError};
+use crate::wire::error::ErrorCode;
+
+/// A message may quote the request, and Fluent Bit takes no answer above 4,096 bytes.
+const MESSAGE_BYTES_MAX: usize = 500;
+
+/// Why a request is refused. It is answered as `{"error_code":N,"message":"..."}`.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct RestError {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// Confluent's code where it has one, else the status.
+    pub error_code: u32,
+    /// The cause, for people.
+    pub message: String,
+    /// For a 503.
+    retry_after: Duration,
+}
+
+impl RestError {
+    /// A long message is cut.
+    pub fn new(status: StatusCode, error_code: u32, message: impl Into<String>) -> RestError {
+        let mut message = message.into();
+        if MESSAGE_BYTES_MAX < message.len() {
+            message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+            message.push_str("...");
+        }
+        RestError { status, error_code, message, retry_after: Duration::from_secs(1) }
+    }
+
+    /// 400: the request can never succeed.
+    pub fn bad_request(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::BAD_REQUEST, 400, message)
+    }
+
+    /// 401: the client has not proved who it is.
+    pub fn unauthorized(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::UNAUTHORIZED, 40101, message)
+    }
+
+    /// 403.
+    pub fn forbidden(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::FORBIDDEN, 40301, message)
+    }
+
+    /// 413.
+    pub fn too_large(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::PAYLOAD_TOO_LARGE, 413, message)
+    }
+
+    /// 503: the same request may succeed later.
+    pub fn unavailable(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::SERVICE_UNAVAILABLE, 50302, message)
+    }
+
+    /// With the time after which another try is worth while.
+    #[must_use]
+    pub fn retry_after(self, retry_after: Duration) -> RestError {
+        RestError { retry_after, ..self }
+    }
+}
+
+impl IntoResponse for RestError {
+    fn into_response(self) -> Response {
+        let body = serde_json::json!({ "error_code": self.error_code, "message": self.message });
+        let kind = [(header::CONTENT_TYPE, "application/json")];
+        let mut response = (self.status, kind, format!("{body}\n")).into_response();
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            let seconds =
+                self.retry_after.as_secs() + u64::from(self.retry_after.subsec_nanos() != 0);
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        response
+    }
+}
+
+impl From<ParseError> for RestError {
+    fn from(error: ParseError) -> RestError {
+        match error.cause {
+            Cause::TooLarge(_) => RestError::too_large(error.to_string()),
+            _ => RestError::bad_request(error.to_string()),
+        }
+    }
+}
+
+impl From<ClientError> for RestError {
+    fn from(error: ClientError) -> RestError {
+        let message = error.to_string();
+        match error.code() {
+            Some(ErrorCode::UnknownTopicOrPartition) => {
+                RestError::new(StatusCode::NOT_FOUND, 40401, message)
+            }
+            Some(ErrorCode::OffsetOutOfRange) => {
+                RestError::new(StatusCode::BAD_REQUEST, 40002, message)
+            }
+            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
+                RestError::forbidden(message)
+            }
+            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
+                RestError::too_large(message)
+            }
+            Some(
+                ErrorCode::InvalidTopicException
+                | ErrorCode::InvalidRecord
+                | ErrorCode::InvalidTimestamp
+                | ErrorCode::InvalidRequest,
+            ) => RestError::bad_request(message),
+            // A topic can't be created as long as the server has all the partitions it may have.
+            Some(ErrorCode::BrokerNotAvailable | ErrorCode::PolicyViolation) => {
+                RestError::unavailable(message)
+            }
+            _ if matches!(error, ClientError::Argument(_)) => RestError::bad_request(message),
+            _ if error.is_retriable() || matches!(error, ClientError::Timeout { .. }) => {
+                RestError::unavailable(message)
+            }
+            _ => RestError::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, message),
+        }
+    }
+}

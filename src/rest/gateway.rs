@@ -1,0 +1,111 @@
+//! What all requests of the port share.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::{Semaphore, watch};
+
+use super::browser::Browsers;
+use super::budget::Reservation;
+use super::error::RestError;
+use super::links::Links;
+use super::login::Logins;
+pub use crate::broker::config::RestLimits as Limits;
+use crate::broker::monitor::rest::RestTraffic;
+use crate::broker::start::in_process::InProcess;
+
+/// Threads that decompress, parse and encode; fewer on a host with fewer cores.
+pub(super) const COMPUTE_THREADS_MAX: usize = 4;
+
+/// Where the server is in its life.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    Starting,
+    Serving,
+    Stopping,
+}
+
+/// The state of the routes; cheap to clone.
+#[derive(Clone)]
+pub struct Gateway {
+    /// From the settings `uringlog.rest.*`.
+    pub limits: Limits,
+    pub(super) shared: Arc<Shared>,
+}
+
+pub(super) struct Shared {
+    pub broker: InProcess,
+    pub browsers: Browsers,
+    pub logins: Logins,
+    pub links: Links,
+    pub traffic: Arc<RestTraffic>,
+    pub stage: watch::Receiver<Stage>,
+    threads: Arc<Semaphore>,
+}
+
+impl Gateway {
+    pub(super) fn new(broker: InProcess, stage: watch::Receiver<Stage>) -> Gateway {
+        let config = broker.config().rest.clone();
+        let browsers = Browsers {
+            hosts: config.hosts.into_iter().chain(broker.host_names()).collect(),
+            origins: config.origins,
+            scheme: if broker.tls().is_some() { "https" } else { "http" },
+        };
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let shared = Shared {
+            browsers,
+            logins: Logins::new(broker.clone()),
+            links: Links::default(),
+            traffic: broker.traffic(),
+            stage,
+            threads: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
+            broker,
+        };
+        Gateway { limits: config.limits, shared: Arc::new(shared) }
+    }
+
+    /// A share of the bytes in flight.
+    ///
+    /// # Errors
+    /// As [`Reservation::grow`].
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, RestError> {
+        let traffic = self.shared.traffic.clone();
+        let mut reservation = Reservation::empty(traffic, self.limits.in_flight_bytes_max);
+        reservation.grow(bytes).map(|()| reservation)
+    }
+
+    /// Ends when the server stops, or at once if it does already.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stage = self.shared.stage.clone();
+        async move {
+            // A sender that is gone means stop as well.
+            let _ = stage.wait_for(|it| *it == Stage::Stopping).await;
+        }
+    }
+
+    /// Runs work that would hold up the port's other connections on another thread.
+    pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = self.shared.threads.clone().acquire_owned().await;
+        let counted = move || {
+            let _permit = permit;
+            work()
+        };
+        match tokio::task::spawn_blocking(counted).await.map_err(|it| it.try_into_panic()) {
+            Ok(outcome) => outcome,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is ending, and this task with it.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+
+    /// Counts records that the broker has acknowledged, for the metrics.
+    pub fn count_written(&self, records: u64) {
+        self.shared.traffic.records_written.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// Counts records that went into an answer.
+    pub fn count_read(&self, records: u64) {
+        self.shared.traffic.records_read.fetch_add(records, Ordering::Relaxed);
+    }
+}

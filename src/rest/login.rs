@@ -1,0 +1,261 @@
+//! Who sends a request: the users of a listener's SASL mechanisms by Basic, its tokens by Bearer.
+//!
+//! Every request brings its credentials, and hashing a SCRAM password takes milliseconds. So a
+//! login is remembered together with what proved it, and counts only while that is still so.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ring::hmac;
+use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
+
+use super::error::RestError;
+use crate::broker::listeners::mechanisms::{Enabled, Verifier};
+use crate::broker::metadata::errors::Complaints;
+use crate::broker::start::in_process::InProcess;
+use crate::format::kraft_users::ScramRecord;
+use crate::security::scram::{self, Scram};
+use crate::security::{quoted, unix_seconds};
+
+/// Beyond it all are forgotten, and proved again.
+const LOGINS_KEPT_MAX: usize = 4096;
+
+/// A token is verified again after so long, since its key may have been withdrawn.
+const TOKEN_KEPT: Duration = Duration::from_secs(10);
+
+/// How long a login waits for the others to be verified.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Who a client is, and by what.
+pub(super) struct Login {
+    pub principal: Arc<str>,
+    proof: Proof,
+}
+
+enum Proof {
+    /// A certificate, a password of PLAIN, or nothing: what can't change while the server runs.
+    Lasting,
+    Scram(ScramRecord),
+    Token {
+        expires: i64,
+        verified: Instant,
+    },
+}
+
+enum Credentials {
+    Password { user: String, password: String },
+    Token(String),
+}
+
+/// The logins of the port.
+pub(super) struct Logins {
+    broker: InProcess,
+    /// Random, so that what is kept in memory is of no use for guessing passwords elsewhere.
+    key: hmac::Key,
+    kept: Mutex<HashMap<Vec<u8>, Arc<Login>>>,
+    /// One at a time: a flood of guesses takes one thread, and delays nobody who is logged in.
+    passwords: Arc<Semaphore>,
+    tokens: Arc<Semaphore>,
+    complaints: Mutex<Complaints>,
+}
+
+impl Login {
+    /// Of a client that needs no credentials.
+    pub fn lasting(principal: &str) -> Arc<Login> {
+        Arc::new(Login { principal: principal.into(), proof: Proof::Lasting })
+    }
+
+    /// Whether its password is still the user's, and its token has not expired.
+    pub fn holds(&self, broker: &InProcess) -> bool {
+        match &self.proof {
+            Proof::Lasting => true,
+            Proof::Scram(record) => {
+                let place = (record.user.clone(), record.mechanism);
+                broker.settings().credentials().get(&place) == Some(record)
+            }
+            Proof::Token { expires, .. } => unix_seconds() < *expires,
+        }
+    }
+
+    /// The same as a refusal.
+    pub fn check(&self, broker: &InProcess) -> Result<(), RestError> {
+        let ended = || RestError::unauthorized("the password has changed, or the token expired");
+        self.holds(broker).then_some(()).ok_or_else(ended)
+    }
+}
+
+impl Logins {
+    pub fn new(broker: InProcess) -> Logins {
+        Logins {
+            broker,
+            key: hmac::Key::new(hmac::HMAC_SHA256, scram::random_word().as_bytes()),
+            kept: Mutex::default(),
+            passwords: Arc::new(Semaphore::new(1)),
+            tokens: Arc::new(Semaphore::new(1)),
+            complaints: Mutex::default(),
+        }
+    }
+
+    /// Whether requests need credentials. If not, those that come are not looked at.
+    pub fn are_demanded(&self) -> bool {
+        !self.broker.listener().mechanisms.is_empty()
+    }
+
+    /// The values of `WWW-Authenticate`.
+    pub fn challenges(&self) -> impl Iterator<Item = HeaderValue> {
+        let basic = self.first(false).map(|_| "Basic realm=\"uringlog\", charset=\"UTF-8\"");
+        let bearer = self.first(true).map(|_| "Bearer realm=\"uringlog\"");
+        basic.into_iter().chain(bearer).map(HeaderValue::from_static)
+    }
+
+    /// Who the request's `Authorization` proves its sender to be.
+    pub async fn prove(
+        &self,
+        headers: &HeaderMap,
+        peer: SocketAddr,
+    ) -> Result<Arc<Login>, RestError> {
+        let offered = headers.get(header::AUTHORIZATION).ok_or_else(|| self.demand())?;
+        let digest = hmac::sign(&self.key, offered.as_bytes()).as_ref().to_vec();
+        if let Some(login) = self.known(&digest) {
+            return Ok(login);
+        }
+        let credentials = credentials(offered).ok_or_else(|| self.demand())?;
+        let is_token = matches!(credentials, Credentials::Token(_));
+        let first = self.first(is_token).ok_or_else(|| self.demand())?;
+        let queue = if is_token { &self.tokens } else { &self.passwords };
+        let busy = || RestError::unavailable("too many logins wait to be verified; try again");
+        let waited = tokio::time::timeout(QUEUE_WAIT_MAX, queue.clone().acquire_owned()).await;
+        let permit = waited.map_err(|_| busy())?.map_err(|_| busy())?;
+        // A shipper's connections all begin at once.
+        if let Some(login) = self.known(&digest) {
+            return Ok(login);
+        }
+        let broker = self.broker.clone();
+        let verifying = move || (verify(&broker, &credentials, peer), permit);
+        let (verified, permit) =
+            tokio::task::spawn_blocking(verifying).await.map_err(|_| busy())?;
+        let verified = verified.map(|login| self.keep(digest, login));
+        drop(permit);
+        let reason = match verified {
+            Ok(login) => return Ok(login),
+            Err(reason) => reason,
+        };
+        first.failures.count();
+        self.complain(|| format!("{peer}: login failed at the REST port: {reason}"));
+        tokio::time::sleep(self.broker.listener().policy.refusal_delay).await;
+        // The same words for an unknown user and a wrong password; the cause is in the log.
+        let what = if is_token { "token" } else { "user name or password" };
+        Err(RestError::unauthorized(format!("the login failed: invalid {what}")))
+    }
+
+    /// Logs a warning, unless there are too many a second.
+    pub fn complain(&self, line: impl FnOnce() -> String) {
+        self.complaints.lock().unwrap_or_else(PoisonError::into_inner).write(Instant::now(), line);
+    }
+
+    /// The listener's first mechanism for tokens, or for passwords.
+    fn first(&self, for_tokens: bool) -> Option<&Enabled> {
+        let mut all = self.broker.listener().mechanisms.iter();
+        all.find(|it| matches!(it.verifier, Verifier::Tokens(_)) == for_tokens)
+    }
+
+    fn demand(&self) -> RestError {
+        let basic = self.first(false).map(|_| "a user and password by Basic (curl -u USER)");
+        let bearer = self.first(true).map(|_| "a token by Bearer");
+        let ways = Vec::from_iter(basic.into_iter().chain(bearer)).join(", or ");
+        RestError::unauthorized(format!("this port wants a login: {ways}"))
+    }
+
+    fn known(&self, digest: &[u8]) -> Option<Arc<Login>> {
+        let login = self.kept().get(digest).cloned()?;
+        let is_old =
+            matches!(login.proof, Proof::Token { verified, .. } if TOKEN_KEPT < verified.elapsed());
+        (!is_old && login.holds(&self.broker)).then_some(login)
+    }
+
+    fn keep(&self, digest: Vec<u8>, login: Login) -> Arc<Login> {
+        let (mut kept, login) = (self.kept(), Arc::new(login));
+        if LOGINS_KEPT_MAX <= kept.len() {
+            kept.clear();
+        }
+        kept.insert(digest, login.clone());
+        login
+    }
+
+    fn kept(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Arc<Login>>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn credentials(offered: &HeaderValue) -> Option<Credentials> {
+    let (scheme, rest) = offered.to_str().ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some(Credentials::Token(rest.trim().to_owned()));
+    }
+    let pair =
+        STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    // Python's `requests` and older clients send Latin-1.
+    let pair = String::from_utf8(pair)
+        .unwrap_or_else(|it| it.into_bytes().into_iter().map(char::from).collect());
+    let (user, password) = pair.split_once(':')?;
+    Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
+}
+
+/// Asks each mechanism of the listener; the error is for the log. Takes milliseconds.
+fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result<Login, String> {
+    for enabled in &broker.listener().mechanisms {
+        let proved = match (offered, &enabled.verifier) {
+            (Credentials::Password { user, password }, Verifier::Passwords(known)) => {
+                let is_right = !password.is_empty() && known.has(user, password);
+                is_right.then(|| (user.clone(), Proof::Lasting))
+            }
+            (Credentials::Password { user, password }, Verifier::Credentials(scram)) => {
+                let record = matching_record(broker, *scram, user, password);
+                record.map(|it| (user.clone(), Proof::Scram(it)))
+            }
+            (Credentials::Token(token), Verifier::Tokens(jwks)) => {
+                let claims = jwks.verify(token).map_err(|it| it.to_string())?;
+                // The allowed skew lets it pass above, but a session ends at this time too.
+                if claims.expires <= unix_seconds() {
+                    return Err("the token has expired".to_owned());
+                }
+                let proof = Proof::Token { expires: claims.expires, verified: Instant::now() };
+                Some((claims.subject, proof))
+            }
+            _ => None,
+        };
+        if let Some((user, proof)) = proved {
+            let (principal, mechanism) = (format!("User:{user}"), enabled.mechanism.name());
+            enabled.successes.count();
+            tracing::info!("{peer} is {} by {mechanism} at the REST port", quoted(&principal));
+            return Ok(Login { principal: principal.into(), proof });
+        }
+    }
+    Err(match offered {
+        Credentials::Password { user, .. } => {
+            format!("user {}: invalid user name or password", quoted(user))
+        }
+        Credentials::Token(_) => "no token is taken".to_owned(),
+    })
+}
+
+/// The password of an unknown user is hashed too, so that the time doesn't tell who exists.
+fn matching_record(
+    broker: &InProcess,
+    scram: Scram,
+    user: &str,
+    password: &str,
+) -> Option<ScramRecord> {
+    let settings = broker.settings();
+    let known = settings.credentials();
+    let decoy = scram.decoy(user, known.values().find(|it| it.mechanism == scram.code()));
+    let record = known.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy);
+    let (stored_key, _) = scram.keys(&scram.salted(password, &record.salt, record.iterations));
+    bool::from(stored_key.as_slice().ct_eq(record.stored_key.as_slice())).then_some(record)
+}

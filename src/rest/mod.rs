@@ -1,0 +1,77 @@
+//! The REST port: records in and out over HTTP.
+//!
+//! It is a client of the broker. A request becomes Kafka requests on a connection inside the
+//! process, as its principal and from its address, so validation, ACLs, quotas and durability are
+//! those of the Kafka port. It runs on threads of its own, never on a shard's.
+//!
+//! ```text
+//! port -> connection -> admission (browser, login) -> a route -> Caller -> links -> a shard
+//! ```
+//!
+//! This module is not a stable interface.
+
+mod error;
+
+mod query;
+
+mod budget;
+
+mod links;
+
+mod login;
+
+mod browser;
+
+mod gateway;
+
+mod caller;
+
+mod activity;
+
+mod bodies;
+
+mod admission;
+
+mod connection;
+
+mod port;
+
+use axum::Router;
+use axum::http::{Method, StatusCode, Uri};
+use axum::routing::get;
+
+pub use budget::Reservation;
+pub use caller::Caller;
+pub use error::RestError;
+pub use gateway::{Gateway, Limits};
+pub use port::RestPort;
+pub use query::Query;
+
+const INDEX: &str = "\
+This is the REST port of uringlog. Kafka clients use another one, 9092 by default.
+
+POST /topics/TOPIC          write records: NDJSON, lines, JSON, CSV or one binary value
+GET  /topics/TOPIC/records  read them; ?from=1h&follow=true
+GET  /topics                the names of the topics
+GET  /openapi.json          all routes and parameters
+";
+
+/// The fallbacks apply to the routes above them.
+fn router(gateway: Gateway) -> Router {
+    Router::new()
+        .route("/", get(INDEX))
+        .fallback(no_route)
+        .method_not_allowed_fallback(wrong_method)
+        .with_state(gateway)
+}
+
+async fn no_route(uri: Uri) -> RestError {
+    let message = format!("there is no route {}; GET / lists the routes", uri.path());
+    RestError::new(StatusCode::NOT_FOUND, 404, message)
+}
+
+/// The router adds the header `Allow`.
+async fn wrong_method(method: Method, uri: Uri) -> RestError {
+    let message = format!("{} does not take {method}; GET / lists the routes", uri.path());
+    RestError::new(StatusCode::METHOD_NOT_ALLOWED, 405, message)
+}

@@ -1,0 +1,167 @@
+//! The port's thread: it accepts, bounds the number and the waits of connections, and stops.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::activity::Activity;
+use super::admission::Peer;
+use super::error::RestError;
+use super::gateway::{COMPUTE_THREADS_MAX, Gateway, Stage};
+use super::login::Login;
+use super::{connection, router};
+use crate::broker::listeners::Bound;
+use crate::broker::start::in_process::InProcess;
+use crate::security::principal::ANONYMOUS;
+
+const SWEEP_EVERY: Duration = Duration::from_millis(500);
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// How long answers that are due may take after the order to stop.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// Connections beyond the limit that are told 503; further ones are just closed.
+const REFUSED_CONNECTIONS_MAX: usize = 128;
+
+/// A connection gives way to a new one only after so long without a request, so that those that
+/// have just come don't close one another.
+const IDLE_BEFORE_EVICTION: Duration = Duration::from_secs(1);
+
+/// One verifies passwords, and one tokens.
+const LOGIN_THREADS: usize = 2;
+
+/// The port while it is served. Dropping it ends the thread, too.
+pub struct RestPort {
+    stage: watch::Sender<Stage>,
+    thread: JoinHandle<()>,
+}
+
+impl RestPort {
+    /// Serves at these sockets; 503 until [`RestPort::say_ready`].
+    ///
+    /// # Errors
+    /// No thread or no descriptor is left.
+    pub fn start(sockets: Bound, broker: InProcess) -> io::Result<RestPort> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .thread_name("rest-compute")
+            .max_blocking_threads(COMPUTE_THREADS_MAX + LOGIN_THREADS)
+            .build()?;
+        let (arrive, arrivals) = mpsc::channel(1);
+        for (_, socket) in sockets {
+            let _inside = runtime.enter();
+            socket.set_nonblocking(true)?;
+            runtime.spawn(accept(TcpListener::from_std(socket)?, arrive.clone()));
+        }
+        let (stage, told) = watch::channel(Stage::Starting);
+        let gateway = Gateway::new(broker, told);
+        let (router, tasks) = (router(gateway.clone()), JoinSet::new());
+        let connections = Connections { gateway, router, tasks, open: Vec::new() };
+        let work = move || runtime.block_on(connections.serve(arrivals));
+        let thread = std::thread::Builder::new().name("rest".to_owned()).spawn(work)?;
+        Ok(RestPort { stage, thread })
+    }
+
+    /// Requests are served from here on.
+    pub fn say_ready(&self) {
+        self.stage.send_replace(Stage::Serving);
+    }
+
+    /// Ends the streams and lets the answers that are due leave. The broker must still serve.
+    pub fn stop(self) {
+        self.stage.send_replace(Stage::Stopping);
+        if self.thread.join().is_err() {
+            tracing::warn!("the thread of the REST port had panicked");
+        }
+    }
+}
+
+async fn accept(socket: TcpListener, arrive: mpsc::Sender<(TcpStream, SocketAddr)>) {
+    while !arrive.is_closed() {
+        match socket.accept().await {
+            Ok(accepted) => drop(arrive.send(accepted).await),
+            // Out of descriptors, most likely.
+            Err(_) => tokio::time::sleep(ACCEPT_AGAIN_AFTER).await,
+        }
+    }
+}
+
+struct Connections {
+    gateway: Gateway,
+    router: Router,
+    tasks: JoinSet<()>,
+    open: Vec<Open>,
+}
+
+struct Open {
+    task: AbortHandle,
+    activity: Activity,
+    peer: SocketAddr,
+    /// Whether it is beyond the limit, and only told so.
+    is_refused: bool,
+}
+
+impl Connections {
+    async fn serve(mut self, mut arrivals: mpsc::Receiver<(TcpStream, SocketAddr)>) {
+        let mut stopping = std::pin::pin!(self.gateway.stopping());
+        let mut sweeps = tokio::time::interval(SWEEP_EVERY);
+        let mut deadline = None::<Instant>;
+        while deadline.is_none_or(|at| !self.open.is_empty() && Instant::now() < at) {
+            tokio::select! {
+                biased;
+                () = &mut stopping, if deadline.is_none() => {
+                    deadline = Some(Instant::now() + STOP_GRACE);
+                }
+                _ = sweeps.tick() => self.sweep(),
+                Some(_) = self.tasks.join_next() => self.open.retain(|it| !it.task.is_finished()),
+                Some((stream, peer)) = arrivals.recv() => self.admit(stream, peer),
+            }
+            self.gateway.shared.traffic.connections.store(self.open.len(), Ordering::Relaxed);
+        }
+    }
+
+    fn admit(&mut self, stream: TcpStream, peer: SocketAddr) {
+        let refused = self.open.iter().filter(|it| it.is_refused).count();
+        let most = self.gateway.limits.connections_max;
+        let mut identity = Ok(Login::lasting(ANONYMOUS));
+        if most <= self.open.len() - refused && !self.evict() {
+            let why = format!("uringlog.rest.connections.max is reached ({most})");
+            self.gateway.shared.logins.complain(|| format!("{peer}: refused: {why}"));
+            if REFUSED_CONNECTIONS_MAX <= refused {
+                return;
+            }
+            identity = Err(RestError::unavailable(why));
+        }
+        let (gateway, router) = (self.gateway.clone(), self.router.clone());
+        let (activity, is_refused) = (Activity::begin(), identity.is_err());
+        let served = Peer { gateway, router, address: peer, activity: activity.clone(), identity };
+        let task = self.tasks.spawn(connection::serve(stream, served));
+        self.open.push(Open { task, activity, peer, is_refused });
+    }
+
+    /// Closes the connection that has been without a request the longest, if there is one.
+    fn evict(&mut self) -> bool {
+        let counted = self.open.iter().enumerate().filter(|it| !it.1.is_refused);
+        let idle = counted.filter_map(|(at, it)| Some((it.activity.state().idle_since()?, at)));
+        let oldest = idle.min().filter(|(since, _)| IDLE_BEFORE_EVICTION <= since.elapsed());
+        oldest.map(|(_, at)| self.open.swap_remove(at).task.abort()).is_some()
+    }
+
+    fn sweep(&self) {
+        self.gateway.shared.links.sweep();
+        for Open { task, activity, peer, .. } in &self.open {
+            let overdue = activity.state().overdue(&self.gateway.limits);
+            if let Some(what) = overdue {
+                tracing::info!(%peer, "REST connection closed: it waited too long for {what}");
+                task.abort();
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The parameters after the `?`. One that is misspelt is refused, never passed over.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use super::error::RestError;
+use crate::security::quoted;
+
+/// Parameters by name. In names `-` and `_` are alike.
+#[derive(Debug, Default)]
+pub struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Reads a query whose parameters are among the `known`, each at most once.
+    ///
+    /// # Errors
+    /// 400 with the parameter's name.
+    pub fn parse<'a>(raw: impl Into<Option<&'a str>>, known: &[&str]) -> Result<Query, RestError> {
+        Query::parse_repeating(raw, known, &[])
+    }
+
+    /// The same with further parameters that may come any number of times.
+    ///
+    /// # Errors
+    /// As [`Query::parse`].
+    pub fn parse_repeating<'a>(
+        raw: impl Into<Option<&'a str>>,
+        known: &[&str],
+        repeating: &[&str],
+    ) -> Result<Query, RestError> {
+        let (raw, mut query) = (raw.into().unwrap_or_default(), Query::default());
+        // The parser would put U+FFFD in place of such bytes, in a key too.
+        if percent_encoding::percent_decode_str(raw).decode_utf8().is_err() {
+            return Err(RestError::bad_request("the query is not UTF-8"));
+        }
+        for (name, value) in form_urlencoded::parse(raw.as_bytes()) {
+            let is_among = |names: &[&str]| names.iter().any(|it| is_alike(it, &name));
+            if !is_among(known) && !is_among(repeating) {
+                return Err(unknown(&name, &[known, repeating].concat()));
+            }
+            if !is_among(repeating) && query.get(&name).is_some() {
+                return Err(RestError::bad_request(format!("the parameter {name} is repeated")));
+            }
+            query.0.push((name.into_owned(), value.into_owned()));
+        }
+        Ok(query)
+    }
+
+    /// The value of a parameter; empty for one without `=`.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|it| is_alike(&it.0, name)).map(|it| it.1.as_str())
+    }
+
+    /// All values of a parameter, in their order.
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |it| is_alike(&it.0, name)).map(|it| it.1.as_str())
+    }
+
+    /// The value as a `T`.
+    ///
+    /// # Errors
+    /// 400 if it is none.
+    pub fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, RestError> {
+        let parse = |value: &str| value.parse::<T>().map_err(|why| invalid(name, value, why));
+        self.get(name).map(parse).transpose()
+    }
+
+    /// Whether a switch is on, as it is by its name alone.
+    ///
+    /// # Errors
+    /// 400 for a value that is neither true nor false.
+    pub fn flag(&self, name: &str) -> Result<bool, RestError> {
+        let Some(value) = self.get(name) else { return Ok(false) };
+        match value.to_ascii_lowercase().as_str() {
+            "" | "true" | "1" | "yes" | "on" => Ok(true),
+            "false" | "0" | "no" | "off" => Ok(false),
+            _ => Err(invalid(name, value, "write true or false")),
+        }
+    }
+}
+
+fn is_alike(one: &str, other: &str) -> bool {
+    let plain = |byte| if byte == b'-' { b'_' } else { byte };
+    one.bytes().map(plain).eq(other.bytes().map(plain))
+}
+
+fn unknown(name: &str, known: &[&str]) -> RestError {
+    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    RestError::bad_request(format!("unknown parameter {}; this route takes {known}", quoted(name)))
+}
+
+fn invalid(name: &str, value: &str, why: impl Display) -> RestError {
+    RestError::bad_request(format!("invalid value {} for {name}: {why}", quoted(value)))
+}

@@ -68,6 +68,7 @@ pub fn advice(error: &CommandError) -> Option<String> {
         (31, DENIED),
         (36, "use --if-not-exists where that is fine"),
         (40, "see the names and values with: uringlog config describe topic/NAME --all"),
+        (53, DENIED),
         (54, "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         (58, "see security.protocol, sasl.mechanism, user and password in --command-config"),
         (68, "the group has members; stop them first: uringlog group members GROUP"),

@@ -9,7 +9,7 @@ use super::command::{self, CommandError};
 use super::consume::Style;
 use super::{
     Version, acl, bench, cluster, config, config_check, consume, doctor, group, health, logging,
-    manual, offsets, output, produce, recover, serve, top, topic, user, wire_number,
+    manual, offsets, output, produce, recover, serve, top, topic, transaction, user, wire_number,
 };
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::client::member::Protocol;
@@ -32,6 +32,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Recover(own) => exit(recover::run(&own, &mut io::stdout().lock())),
         Command::Topic(own) => run_client(topic::run(&own, &mut out())),
         Command::Group(own) => run_client(group::run(&own, &mut out())),
+        Command::Transaction(own) => run_client(transaction::run(&own, &mut out())),
         Command::Produce(own) => run_client(produce::run(&own)),
         Command::Consume(own) => run_client(consume(own)),
         Command::Offsets(own) => run_client(offsets::run(&own, &mut out())),

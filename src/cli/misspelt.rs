@@ -35,7 +35,8 @@ pub(super) async fn advised<T>(
     Err(CommandError::Advised { error, advice })
 }
 
-fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
+/// The same among these names.
+pub(super) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     /// The comparison is quadratic, and nobody types a longer name.
     const NAME_BYTES_MAX: usize = 255;
     let wanted = name.to_lowercase();

@@ -30,6 +30,8 @@ pub mod topic;
 
 pub mod group;
 
+pub mod transaction;
+
 pub mod acl;
 
 pub mod offsets;

@@ -9,6 +9,8 @@ use super::args::clients::Deletion;
 use super::command::{self, CommandError};
 use super::consume::From;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
+use super::transaction::coordinated;
+use super::transaction::partitions::{self, Oldest, Stability};
 use super::{args, misspelt};
 use crate::client::{
     Alteration, Asker, Client, ClientError, ClientOptions, NewTopic, Resource, Setting, Topic,
@@ -219,20 +221,40 @@ async fn describe<W: Write>(
     Ok(())
 }
 
-/// Log start offset and high watermark of each partition, where they can be had.
-type Ends = Vec<(Option<i64>, Option<i64>)>;
+/// What a partition tells of its offsets.
+#[derive(Default)]
+struct Ends {
+    log_start: Option<i64>,
+    stability: Option<Stability>,
+    transaction: Option<Oldest>,
+}
 
-async fn ends(client: &Client, topic: &Topic) -> Result<Ends, CommandError> {
-    let with_leader = topic.partitions.iter().filter(|one| one.leader >= 0);
-    let wanted: Vec<_> =
-        with_leader.map(|one| TopicPartition::new(&topic.name, one.index)).collect();
+impl Ends {
+    fn is_held(&self) -> bool {
+        self.stability.is_some_and(Stability::is_held)
+    }
+
+    fn transaction_age_ms(&self) -> Option<i64> {
+        coordinated::age_ms(self.transaction.as_ref()?.owner.as_ref()?)
+    }
+}
+
+/// One for each partition.
+async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError> {
+    let wanted = partitions::led(std::slice::from_ref(topic));
     let starts = client.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await?;
-    let ends = client.lookup_offsets(&wanted, timestamp::LATEST, Asker::Consumer).await?;
-    let of = |list: &[crate::client::Lookup], index: i32| {
-        let found = list.iter().find(|(at, _)| at.partition == index)?;
-        found.1.as_ref().ok().map(|found| found.offset)
-    };
-    let each = topic.partitions.iter().map(|one| (of(&starts, one.index), of(&ends, one.index)));
+    let stability = partitions::stability(client, &wanted).await?;
+    let held = stability.iter().filter(|(_, it)| it.is_held()).map(|(at, _)| at.clone());
+    let mut oldest = partitions::oldest(client, &Vec::from_iter(held)).await;
+    let each = topic.partitions.iter().map(|one| {
+        let at = TopicPartition::new(&topic.name, one.index);
+        let start = starts.iter().find(|(it, _)| it.partition == one.index);
+        Ends {
+            log_start: start.and_then(|(_, found)| found.as_ref().ok()).map(|it| it.offset),
+            stability: stability.get(&at).copied(),
+            transaction: oldest.remove(&at),
+        }
+    });
     Ok(each.collect())
 }
 
@@ -246,8 +268,9 @@ fn heading(topic: &Topic, settings: &[Setting]) -> String {
     text
 }
 
-fn partitions_table(topic: &Topic, ends: &Ends) -> Table {
-    let mut table = Table::new(&[
+/// The columns of transactions are there while one holds records back.
+fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
+    let mut columns = vec![
         right("PARTITION"),
         right("LEADER"),
         right("EPOCH").optional(3),
@@ -255,11 +278,15 @@ fn partitions_table(topic: &Topic, ends: &Ends) -> Table {
         left("IN-SYNC").optional(1),
         right("LOG-START"),
         right("HIGH-WATERMARK"),
-    ]);
-    for (one, (start, end)) in topic.partitions.iter().zip(ends) {
+    ];
+    if ends.iter().any(Ends::is_held) {
+        columns.extend([right("LAST-STABLE"), right("TRANSACTION-AGE")]);
+    }
+    let mut table = Table::new(&columns);
+    for (one, ends) in topic.partitions.iter().zip(ends) {
         let has_leader = one.leader >= 0;
         let is_whole = one.in_sync.len() == one.replicas.len();
-        table.row([
+        let cells = [
             Cell::from(one.index),
             match has_leader {
                 true => Cell::from(one.leader),
@@ -271,9 +298,16 @@ fn partitions_table(topic: &Topic, ends: &Ends) -> Table {
                 true => Tone::Plain,
                 false => Tone::Warning,
             }),
-            Cell::known(*start),
-            Cell::known(*end),
-        ]);
+            Cell::known(ends.log_start),
+            Cell::known(ends.stability.map(|it| it.high_watermark)),
+            Cell::known(ends.stability.map(|it| it.last_stable)),
+            match ends.transaction_age_ms() {
+                Some(ms) => Cell::from(coordinated::short_span(ms)),
+                None if ends.is_held() => Cell::from("unknown").toned(Tone::Warning),
+                None => Cell::known(None),
+            },
+        ];
+        table.row(cells.into_iter().take(columns.len()));
     }
     table
 }
@@ -282,16 +316,26 @@ fn numbers(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn detail(topic: &Topic, settings: &[Setting], ends: &Ends) -> Value {
-    let partition = |(one, (start, end)): (&crate::client::Partition, &(_, _))| {
+fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
+    let transaction = |it: &Oldest| {
+        json!({
+            "transactional_id": it.owner.as_ref().map(|owner| owner.id.as_str()),
+            "producer_id": it.open.producer_id,
+            "first_offset": it.open.first_offset,
+        })
+    };
+    let partition = |(one, ends): (&crate::client::Partition, &Ends)| {
         json!({
             "partition": one.index,
             "leader": one.leader,
             "leader_epoch": one.leader_epoch,
             "replicas": one.replicas,
             "in_sync": one.in_sync,
-            "log_start_offset": start,
-            "high_watermark": end,
+            "log_start_offset": ends.log_start,
+            "high_watermark": ends.stability.map(|it| it.high_watermark),
+            "last_stable_offset": ends.stability.map(|it| it.last_stable),
+            "oldest_open_transaction_age_ms": ends.transaction_age_ms(),
+            "oldest_open_transaction": ends.transaction.as_ref().map(transaction),
         })
     };
     let configs: serde_json::Map<String, Value> =
@@ -457,7 +501,8 @@ mod tests {
 
     #[test]
     fn partitions_stand_below_each_other() {
-        let ends = vec![(Some(0), Some(123_456)), (None, None)];
+        let stability = Some(Stability { last_stable: 123_456, high_watermark: 123_456 });
+        let ends = [Ends { log_start: Some(0), stability, transaction: None }, Ends::default()];
         let expected = "\
 PARTITION  LEADER  EPOCH  REPLICAS  IN-SYNC  LOG-START  HIGH-WATERMARK
         0       1      3  1,2       1,2              0          123456

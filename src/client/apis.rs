@@ -10,6 +10,8 @@ pub(super) fn range(api_key: i16) -> Option<ApiRange> {
         api::OFFSET_COMMIT | api::OFFSET_FETCH => Some(9),
         // `kafka-protocol` has no version 5.
         api::DESCRIBE_LOG_DIRS => Some(4),
+        // Nor has it version 2, which only a coordinator needs.
+        api::WRITE_TXN_MARKERS => Some(1),
         _ => None,
     };
     versions::find(api_key).map(|range| ApiRange { max: max.unwrap_or(range.max), ..*range })

@@ -31,6 +31,13 @@ pub(super) const GROUP_ID_NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
 /// What a coordinator calls a group that it doesn't know, before it had an error for that.
 pub(super) const DEAD: &str = "Dead";
 
+/// What a coordinator is looked for.
+#[derive(Clone, Copy)]
+pub(super) enum CoordinatorKind {
+    Group,
+    Transaction,
+}
+
 /// A partition of a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
@@ -125,19 +132,31 @@ impl Client {
     }
 
     pub(super) async fn try_coordinator(&self, group: &str) -> Result<Connection, ClientError> {
+        self.try_coordinator_of(CoordinatorKind::Group, group).await
+    }
+
+    pub(super) async fn try_coordinator_of(
+        &self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<Connection, ClientError> {
+        let (key_type, noun) = match kind {
+            CoordinatorKind::Group => (0, "group"),
+            CoordinatorKind::Transaction => (1, "transactional id"),
+        };
         let connection = self.any_connection().await?;
         let header = connection.header(FindCoordinatorRequest::KEY)?;
-        let request = FindCoordinatorRequest::default();
+        let request = FindCoordinatorRequest::default().with_key_type(key_type);
         let request = match header.version {
-            0..=3 => request.with_key(text(group)),
-            _ => request.with_coordinator_keys(vec![text(group)]),
+            0..=3 => request.with_key(text(key)),
+            _ => request.with_coordinator_keys(vec![text(key)]),
         };
         let answer: FindCoordinatorResponse = connection.ask_with(header, &request).await?;
         let (code, message, host, port) = match answer.coordinators.first() {
             Some(one) => (one.error_code, &one.error_message, &one.host, one.port),
             None => (answer.error_code, &answer.error_message, &answer.host, answer.port),
         };
-        let what = || format!("look for the coordinator of group {group:?}");
+        let what = || format!("look for the coordinator of {noun} {key:?}");
         ClientError::check_message(code, message.as_deref(), what)?;
         self.connection_to(&join_address(host, port)).await
     }

@@ -39,6 +39,8 @@ mod groups;
 
 mod group_batches;
 
+mod transactions;
+
 mod lookup;
 
 mod resources;
@@ -65,3 +67,4 @@ pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
 pub use resources::{Alteration, Resource, Setting};
 pub use security::Security;
+pub use transactions::{OpenTransaction, TransactionDescription};

@@ -25,4 +25,5 @@ mod serving;
 mod starting;
 mod terminal;
 mod topics;
+mod transactions;
 mod verify;

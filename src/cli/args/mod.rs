@@ -17,6 +17,8 @@ pub mod serve;
 
 pub mod top;
 
+pub mod transaction;
+
 pub mod user;
 
 mod examples;
@@ -35,6 +37,7 @@ pub use self::bench::Bench;
 pub use self::clients::{Acks, Bootstrap, Consume, Input, Produce, Server, Topic};
 pub use self::group::Group;
 pub use self::serve::{Overrides, Recover, Serve};
+pub use self::transaction::Transaction;
 use super::Version;
 pub use crate::broker::config::{ADDRESS_DEFAULT, HostPort};
 pub use crate::inspect::dump::args::Dump;
@@ -102,6 +105,9 @@ pub enum Command {
     /// List and describe consumer groups, set their offsets, delete them.
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(Group),
+    /// List, describe and abort transactions.
+    #[command(subcommand, aliases = ["transactions", "txn"])]
+    Transaction(Transaction),
     /// Send lines of a file, each as a record.
     Produce(Produce),
     /// Print records of a topic.

@@ -21,6 +21,11 @@ const ACTIONS: &[(&str, &str)] = &[
     ("--reset-offsets", "reset"),
 ];
 
+/// `kafka-transactions` has its action after the common options.
+const TRANSACTION_ACTIONS: &[&str] =
+    &["list", "describe", "abort", "find-hanging", "forceTerminateTransaction"];
+const TRANSACTION_COMMANDS: &[&str] = &["transaction", "transactions", "txn"];
+
 /// Options whose value is the command's first argument, behind a prefix.
 fn operands(command: &str) -> &'static [(&'static str, &'static str)] {
     match command {
@@ -28,6 +33,9 @@ fn operands(command: &str) -> &'static [(&'static str, &'static str)] {
             &[("--topic", ""), ("-t", "")]
         }
         "group" | "groups" | "consumer-groups" => &[("--group", ""), ("-g", "")],
+        _ if TRANSACTION_COMMANDS.contains(&command) => {
+            &[("--transactional-id", ""), ("--transactionalId", ""), ("--id", "")]
+        }
         "config" | "configs" => &[
             ("--topic", "topic/"),
             ("-t", "topic/"),
@@ -47,6 +55,9 @@ pub(super) fn translated(mut words: Vec<OsString>) -> Vec<OsString> {
     }
     let plain = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
     let mut rest = words.split_off(2.min(words.len()));
+    if TRANSACTION_COMMANDS.contains(&command.as_str()) {
+        lead_with_action(&mut rest);
+    }
     if !["produce", "consume", "offsets"].contains(&command.as_str()) {
         let Some(action) = take_action(&mut rest) else { return [words, rest, plain].concat() };
         words.push(action);
@@ -68,6 +79,19 @@ pub(super) fn translated(mut words: Vec<OsString>) -> Vec<OsString> {
         }
     }
     [words, rest, plain].concat()
+}
+
+fn lead_with_action(words: &mut Vec<OsString>) {
+    let is_action = |word: &OsString| TRANSACTION_ACTIONS.iter().any(|it| word == it);
+    if words.first().is_some_and(|word| word.as_encoded_bytes().starts_with(b"-"))
+        && let Some(at) = words.iter().position(is_action)
+    {
+        words[..=at].rotate_right(1);
+    }
+    if words.first().is_some_and(|word| word == "find-hanging") {
+        words[0] = "list".into();
+        words.insert(1, "--hanging".into());
+    }
 }
 
 fn take_action(words: &mut Vec<OsString>) -> Option<OsString> {

@@ -63,7 +63,7 @@ impl BeyondEnd {
 }
 
 /// The text as one word of a POSIX shell, without characters that steer a terminal.
-fn shell_word(text: &str) -> String {
+pub fn shell_word(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:/@+,".contains(it);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();

@@ -1,0 +1,98 @@
+//! Transactions as partitions know them: how far readers of committed records get, and why.
+
+use std::collections::BTreeMap;
+
+use super::coordinated::{self, OPEN_STATES};
+use crate::client::{
+    Asker, Client, ClientError, OpenTransaction, Topic, TopicPartition, TransactionDescription,
+    timestamp,
+};
+use crate::coordinator::group::beyond_end::shell_word;
+
+/// Where a partition ends for the two kinds of reader.
+#[derive(Clone, Copy)]
+pub struct Stability {
+    pub last_stable: i64,
+    pub high_watermark: i64,
+}
+
+/// A partition's oldest open transaction.
+pub struct Oldest {
+    pub open: OpenTransaction,
+    /// None if it hangs, or if the user may not describe its id.
+    pub owner: Option<TransactionDescription>,
+}
+
+impl Stability {
+    pub fn is_held(self) -> bool {
+        self.last_stable < self.high_watermark
+    }
+}
+
+/// Those that have a leader.
+pub fn led(topics: &[Topic]) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for topic in topics {
+        let with_leader = topic.partitions.iter().filter(|it| 0 <= it.leader);
+        all.extend(with_leader.map(|it| TopicPartition::new(&topic.name, it.index)));
+    }
+    all
+}
+
+/// Of those that answer.
+pub async fn stability(
+    client: &Client,
+    wanted: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Stability>, ClientError> {
+    // In this order, records that arrive in between don't look as if they were held back.
+    let ends = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await?;
+    let stable = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Committed).await?;
+    let stable = stable.into_iter().filter_map(|(at, found)| Some((at, found.ok()?.offset)));
+    let stable = BTreeMap::from_iter(stable);
+    let both = ends.into_iter().filter_map(|(at, found)| {
+        let high_watermark = found.ok()?.offset;
+        let last_stable = high_watermark.min(*stable.get(&at)?);
+        Some((at, Stability { last_stable, high_watermark }))
+    });
+    Ok(both.collect())
+}
+
+/// Of those that tell. It takes rights and APIs that describing a topic doesn't, so nothing fails.
+pub async fn oldest(client: &Client, held: &[TopicPartition]) -> BTreeMap<TopicPartition, Oldest> {
+    let mut firsts = Vec::new();
+    for at in held {
+        firsts.extend(client.open_transactions(at).await.unwrap_or_default().into_iter().next());
+    }
+    let unfinished = match firsts.is_empty() {
+        true => Vec::new(),
+        false => client.list_transactions(&OPEN_STATES).await.unwrap_or_default(),
+    };
+    let with_owner = |open: OpenTransaction| {
+        let owner = coordinated::owner(&open, &unfinished).cloned();
+        (open.at.clone(), Oldest { open, owner })
+    };
+    firsts.into_iter().map(with_owner).collect()
+}
+
+/// Whether a transaction hangs that its partition had before `unfinished` was listed. A coordinator
+/// forgets a partition only after its marker, so one that has merely ended since is gone by now.
+pub async fn hangs(
+    client: &Client,
+    open: &OpenTransaction,
+    unfinished: &[TransactionDescription],
+) -> Result<bool, ClientError> {
+    let is_unknown = coordinated::owner(open, unfinished).is_none();
+    Ok(is_unknown && client.open_transactions(&open.at).await?.contains(open))
+}
+
+/// For a shell.
+pub fn abort_command(open: &OpenTransaction) -> String {
+    let TopicPartition { topic, partition } = &open.at;
+    let joint = if topic.starts_with('-') { '=' } else { ' ' };
+    let topic = shell_word(topic);
+    format!(
+        "uringlog transaction abort --topic{joint}{topic} --partition {partition} \
+         --start-offset {}",
+        open.first_offset
+    )
+}

@@ -385,6 +385,17 @@ pub fn encode(header: &BatchHeader, payload: &[u8]) -> BytesMut {
     bytes
 }
 
+/// The same for a payload that already stands after [`HEADER_BYTES`] of room, so it is not copied.
+///
+/// # Panics
+/// Without that room.
+pub fn encode_in_place(header: &BatchHeader, bytes: &mut [u8]) {
+    bytes[..HEADER_BYTES].copy_from_slice(&encode(header, &[]));
+    set_framing(bytes, byte_count(bytes.len()));
+    let crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+    bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+}
+
 fn put(bytes: &mut BytesMut, at: usize, value: &[u8]) {
     bytes[at..at + value.len()].copy_from_slice(value);
 }

@@ -56,6 +56,14 @@ impl Reservation {
         )))
     }
 
+    /// Moves so many bytes, or all that it has, into a reservation of their own.
+    #[must_use]
+    pub fn split_off(&mut self, bytes: usize) -> Reservation {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        Reservation { traffic: self.traffic.clone(), bytes_max: self.bytes_max, bytes }
+    }
+
     /// Gives so many bytes back, or all that it has.
     pub fn shrink(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);

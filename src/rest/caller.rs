@@ -11,7 +11,9 @@ use super::error::RestError;
 use super::gateway::{Gateway, Shared};
 use super::links::CLIENT_ID;
 use super::login::Login;
+use crate::broker::state::write_rules::WriteRules;
 use crate::client::{Client, ClientOptions};
+use crate::format::names::TopicName;
 
 /// Of one call to the broker. Telegraf waits 5 s for an answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -54,6 +56,12 @@ impl Caller {
     /// As [`Caller::client`].
     pub async fn waiting_client(&self, wait: Duration) -> Result<Client, RestError> {
         self.connect(CALL_TIMEOUT.saturating_add(wait), false).await
+    }
+
+    /// Whether it may write to a topic, and what the topic accepts.
+    pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
+        let who = (self.login.principal.clone(), self.peer.ip());
+        self.shared.broker.write_rules(topic.clone(), who).await
     }
 
     /// Waits until the producer's quota has paid for the writes so far. Muting a link, as the Kafka

@@ -60,6 +60,11 @@ impl RestError {
         RestError::new(StatusCode::PAYLOAD_TOO_LARGE, 413, message)
     }
 
+    /// 415.
+    pub fn unsupported(message: impl Into<String>) -> RestError {
+        RestError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, message)
+    }
+
     /// 503: the same request may succeed later.
     pub fn unavailable(message: impl Into<String>) -> RestError {
         RestError::new(StatusCode::SERVICE_UNAVAILABLE, 50302, message)

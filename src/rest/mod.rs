@@ -26,6 +26,12 @@ mod gateway;
 
 mod caller;
 
+mod place;
+
+mod write;
+
+mod listing;
+
 mod activity;
 
 mod bodies;
@@ -60,6 +66,8 @@ GET  /openapi.json          all routes and parameters
 fn router(gateway: Gateway) -> Router {
     Router::new()
         .route("/", get(INDEX))
+        .merge(write::routes())
+        .merge(listing::routes())
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)
         .with_state(gateway)

@@ -80,6 +80,20 @@ impl Monitor {
         Some(all)
     }
 
+    /// Puts a question that every shard can answer to the one that has shown life last, so that a
+    /// shard that hangs is passed over; `None` when it has stopped.
+    pub(crate) async fn ask_any<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&BrokerShard) -> T + Send + 'static,
+    ) -> Option<T> {
+        let watchdogs = &self.shared.watchdogs;
+        let shard = (0..self.shards.len()).min_by_key(|it| watchdogs[*it].silence())?;
+        let (answer, answered) = oneshot::channel();
+        let look = move |broker: &Rc<BrokerShard>| drop(answer.send(question(broker.as_ref())));
+        self.shards[shard].send(ShardCommand::Look(Box::new(look))).await.ok()?;
+        answered.await.ok()
+    }
+
     /// A survey that is no older than this call. Callers that queue up share one.
     pub(super) async fn survey(&self) -> Arc<Survey> {
         let wanted = Instant::now();

@@ -1,7 +1,7 @@
 //! The way into the broker for the REST port: connections inside the process, each as a principal
 //! that the port has proved. They are socket pairs, so no other process can open one.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -10,8 +10,11 @@ use crate::broker::clients::quota::{self, PRODUCER_BYTE_RATE};
 use crate::broker::config::ServerConfig;
 use crate::broker::listeners::Listener;
 use crate::broker::metadata::settings::Settings;
+use crate::broker::monitor::Monitor;
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::state::Shared;
+use crate::broker::state::write_rules::WriteRules;
+use crate::format::names::TopicName;
 use crate::net::{Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
 
@@ -20,7 +23,7 @@ use crate::security::tls::ServerTls;
 pub struct InProcess {
     shared: Arc<Shared>,
     dispatcher: Dispatcher,
-    traffic: Arc<RestTraffic>,
+    monitor: Monitor,
     /// Of the connections: that listener's number, and neither TLS nor a login.
     policy: Arc<ListenerPolicy>,
     /// The number of the listener whose TLS the port has.
@@ -28,14 +31,10 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        dispatcher: Dispatcher,
-        traffic: Arc<RestTraffic>,
-    ) -> InProcess {
+    pub(super) fn new(shared: Arc<Shared>, dispatcher: Dispatcher, monitor: Monitor) -> InProcess {
         let (number, encrypts_as) = shared.config.rest_listeners();
         let policy = ListenerPolicy { number, is_in_process: true, ..ListenerPolicy::default() };
-        InProcess { shared, dispatcher, traffic, policy: Arc::new(policy), encrypts_as }
+        InProcess { shared, dispatcher, monitor, policy: Arc::new(policy), encrypts_as }
     }
 
     /// The settings at the start.
@@ -69,7 +68,7 @@ impl InProcess {
 
     /// What the metrics show of the port.
     pub fn traffic(&self) -> Arc<RestTraffic> {
-        self.traffic.clone()
+        self.monitor.rest.clone()
     }
 
     /// A connection that the broker takes for one of this principal from this address.
@@ -79,6 +78,16 @@ impl InProcess {
     pub fn connect(&self, principal: Arc<str>, peer: SocketAddr) -> Result<UnixStream, String> {
         let limits = &self.shared.listeners.limits;
         self.dispatcher.connect((principal, peer), self.policy.clone(), limits)
+    }
+
+    /// What a topic accepts from this principal at this address.
+    pub async fn write_rules(
+        &self,
+        topic: TopicName,
+        (principal, peer): (Arc<str>, IpAddr),
+    ) -> WriteRules {
+        let rules = self.monitor.ask_any(move |it| it.write_rules(&topic, &principal, peer)).await;
+        rules.unwrap_or(WriteRules::Unavailable)
     }
 
     /// How long the principal has to wait for its quota because of what it has produced here.

@@ -322,7 +322,7 @@ impl Server {
 
     /// For the REST port.
     pub fn in_process(&self) -> InProcess {
-        InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.rest.clone())
+        InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.clone())
     }
 
     /// Stops in order: answers that are due leave, every partition is closed, checkpoints and the

@@ -18,5 +18,7 @@ pub mod routing;
 
 pub mod openings;
 
+pub mod write_rules;
+
 pub use broker_shard::{BrokerShard, CONTROLLER_WAIT_MAX, Links, OnEffect};
 pub use shared::Shared;

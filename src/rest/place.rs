@@ -1,0 +1,36 @@
+//! The topic and the partition that a path names.
+
+use std::collections::HashMap;
+
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+
+use super::error::RestError;
+use super::gateway::Gateway;
+use crate::format::names::TopicName;
+use crate::security::quoted;
+
+/// `{topic}` and, if the route has it, `{partition}`; an extractor.
+pub struct Place {
+    pub topic: TopicName,
+    pub partition: Option<i32>,
+}
+
+impl FromRequestParts<Gateway> for Place {
+    type Rejection = RestError;
+
+    async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Place, RestError> {
+        let path = Path::<HashMap<String, String>>::from_request_parts(parts, gateway).await;
+        let Path(path) = path.map_err(|rejection| RestError::bad_request(rejection.body_text()))?;
+        let topic = TopicName::new(path.get("topic").map_or("", String::as_str));
+        let number = |text: &String| {
+            text.parse::<i32>().map_err(|_| {
+                RestError::bad_request(format!("a partition is a number, not {}", quoted(text)))
+            })
+        };
+        Ok(Place {
+            topic: topic.map_err(|why| RestError::bad_request(why.to_string()))?,
+            partition: path.get("partition").map(number).transpose()?,
+        })
+    }
+}

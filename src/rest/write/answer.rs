@@ -1,0 +1,150 @@
+//! The body of a 200: where the records are now.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write;
+
+use super::embedded::Embedded;
+use super::send::Stored;
+use super::v3::{self, Summary};
+use crate::inspect::time::utc;
+
+/// Fluent Bit reads 4,096 bytes of an answer, headers included, and sends the records again if
+/// there are more. So many entries stay below 3,000.
+const SHORT_ENTRIES_MAX: usize = 32;
+/// With the longest numbers, an entry of the plain or the v2 answer has 85 bytes.
+const ENTRY_BYTES_MAX: usize = 88;
+/// The same for v3, without the names of cluster and topic.
+const V3_ENTRY_BYTES_MAX: usize = 320;
+/// What surrounds the entries, with the longest name of a topic.
+const FRAME_BYTES_MAX: usize = 320;
+
+/// The form of the answer, with what it needs to know of each record.
+pub enum Form {
+    /// An entry for each partition.
+    Plain,
+    /// An entry for each record, whose partitions these are.
+    V2(Vec<i32>),
+    /// An object for each record.
+    V3(Vec<Summary>),
+}
+
+/// An answer that lacks only the offsets.
+pub struct Answer {
+    pub form: Form,
+    pub topic: String,
+    pub cluster_id: String,
+    /// Whether the client is Fluent Bit.
+    pub is_short: bool,
+}
+
+impl Answer {
+    pub fn content_type(&self) -> &'static str {
+        match self.form {
+            Form::Plain | Form::V3(_) => "application/json",
+            Form::V2(_) => "application/vnd.kafka.v2+json",
+        }
+    }
+
+    /// The most bytes that it has for so many batches.
+    pub fn bytes_max(&self, batches: usize) -> usize {
+        let names = self.topic.len() + self.cluster_id.len();
+        FRAME_BYTES_MAX
+            + match &self.form {
+                Form::V3(records) => records.len() * (V3_ENTRY_BYTES_MAX + names),
+                _ if self.is_short => SHORT_ENTRIES_MAX * ENTRY_BYTES_MAX,
+                Form::Plain => batches * ENTRY_BYTES_MAX,
+                Form::V2(records) => records.len() * ENTRY_BYTES_MAX,
+            }
+    }
+
+    /// Its text. The name of a topic needs no escapes.
+    pub fn render(&self, stored: &[Stored]) -> String {
+        let mut out = String::with_capacity(self.bytes_max(stored.len()));
+        let entries_max = if self.is_short { SHORT_ENTRIES_MAX } else { usize::MAX };
+        let mut offsets = Offsets::new(stored);
+        let written = match &self.form {
+            Form::Plain => self.plain(&mut out, &offsets, entries_max),
+            Form::V2(records) if records.len() <= entries_max => {
+                v2(&mut out, records.iter().map(|it| (*it, offsets.take(*it).base_offset)))
+            }
+            Form::V2(_) => {
+                let firsts =
+                    offsets.0.iter().map(|(partition, own)| (*partition, own[0].base_offset));
+                v2(&mut out, firsts.take(entries_max))
+            }
+            Form::V3(records) => self.v3(&mut out, records, offsets),
+        };
+        written.expect("a string takes any text");
+        out
+    }
+
+    fn plain(&self, out: &mut String, offsets: &Offsets, entries_max: usize) -> std::fmt::Result {
+        let count =
+            |own: &VecDeque<Stored>| own.iter().map(|it| i64::from(it.records)).sum::<i64>();
+        let records: i64 = offsets.0.values().map(count).sum();
+        write!(out, r#"{{"topic":"{}","records":{records},"offsets":["#, self.topic)?;
+        for (index, (partition, own)) in offsets.0.iter().take(entries_max).enumerate() {
+            let comma = if index == 0 { "" } else { "," };
+            let (offset, records) = (own[0].base_offset, count(own));
+            write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
+            write!(out, r#""records":{records}}}"#)?;
+        }
+        writeln!(out, "]}}")
+    }
+
+    fn v3(&self, out: &mut String, records: &[Summary], mut offsets: Offsets) -> std::fmt::Result {
+        let cluster = serde_json::Value::from(self.cluster_id.as_str()).to_string();
+        for record in records {
+            let Stored { partition, base_offset, log_append_time, .. } =
+                offsets.take(record.partition);
+            let time = utc(if log_append_time < 0 { record.timestamp.0 } else { log_append_time });
+            write!(out, r#"{{"error_code":200,"cluster_id":{cluster},"#)?;
+            write!(out, r#""topic_name":"{}","partition_id":{partition},"#, self.topic)?;
+            write!(out, r#""offset":{base_offset},"timestamp":"{time}""#)?;
+            v3_data(out, "key", record.key)?;
+            v3_data(out, "value", record.value)?;
+            out.push_str("}\r\n");
+        }
+        Ok(())
+    }
+}
+
+/// From pairs of partition and offset.
+fn v2(out: &mut String, entries: impl Iterator<Item = (i32, i64)>) -> std::fmt::Result {
+    out.push_str(r#"{"offsets":["#);
+    for (index, (partition, offset)) in entries.enumerate() {
+        let comma = if index == 0 { "" } else { "," };
+        write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
+        out.push_str(r#""error_code":null,"error":null}"#);
+    }
+    out.write_str(r#"],"key_schema_id":null,"value_schema_id":null}"#)
+}
+
+fn v3_data(out: &mut String, name: &str, data: Option<(Embedded, usize)>) -> std::fmt::Result {
+    let Some((kind, size)) = data else { return Ok(()) };
+    write!(out, r#","{name}":{{"type":"{}","size":{size}}}"#, v3::type_name(kind))
+}
+
+/// The batches of each partition. Those of other producers may lie between them.
+struct Offsets(BTreeMap<i32, VecDeque<Stored>>);
+
+impl Offsets {
+    fn new(stored: &[Stored]) -> Offsets {
+        let mut partitions: BTreeMap<i32, VecDeque<Stored>> = BTreeMap::new();
+        for batch in stored {
+            partitions.entry(batch.partition).or_default().push_back(*batch);
+        }
+        Offsets(partitions)
+    }
+
+    /// What is left of the batch that has the partition's next record, from that record on.
+    fn take(&mut self, partition: i32) -> Stored {
+        let own = self.0.get_mut(&partition).expect("every record is in a batch");
+        let next = own[0];
+        (own[0].base_offset, own[0].records) = (next.base_offset + 1, next.records - 1);
+        if own[0].records == 0 {
+            own.pop_front();
+        }
+        next
+    }
+}

@@ -1,0 +1,231 @@
+//! Records become batches that the topic will accept.
+//!
+//! The broker checks batch by batch, and a request may have many. So every record is held against
+//! the topic's settings here, before the first batch is sent.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use super::destination::{Destination, no_partition};
+use super::memory::Memory;
+use crate::client::partition_of_key;
+use crate::format::batch::{self, BatchHeader, Codec, HEADER_BYTES};
+use crate::format::codec::{self, Levels};
+use crate::format::record::{self, NewRecord};
+use crate::inspect::time::utc;
+use crate::log::TimestampType;
+use crate::rest::error::RestError;
+use crate::units::{
+    ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of,
+};
+
+/// Only a single record makes a batch larger than this, which is what consumers expect by default.
+const FILL_BYTES_MAX: usize = 1 << 20;
+/// What a batch costs beside its bytes until it is acknowledged.
+const BATCH_OVERHEAD_BYTES: usize = 256;
+
+/// A header of a record: name and value.
+pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A record of a body.
+#[derive(Clone, Copy)]
+pub struct Record<'a> {
+    /// The line of the body where it begins.
+    pub line: u64,
+    /// Without one, the key decides.
+    pub partition: Option<i32>,
+    /// Without one, it has the time of the request.
+    pub timestamp: Option<Timestamp>,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [Header<'a>],
+}
+
+/// A finished batch. Those of one partition are in the order of their records.
+pub struct Batch {
+    pub partition: i32,
+    pub records: i32,
+    pub bytes: Vec<u8>,
+}
+
+/// Collects the records of one request.
+pub struct Batcher<'a> {
+    pub memory: &'a mut Memory,
+    pub to: &'a Destination,
+    now: Timestamp,
+    fill_bytes_max: usize,
+    /// A guess at the bytes that the unfinished batches will have together.
+    expected_bytes: usize,
+    records: u64,
+    open: BTreeMap<i32, OpenBatch>,
+    finished: Vec<Batch>,
+}
+
+/// Records are encoded after room for the header, so they are copied only once.
+#[derive(Default)]
+struct OpenBatch {
+    bytes: Vec<u8>,
+    records: i32,
+    first_line: u64,
+    base_timestamp: Timestamp,
+    max_timestamp: Timestamp,
+}
+
+impl<'a> Batcher<'a> {
+    /// For the records of a body of so many bytes.
+    pub fn new(to: &'a Destination, memory: &'a mut Memory, body_bytes: usize) -> Batcher<'a> {
+        let limit = to.batch_bytes_max.min(FILL_BYTES_MAX);
+        // Compression enlarges random bytes, by a sixth at worst.
+        let margin = if to.codec() == Codec::None { 0 } else { limit / 6 + 64 };
+        Batcher {
+            memory,
+            to,
+            now: crate::shard::now(),
+            fill_bytes_max: limit.saturating_sub(margin),
+            expected_bytes: body_bytes + body_bytes / 4,
+            records: 0,
+            open: BTreeMap::new(),
+            finished: Vec::new(),
+        }
+    }
+
+    /// The time of records that bring none.
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// Adds a record, and returns its partition.
+    pub fn push(&mut self, record: &Record<'_>) -> Result<i32, RestError> {
+        self.records += 1;
+        let Record { line, key, value, headers, .. } = *record;
+        let new =
+            NewRecord { timestamp: record.timestamp.unwrap_or(self.now), key, value, headers };
+        self.check(line, &new)?;
+        let (partition, shares) = match (record.partition, key) {
+            (Some(partition), _) if self.to.has(partition) => (partition, self.open.len() + 1),
+            (Some(partition), _) => {
+                return Err(no_partition(self.at(line, self.to.lacks(partition))));
+            }
+            (None, Some(key)) => {
+                let partition = partition_of_key(key, self.to.partitions);
+                (i32::try_from(partition).expect("partitions have 31 bits"), self.to.partitions)
+            }
+            (None, None) => (self.to.keyless_partition, 1),
+        };
+        loop {
+            let open = self.open.entry(partition).or_default();
+            if open.records == 0 {
+                (open.base_timestamp, open.max_timestamp) = (new.timestamp, new.timestamp);
+                open.first_line = line;
+            }
+            let delta = new.timestamp.0.wrapping_sub(open.base_timestamp.0);
+            let filled = open.bytes.len().max(HEADER_BYTES);
+            let needed = filled + record::size(open.records, delta, &new);
+            if 0 < open.records && self.fill_bytes_max < needed {
+                let full = std::mem::take(open);
+                self.close(partition, full)?;
+                continue;
+            }
+            if open.bytes.capacity() < needed {
+                let wanted = (self.expected_bytes / shares).max(2 * open.bytes.capacity());
+                self.memory.grow(&mut open.bytes, wanted.min(self.fill_bytes_max).max(needed))?;
+            }
+            open.bytes.resize(filled, 0);
+            record::encode(&mut open.bytes, open.records, delta, &new);
+            open.records += 1;
+            open.max_timestamp = open.max_timestamp.max(new.timestamp);
+            return Ok(partition);
+        }
+    }
+
+    /// All batches.
+    pub fn finish(mut self) -> Result<Vec<Batch>, RestError> {
+        for (partition, open) in std::mem::take(&mut self.open) {
+            self.close(partition, open)?;
+        }
+        Ok(self.finished)
+    }
+
+    fn check(&self, line: u64, record: &NewRecord<'_>) -> Result<(), RestError> {
+        let (config, limit) = (&self.to.config, self.to.batch_bytes_max);
+        if limit < HEADER_BYTES + record.bytes_max() {
+            // The exact size can only be computed below 2 GiB.
+            let is_countable = i32::try_from(record.bytes_max()).is_ok();
+            let size = if is_countable { record::size(0, 0, record) } else { record.bytes_max() };
+            if limit < HEADER_BYTES + size {
+                return Err(RestError::too_large(self.at(line, self.to.too_large())));
+            }
+        }
+        if config.cleanup_policy.compact && record.key.is_none() {
+            let cause = "the record has no key, which a compacted topic (cleanup.policy=compact) \
+                         needs; give it one, for example by ?key_field=NAME";
+            return Err(RestError::bad_request(self.at(line, cause)));
+        }
+        let time = record.timestamp;
+        let (side, distance_max_ms) = match time < self.now {
+            true => ("before", config.timestamp_before_max_ms),
+            false => ("after", config.timestamp_after_max_ms),
+        };
+        if config.timestamp_type == TimestampType::CreateTime
+            && distance_max_ms < time.0.abs_diff(self.now.0)
+        {
+            let cause = format!(
+                "the time {} is more than {distance_max_ms} ms {side} the server's {}, which is \
+                 the limit of the topic's message.timestamp.{side}.max.ms",
+                utc(time.0),
+                utc(self.now.0)
+            );
+            return Err(RestError::bad_request(self.at(line, cause)));
+        }
+        Ok(())
+    }
+
+    /// A line of JSON may have thousands of records.
+    fn at(&self, line: u64, cause: impl Display) -> String {
+        match line < self.records {
+            true => format!("line {line}: {cause} (record {})", self.records),
+            false => format!("line {line}: {cause}"),
+        }
+    }
+
+    /// A topic's `compression.type` is applied here: the size is then known, and the work is kept
+    /// off the shards.
+    fn close(&mut self, partition: i32, open: OpenBatch) -> Result<(), RestError> {
+        let OpenBatch { mut bytes, records, first_line, base_timestamp, max_timestamp } = open;
+        self.expected_bytes = self.expected_bytes.saturating_sub(bytes.len());
+        let codec = self.to.codec();
+        if codec != Codec::None {
+            let levels =
+                Levels { gzip: self.to.config.gzip_level, zstd: self.to.config.zstd_level };
+            let packed = codec::compress(codec, levels, &bytes[HEADER_BYTES..]);
+            let packed = packed.expect("packing bytes in memory fails for none that are known");
+            let size = HEADER_BYTES + packed.len();
+            if self.to.batch_bytes_max < size {
+                let cause = self.to.too_large();
+                return Err(RestError::too_large(format!("line {first_line}: {cause}")));
+            }
+            self.memory.free(std::mem::take(&mut bytes));
+            self.memory.grow(&mut bytes, size)?;
+            bytes.resize(HEADER_BYTES, 0);
+            bytes.extend_from_slice(&packed);
+        }
+        let header = BatchHeader {
+            base_offset: 0,
+            size: ByteCount(u64_of(bytes.len())),
+            leader_epoch: LeaderEpoch::NONE,
+            crc: 0,
+            attributes: codec.attribute(),
+            last_offset_delta: records - 1,
+            base_timestamp,
+            max_timestamp,
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch(-1),
+            base_sequence: Sequence(-1),
+            record_count: records,
+        };
+        batch::encode_in_place(&header, &mut bytes);
+        self.memory.charge(BATCH_OVERHEAD_BYTES)?;
+        self.finished.push(Batch { partition, records, bytes });
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! Receives a body whole, within the limits of size and time.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use http_body_util::BodyExt;
+use tokio::time::{Instant, timeout_at};
+
+use super::memory::Memory;
+use crate::rest::error::RestError;
+use crate::rest::gateway::Limits;
+use crate::units::u64_of;
+
+/// A sender below this rate uses up `uringlog.rest.receive.timeout.ms`, and one above it earns the
+/// time back. So a byte now and then does not keep a body in memory.
+const BYTES_PER_SECOND_MIN: u64 = 4096;
+
+/// Refuses a body whose `Content-Length` is above the limit, before any of it is read.
+pub fn check_length(body: &Body, limits: &Limits) -> Result<(), RestError> {
+    match u64_of(limits.body_bytes_max) < body.size_hint().lower() {
+        true => Err(too_large(limits)),
+        false => Ok(()),
+    }
+}
+
+/// Memory is taken as the bytes arrive, since announcing a length costs a client nothing.
+pub async fn receive(
+    mut body: Body,
+    limits: &Limits,
+    memory: &mut Memory,
+) -> Result<Vec<u8>, RestError> {
+    let announced = body.size_hint().exact().and_then(|it| usize::try_from(it).ok());
+    let capacity_max = announced.unwrap_or(limits.body_bytes_max);
+    let mut deadline = Instant::now() + limits.receive_timeout;
+    let mut bytes: Vec<u8> = Vec::new();
+    loop {
+        let next = timeout_at(deadline, body.frame()).await;
+        let Some(frame) = next.map_err(|_| too_slow(bytes.len(), limits))? else {
+            return Ok(bytes);
+        };
+        let frame = frame.map_err(|error| {
+            let received = bytes.len();
+            RestError::bad_request(format!("the body broke off after {received} bytes: {error}"))
+        })?;
+        let Some(data) = frame.data_ref() else { continue };
+        let needed = bytes.len() + data.len();
+        if limits.body_bytes_max < needed {
+            return Err(too_large(limits));
+        }
+        if bytes.capacity() < needed {
+            memory.grow(&mut bytes, (2 * needed).min(capacity_max).max(needed))?;
+        }
+        bytes.extend_from_slice(data);
+        let earned = Duration::from_micros(u64_of(data.len()) * 1_000_000 / BYTES_PER_SECOND_MIN);
+        deadline = (deadline + earned).min(Instant::now() + limits.receive_timeout);
+    }
+}
+
+fn too_large(limits: &Limits) -> RestError {
+    RestError::too_large(format!(
+        "the body has more than {} bytes, which is the limit of uringlog.rest.body.bytes.max; \
+         compress it, or send fewer records per request",
+        limits.body_bytes_max
+    ))
+}
+
+/// Not 408, after which Logstash drops its records.
+fn too_slow(received: usize, limits: &Limits) -> RestError {
+    RestError::unavailable(format!(
+        "the body arrives too slowly: after {received} bytes the sender is {} ms \
+         (uringlog.rest.receive.timeout.ms) behind {BYTES_PER_SECOND_MIN} bytes a second; nothing \
+         was stored",
+        limits.receive_timeout.as_millis()
+    ))
+}

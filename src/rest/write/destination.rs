@@ -1,0 +1,167 @@
+//! The topic of a request: whether the caller may write to it, what it accepts, and its creation.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+
+use crate::broker::state::write_rules::{TopicRules, WriteRules};
+use crate::client::{Acks, Client, ClientError, Target, partition_of_key};
+use crate::format::batch::Codec;
+use crate::format::names::TopicName;
+use crate::log::LogConfig;
+use crate::rest::caller::Caller;
+use crate::rest::error::RestError;
+use crate::units::usize_of;
+use crate::wire::error::ErrorCode;
+
+/// What a Produce request has beside its batch, with the longest name of a topic.
+const REQUEST_OVERHEAD_BYTES: usize = 512;
+
+/// Requests so far, by a hash of the topic's name. With one counter for all, a client that
+/// alternates between two topics would reach only every other partition of each.
+static REQUESTS: [AtomicUsize; 1024] = [const { AtomicUsize::new(0) }; 1024];
+
+/// A topic that the caller may write to.
+pub struct Destination {
+    pub name: TopicName,
+    /// If it has yet to be created, the other fields are the broker's defaults.
+    pub is_new: bool,
+    pub partitions: usize,
+    /// All records without a key go there, so that they are stored together and in order.
+    pub keyless_partition: i32,
+    pub config: LogConfig,
+    pub batch_bytes_max: usize,
+    /// The setting that `batch_bytes_max` comes from.
+    limited_by: &'static str,
+    /// How many requests for the topic came before this one.
+    request: usize,
+}
+
+impl Destination {
+    /// Asks the broker, which creates nothing yet.
+    pub async fn find(caller: &Caller, name: &TopicName) -> Result<Destination, RestError> {
+        let requests = &REQUESTS[partition_of_key(name.as_str().as_bytes(), REQUESTS.len())];
+        Destination::ask(caller, name, requests.fetch_add(1, Ordering::Relaxed)).await
+    }
+
+    /// The same topic as it is now.
+    pub async fn find_again(&self, caller: &Caller) -> Result<Destination, RestError> {
+        Destination::ask(caller, &self.name, self.request).await
+    }
+
+    async fn ask(caller: &Caller, name: &TopicName, request: usize) -> Result<Self, RestError> {
+        let rules = caller.write_rules(name).await;
+        let (TopicRules { partitions, config }, is_new) = match rules {
+            WriteRules::Exists(rules) => (rules, false),
+            WriteRules::Creatable(rules) => (rules, true),
+            WriteRules::Unavailable => {
+                return Err(RestError::unavailable("the server is starting or stopping"));
+            }
+            WriteRules::Denied => return Err(denied(caller, name).await),
+            WriteRules::Missing => return Err(missing(name, "auto.create.topics.enable is off")),
+            WriteRules::Collides(other) => {
+                return Err(RestError::bad_request(format!(
+                    "topic {name} cannot be created, because its name collides with {other}"
+                )));
+            }
+        };
+        let request_bytes_max = usize_of(caller.shared.broker.config().request_bytes_max.0);
+        let limits = [
+            (usize_of(config.batch_bytes_max.0), "max.message.bytes"),
+            (usize_of(config.segment_bytes.0), "segment.bytes"),
+            (request_bytes_max.saturating_sub(REQUEST_OVERHEAD_BYTES), "socket.request.max.bytes"),
+        ];
+        let (batch_bytes_max, limited_by) = limits.into_iter().min().expect("there are three");
+        let partitions = usize_of(u64::from(partitions));
+        Ok(Destination {
+            name: name.clone(),
+            is_new,
+            partitions,
+            keyless_partition: i32::try_from(request % partitions)
+                .expect("partitions have 31 bits"),
+            config,
+            batch_bytes_max,
+            limited_by,
+            request,
+        })
+    }
+
+    /// Asks for the topic's metadata as a producer does, which creates a new topic. Returns the
+    /// cluster's id.
+    pub async fn open(&self, client: &Client) -> Result<String, RestError> {
+        let name = &self.name;
+        loop {
+            let cluster = client.metadata(Some(&[name.as_str()])).await?;
+            let code = cluster.topics.first().map_or(0, |it| it.error_code);
+            match ErrorCode::from_wire(code) {
+                Some(ErrorCode::TopicAuthorizationFailed) if self.is_new => {
+                    return Err(missing(name, "this user may not create it"));
+                }
+                Some(ErrorCode::UnknownTopicOrPartition) if self.is_new => {
+                    return Err(RestError::unavailable(format!(
+                        "topic {name} could not be created; the server's log has the cause"
+                    )));
+                }
+                // A topic that has just been created is not shown by all shards at once.
+                Some(ErrorCode::UnknownTopicOrPartition) => {
+                    tokio::time::sleep(client.options().retry_pause).await;
+                }
+                _ => {
+                    ClientError::check(code, || format!("looking for topic {name}"))?;
+                    return Ok(cluster.id.unwrap_or_default());
+                }
+            }
+        }
+    }
+
+    /// Whether batches for the one are right for the other.
+    pub fn is_like(&self, other: &Destination) -> bool {
+        self.partitions == other.partitions && self.config == other.config
+    }
+
+    /// What the topic's `compression.type` demands.
+    pub fn codec(&self) -> Codec {
+        self.config.compression.unwrap_or(Codec::None)
+    }
+
+    pub fn has(&self, partition: i32) -> bool {
+        usize::try_from(partition).is_ok_and(|it| it < self.partitions)
+    }
+
+    /// Why this partition is refused.
+    pub fn lacks(&self, partition: i32) -> String {
+        let (name, last) = (&self.name, self.partitions - 1);
+        format!("topic {name} has no partition {partition}; its partitions are 0 to {last}")
+    }
+
+    /// Why a record is refused for its size.
+    pub fn too_large(&self) -> String {
+        format!(
+            "the record is too large: with the header of a batch it exceeds the {} bytes of {}",
+            self.batch_bytes_max, self.limited_by
+        )
+    }
+}
+
+/// 404 with Confluent's code for a partition.
+pub fn no_partition(message: String) -> RestError {
+    RestError::new(StatusCode::NOT_FOUND, 40402, message)
+}
+
+fn missing(name: &TopicName, why: &str) -> RestError {
+    let message =
+        format!("there is no topic {name}, and {why}; create it: uringlog topic create {name}");
+    RestError::new(StatusCode::NOT_FOUND, 40401, message)
+}
+
+/// The broker is sent a request without records, so that it logs and counts the denial as it does
+/// for a Kafka client.
+async fn denied(caller: &Caller, name: &TopicName) -> RestError {
+    if let Ok(client) = caller.client().await {
+        let to = Target { topic: name.as_str(), partition: 0, acks: Acks::All };
+        let _ = client.try_produce(to, Bytes::new()).await;
+    }
+    let principal = &caller.login.principal;
+    RestError::forbidden(format!("{principal} lacks the right Write on topic {name}"))
+}

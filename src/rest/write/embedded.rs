@@ -1,0 +1,125 @@
+//! What Confluent's v2 and v3 bodies share: records as JSON objects, with keys and values embedded.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::destination::Destination;
+use crate::ingest::{Format, Options};
+use crate::rest::error::RestError;
+use crate::units::u64_of;
+
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// How the bytes of a key or value are written in JSON.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Embedded {
+    /// Any JSON, stored as its text. A string keeps its quotes.
+    Json,
+    /// A string of base64.
+    Base64,
+    /// A string, stored without quotes.
+    Text,
+}
+
+/// A JSON string, which is copied only if it has escapes.
+#[derive(Deserialize)]
+pub struct Text<'a>(#[serde(borrow)] pub Cow<'a, str>);
+
+impl Embedded {
+    /// The bytes that `json` stands for, in `buffer`. `what` names it in a refusal.
+    pub fn decode<'b>(
+        self,
+        json: Option<&RawValue>,
+        buffer: &'b mut Vec<u8>,
+        (line, what): (u64, &str),
+    ) -> Result<Option<&'b [u8]>, RestError> {
+        let Some(json) = json.map(RawValue::get) else { return Ok(None) };
+        let text = || serde_json::from_str::<Text<'_>>(json).ok().map(|it| it.0);
+        buffer.clear();
+        let decoded = match self {
+            Embedded::Json => {
+                compact(json, buffer);
+                Some(())
+            }
+            Embedded::Base64 => text().and_then(|it| BASE64.decode_vec(it.as_bytes(), buffer).ok()),
+            Embedded::Text => text().map(|it| buffer.extend_from_slice(it.as_bytes())),
+        };
+        match (decoded, self) {
+            (Some(()), _) => Ok(Some(buffer.as_slice())),
+            (None, Embedded::Base64) => Err(RestError::bad_request(format!(
+                "line {line}: {what} is not a string of base64, which the binary type needs"
+            ))),
+            (None, _) => {
+                Err(RestError::bad_request(format!("line {line}: {what} is not a string")))
+            }
+        }
+    }
+}
+
+/// For the parser that finds the objects. An escape makes six bytes of one, so an object that is
+/// larger than this cannot be a record that the topic accepts.
+pub fn options(to: &Destination) -> Options {
+    let mut options = Options::new(Format::Json);
+    options.record_bytes_max = 8 * to.batch_bytes_max + (64 << 10);
+    options
+}
+
+/// Reads an object that begins on this line. serde would also take an array of its fields.
+pub fn object<'a, T: Deserialize<'a>>(
+    json: &'a [u8],
+    line: u64,
+    example: &str,
+) -> Result<T, RestError> {
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err(RestError::bad_request(format!(
+            "line {line}: expected an object such as {example}"
+        )));
+    }
+    serde_json::from_slice(json).map_err(|error| {
+        let line = line + u64_of(error.line().saturating_sub(1));
+        let text = error.to_string();
+        let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |it| it.0);
+        RestError::bad_request(format!("line {line}: {cause}"))
+    })
+}
+
+/// Writes valid JSON as Confluent's proxy does, without spaces and needless escapes. The bytes of a
+/// key decide its partition, so they must not depend on the client's JSON library.
+fn compact(json: &str, out: &mut Vec<u8>) {
+    let mut rest = json;
+    loop {
+        let (between, from_quote) = rest.split_at(rest.find('"').unwrap_or(rest.len()));
+        out.extend(between.bytes().filter(|it| !it.is_ascii_whitespace()));
+        if from_quote.is_empty() {
+            return;
+        }
+        let (string, after) = from_quote.split_at(string_length(from_quote.as_bytes()));
+        // Half of a surrogate pair can only be written as an escape.
+        match string.contains('\\').then(|| serde_json::from_str::<String>(string)) {
+            Some(Ok(text)) => serde_json::to_writer(&mut *out, &text).expect("memory takes it"),
+            Some(Err(_)) | None => out.extend_from_slice(string.as_bytes()),
+        }
+        rest = after;
+    }
+}
+
+/// Of the string that `json` begins with, with its quotes.
+fn string_length(json: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(skipped) = json.get(at..).and_then(|it| memchr::memchr2(b'"', b'\\', it)) {
+        at += skipped;
+        if json[at] == b'"' {
+            return at + 1;
+        }
+        at += 2;
+    }
+    json.len()
+}

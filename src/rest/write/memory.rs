@@ -1,0 +1,78 @@
+//! The buffers of one request, counted against the bytes in flight before they are allocated.
+
+use crate::rest::budget::Reservation;
+use crate::rest::error::RestError;
+
+/// What a request holds. It is given back when this is dropped.
+pub struct Memory {
+    reservation: Reservation,
+    scratch_bytes: usize,
+}
+
+impl Memory {
+    pub fn new(reservation: Reservation) -> Memory {
+        Memory { reservation, scratch_bytes: 0 }
+    }
+
+    /// Counts bytes that are allocated elsewhere.
+    pub fn charge(&mut self, bytes: usize) -> Result<(), RestError> {
+        self.reservation.grow(bytes)
+    }
+
+    /// Takes bytes that outlive the others.
+    pub fn split_off(&mut self, bytes: usize) -> Result<Reservation, RestError> {
+        self.charge(bytes)?;
+        Ok(self.reservation.split_off(bytes))
+    }
+
+    /// Counts buffers that are used again for each record, so only the largest call counts.
+    pub fn charge_scratch(&mut self, bytes: usize) -> Result<(), RestError> {
+        if self.scratch_bytes < bytes {
+            self.charge(bytes - self.scratch_bytes)?;
+            self.scratch_bytes = bytes;
+        }
+        Ok(())
+    }
+
+    /// Gives a buffer at least this capacity.
+    pub fn grow<T>(&mut self, buffer: &mut Vec<T>, capacity: usize) -> Result<(), RestError> {
+        if buffer.capacity() < capacity {
+            self.charge((capacity - buffer.capacity()).saturating_mul(size_of::<T>()))?;
+            buffer.reserve_exact(capacity - buffer.len());
+        }
+        Ok(())
+    }
+
+    /// Appends to a list, whose capacity doubles when it is full.
+    pub fn push<T>(&mut self, list: &mut Vec<T>, item: T) -> Result<(), RestError> {
+        if list.len() == list.capacity() {
+            let capacity = (2 * list.len()).max(16);
+            self.grow(list, capacity)?;
+        }
+        list.push(item);
+        Ok(())
+    }
+
+    /// Gives back the room that a buffer does not use.
+    pub fn shrink(&mut self, buffer: &mut Vec<u8>) {
+        self.reservation.shrink(buffer.capacity() - buffer.len());
+        buffer.shrink_to_fit();
+    }
+
+    pub fn free(&mut self, buffer: Vec<u8>) {
+        self.reservation.shrink(buffer.capacity());
+    }
+}
+
+/// Bytes that stay counted for as long as anybody has them, as a socket's queue may after the
+/// request has ended. For `Bytes::from_owner`.
+pub struct Counted<R> {
+    pub bytes: Vec<u8>,
+    pub _share: R,
+}
+
+impl<R> AsRef<[u8]> for Counted<R> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

@@ -1,0 +1,170 @@
+//! Writing records over HTTP: plain bodies, and the produce calls of Confluent's REST Proxy.
+//!
+//! ```text
+//! destination -> body -> encoding -> plain | v2 | v3 -> batches -> send -> answer
+//! ```
+//!
+//! Log shippers look only at the status. So 200 means that every record is acknowledged, a 4xx that
+//! none is stored, and 503 that the body should be sent again.
+
+mod memory;
+
+mod destination;
+
+mod batches;
+
+mod parameters;
+
+mod body;
+
+mod encoding;
+
+mod plain;
+
+mod embedded;
+
+mod media;
+
+mod v2;
+
+mod v3;
+
+mod send;
+
+mod answer;
+
+mod convert;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{CONTENT_TYPE, USER_AGENT};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use self::answer::Answer;
+use self::convert::{Conversion, Converted, Head};
+use self::destination::{Destination, no_partition};
+use self::encoding::Encoding;
+use self::media::Media;
+use self::memory::{Counted, Memory};
+use self::parameters::Parameters;
+use self::send::PATIENCE;
+use super::caller::Caller;
+use super::error::RestError;
+use super::gateway::Gateway;
+use super::place::Place;
+use super::query::Query;
+use crate::client::Client;
+use crate::format::names::TopicName;
+
+/// A longer answer is written on another thread.
+const INLINE_ANSWER_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn routes() -> Router<Gateway> {
+    Router::new()
+        .route("/topics/{topic}", post(to_topic).put(to_topic))
+        .route("/topics/{topic}/partitions/{partition}", post(to_topic).put(to_topic))
+        .route("/v3/clusters/{cluster}/topics/{topic}/records", post(to_v3))
+}
+
+async fn to_topic(
+    State(gateway): State<Gateway>,
+    caller: Caller,
+    place: Place,
+    request: Request,
+) -> Result<Response, RestError> {
+    let parameters = Parameters::parse(request.uri().query(), place.partition)?;
+    let media = Media::of(request.headers(), parameters.format.as_deref())?;
+    let head = Head { media, encoding: Encoding::of(request.headers())?, parameters };
+    write(&gateway, &caller, (&place.topic, head), request).await
+}
+
+async fn to_v3(
+    State(gateway): State<Gateway>,
+    caller: Caller,
+    place: Place,
+    request: Request,
+) -> Result<Response, RestError> {
+    Query::parse(request.uri().query(), &[])?;
+    let (media, encoding) = (Media::of_v3(request.headers())?, Encoding::of(request.headers())?);
+    let head = Head { media, encoding, parameters: Parameters::default() };
+    write(&gateway, &caller, (&place.topic, head), request).await
+}
+
+async fn write(
+    gateway: &Gateway,
+    caller: &Caller,
+    (topic, head): (&TopicName, Head),
+    request: Request,
+) -> Result<Response, RestError> {
+    let agent = request.headers().get(USER_AGENT);
+    let is_short = agent.is_some_and(|it| it.as_bytes().starts_with(b"Fluent-Bit"));
+    let conversion = receive(gateway, caller, (topic, head), request.into_body()).await?;
+    // Before a topic is created, so that a bad body leaves none behind.
+    let (mut conversion, mut converted) = conversion.run(gateway).await?;
+
+    let mut deadline = Instant::now() + PATIENCE;
+    let opened = timeout_at(deadline, open(caller, &conversion.to)).await;
+    let (client, cluster_id, created) = opened.map_err(|_| send::timed_out())??;
+    // Somebody else may have created the topic first, with other settings.
+    if let Some(created) = created.filter(|it| !it.is_like(&conversion.to)) {
+        conversion.discard(converted);
+        conversion.to = created;
+        (conversion, converted) = conversion.run(gateway).await?;
+        deadline = Instant::now() + PATIENCE;
+    }
+    let (Conversion { body, mut memory, .. }, Converted { batches, form }) =
+        (conversion, converted);
+    memory.free(body);
+
+    // Memory for the answer is taken first: once the records are stored, nothing may fail.
+    let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short };
+    let answer_bytes = answer.bytes_max(batches.len());
+    let share = memory.split_off(answer_bytes)?;
+    let stored = send::store(&client, topic.as_str(), (batches, memory), deadline).await?;
+    drop(client);
+    gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
+
+    let content_type = [(CONTENT_TYPE, answer.content_type())];
+    let render = move || answer.render(&stored).into_bytes();
+    let is_light = answer_bytes <= INLINE_ANSWER_BYTES_MAX;
+    let bytes = if is_light { render() } else { gateway.compute(render).await };
+    let body = Body::from(Bytes::from_owner(Counted { bytes, _share: share }));
+    Ok((content_type, body).into_response())
+}
+
+/// Reads the body, unless the head of the request is enough to refuse it.
+async fn receive(
+    gateway: &Gateway,
+    caller: &Caller,
+    (topic, head): (&TopicName, Head),
+    body: Body,
+) -> Result<Conversion, RestError> {
+    if topic.is_internal() {
+        let message = format!("topic {topic} is internal: only the broker writes to it");
+        return Err(RestError::bad_request(message));
+    }
+    body::check_length(&body, &gateway.limits)?;
+    let found = timeout_at(Instant::now() + PATIENCE, Destination::find(caller, topic)).await;
+    let to = found.map_err(|_| send::timed_out())??;
+    if let Some(partition) = head.parameters.partition.filter(|it| !to.has(*it)) {
+        return Err(no_partition(to.lacks(partition)));
+    }
+    let mut memory = Memory::new(gateway.reserve(0)?);
+    let body = body::receive(body, &gateway.limits, &mut memory).await?;
+    Ok(Conversion { head, body, to, memory })
+}
+
+/// A client that knows the topic's leaders, the cluster's id, and the topic if it is new.
+async fn open(
+    caller: &Caller,
+    to: &Destination,
+) -> Result<(Client, String, Option<Destination>), RestError> {
+    let client = if to.is_new { caller.creating_client().await? } else { caller.client().await? };
+    let cluster_id = to.open(&client).await?;
+    let created = if to.is_new { Some(to.find_again(caller).await?) } else { None };
+    Ok((client, cluster_id, created))
+}

@@ -1,0 +1,64 @@
+//! A body that is a file: NDJSON, lines, JSON, CSV or one binary value.
+
+use super::batches::{Batcher, Record};
+use super::parameters::Parameters;
+use crate::ingest::{self, Cause, Options, ParseError, Parsed};
+use crate::rest::error::RestError;
+
+/// Adds the records of a body.
+pub fn parse(
+    body: &[u8],
+    mut options: Options,
+    parameters: &Parameters,
+    batcher: &mut Batcher<'_>,
+) -> Result<(), RestError> {
+    options.record_bytes_max = batcher.to.batch_bytes_max;
+    let headers = parameters.headers();
+    each_record(body, (&options, 0), batcher, |batcher, parsed| {
+        let record = Record {
+            line: parsed.line,
+            partition: parameters.partition,
+            timestamp: parsed.timestamp.or(parameters.timestamp),
+            key: parsed.key.or(parameters.key()),
+            value: Some(parsed.value),
+            headers: &headers,
+        };
+        batcher.push(&record).map(drop)
+    })
+}
+
+/// Runs the parser on a part of a body, which begins after so many line ends.
+pub fn each_record(
+    part: &[u8],
+    (options, lines_before): (&Options, u64),
+    batcher: &mut Batcher<'_>,
+    mut each: impl FnMut(&mut Batcher<'_>, Parsed<'_>) -> Result<(), RestError>,
+) -> Result<(), RestError> {
+    let outcome = ingest::parse(part, options, |parsed| {
+        let line = lines_before + parsed.line;
+        each(batcher, Parsed { line, ..parsed }).map_err(Failure::Record)
+    });
+    outcome.map_err(|failure| match failure {
+        Failure::Record(error) => error,
+        Failure::Parse(ParseError { line, cause }) => {
+            let line = lines_before + line;
+            match cause {
+                Cause::TooLarge(_) => {
+                    RestError::too_large(format!("line {line}: {}", batcher.to.too_large()))
+                }
+                cause => RestError::bad_request(format!("line {line}: {cause}")),
+            }
+        }
+    })
+}
+
+enum Failure {
+    Parse(ParseError),
+    Record(RestError),
+}
+
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Failure {
+        Failure::Parse(error)
+    }
+}

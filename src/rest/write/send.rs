@@ -1,0 +1,113 @@
+//! Sends the batches of a request, each once, and waits until all are acknowledged.
+//!
+//! Nothing is sent again: without idempotence a batch whose answer is missing may be stored. The
+//! HTTP client decides on another try, which may store records twice but loses none.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use super::batches::Batch;
+use super::memory::{Counted, Memory};
+use crate::client::{Acks, Answering, Client, ClientError, decode_produced, encode_produce};
+use crate::rest::error::RestError;
+
+/// How long the broker may leave a request without progress. Telegraf waits 5 s for an answer.
+pub const PATIENCE: Duration = Duration::from_secs(4);
+
+/// The broker's own limit on a batch. It is longer, since many batches may be queued before one.
+const PRODUCE_TIMEOUT_MS: i32 = 60_000;
+
+/// As many as a connection takes without waiting.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// A batch that is acknowledged.
+#[derive(Clone, Copy)]
+pub struct Stored {
+    pub partition: i32,
+    pub records: i32,
+    pub base_offset: i64,
+    /// -1 unless the topic replaces the records' times.
+    pub log_append_time: i64,
+}
+
+/// A batch that has been sent.
+struct Sent {
+    partition: i32,
+    records: i32,
+    version: i16,
+    answer: Answering,
+}
+
+/// Stores the batches in their order. Each acknowledgement renews the deadline: a large body on a
+/// slow disk would otherwise fail at every try, and leave more copies of its records each time.
+pub async fn store(
+    client: &Client,
+    topic: &str,
+    (batches, memory): (Vec<Batch>, Memory),
+    mut deadline: Instant,
+) -> Result<Vec<Stored>, RestError> {
+    let (count, memory) = (batches.len(), Arc::new(memory));
+    let (mut unsent, mut sent) = (batches.into_iter(), VecDeque::new());
+    let mut stored: Vec<Stored> = Vec::with_capacity(count);
+    while stored.len() < count {
+        let step = async {
+            for batch in unsent.by_ref().take(IN_FLIGHT_MAX - sent.len()) {
+                sent.push_back(send(client, topic, batch, memory.clone()).await?);
+            }
+            receive(sent.pop_front().expect("a batch is unacknowledged")).await
+        };
+        match timeout_at(deadline, step).await {
+            Ok(Ok(batch)) => stored.push(batch),
+            Ok(Err(error)) => return Err(failure(error, count)),
+            Err(_) => return Err(in_doubt(&timed_out().message)),
+        }
+        deadline = Instant::now() + PATIENCE;
+    }
+    Ok(stored)
+}
+
+/// The broker has not answered in time.
+pub fn timed_out() -> RestError {
+    RestError::unavailable(format!("the broker has not answered within {} s", PATIENCE.as_secs()))
+}
+
+async fn send(
+    client: &Client,
+    topic: &str,
+    Batch { partition, records, bytes }: Batch,
+    memory: Arc<Memory>,
+) -> Result<Sent, ClientError> {
+    let connection = client.leader(topic, partition).await?;
+    let bytes = Bytes::from_owner(Counted { bytes, _share: memory });
+    let how = (Acks::All, PRODUCE_TIMEOUT_MS);
+    let request = encode_produce(&connection, (topic, partition), bytes, how)?;
+    let version = request.header.version;
+    Ok(Sent { partition, records, version, answer: connection.send(request).await? })
+}
+
+async fn receive(sent: Sent) -> Result<Stored, ClientError> {
+    let Sent { partition, records, version, answer } = sent;
+    let connection = answer.connection().clone();
+    let produced = decode_produced(&connection, version, answer.body().await?)?;
+    let (base_offset, log_append_time) = (produced.base_offset, produced.log_append_time);
+    Ok(Stored { partition, records, base_offset, log_append_time })
+}
+
+/// A 4xx says that nothing is stored, which is certain only of a single batch. If the topic has
+/// changed since it was looked at, the next try is told why before any append.
+fn failure(error: ClientError, batches: usize) -> RestError {
+    let may_pass = error.is_retriable();
+    let refusal = RestError::from(error);
+    match batches == 1 && !may_pass && refusal.status.is_client_error() {
+        true => refusal,
+        false => in_doubt(&refusal.message),
+    }
+}
+
+fn in_doubt(cause: &str) -> RestError {
+    RestError::unavailable(format!("send the body again; some of it may be stored: {cause}"))
+}

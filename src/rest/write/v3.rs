@@ -1,0 +1,163 @@
+//! The body of Confluent's v3: record objects, one after the other.
+//!
+//! Confluent's proxy answers each as it arrives, and puts errors inside a 200. Here the body is one
+//! request like any other: it is stored or refused whole, once it has ended.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::batches::{Batcher, Header, Record};
+use super::embedded::{self, Embedded, Text};
+use super::plain::each_record;
+use crate::ingest::{self, Parsed};
+use crate::rest::error::RestError;
+use crate::security::quoted;
+use crate::units::Timestamp;
+
+const EXAMPLE: &str = r#"{"value":{"type":"JSON","data":...}}"#;
+/// The shortest header has 12 bytes in JSON, and about ten times as many in the lists below.
+const HEADER_GROWTH_MAX: usize = 16;
+
+/// What the answer says of a record beside its offset.
+pub struct Summary {
+    pub partition: i32,
+    pub timestamp: Timestamp,
+    /// The type and the bytes of the key.
+    pub key: Option<(Embedded, usize)>,
+    pub value: Option<(Embedded, usize)>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Element<'a> {
+    partition_id: Option<i32>,
+    #[serde(borrow)]
+    timestamp: Option<&'a RawValue>,
+    #[serde(borrow)]
+    headers: Option<&'a RawValue>,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NamedValue<'a> {
+    name: String,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Data<'a> {
+    #[serde(borrow, rename = "type")]
+    kind: Option<Text<'a>>,
+    #[serde(borrow)]
+    data: Option<&'a RawValue>,
+}
+
+/// A header's name and value.
+type OwnedHeader = (String, Option<Vec<u8>>);
+
+/// Adds the records of a body.
+pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, RestError> {
+    let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
+    let options = embedded::options(batcher.to);
+    each_record(body, (&options, 0), batcher, |batcher, parsed| {
+        let summary = add(&parsed, (&mut key, &mut value), batcher)?;
+        batcher.memory.push(&mut summaries, summary)
+    })?;
+    if summaries.is_empty() {
+        return Err(RestError::bad_request(format!(
+            "line 1: the body has no record such as {EXAMPLE}"
+        )));
+    }
+    Ok(summaries)
+}
+
+/// Confluent's name of a type.
+pub fn type_name(embedded: Embedded) -> &'static str {
+    match embedded {
+        Embedded::Json => "JSON",
+        Embedded::Base64 => "BINARY",
+        Embedded::Text => "STRING",
+    }
+}
+
+fn add(
+    parsed: &Parsed<'_>,
+    (key_buffer, value_buffer): (&mut Vec<u8>, &mut Vec<u8>),
+    batcher: &mut Batcher<'_>,
+) -> Result<Summary, RestError> {
+    let line = parsed.line;
+    let element: Element<'_> = embedded::object(parsed.value, line, EXAMPLE)?;
+    let header_bytes = element.headers.map_or(0, |it| it.get().len());
+    batcher.memory.charge_scratch(2 * parsed.value.len() + HEADER_GROWTH_MAX * header_bytes)?;
+    let owned = element.headers.map(|it| headers(it, line)).transpose()?.unwrap_or_default();
+    let headers: Vec<Header<'_>> =
+        owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    let key = data(element.key, key_buffer, (line, "the key"))?;
+    let value = data(element.value, value_buffer, (line, "the value"))?;
+    let timestamp = element.timestamp.map(|it| time(it, line)).transpose()?;
+    let partition = batcher.push(&Record {
+        line,
+        partition: element.partition_id,
+        timestamp,
+        key: key.map(|it| it.1),
+        value: value.map(|it| it.1),
+        headers: &headers,
+    })?;
+    Ok(Summary {
+        partition,
+        timestamp: timestamp.unwrap_or(batcher.now()),
+        key: key.map(|(kind, bytes)| (kind, bytes.len())),
+        value: value.map(|(kind, bytes)| (kind, bytes.len())),
+    })
+}
+
+fn data<'b>(
+    json: Option<&RawValue>,
+    buffer: &'b mut Vec<u8>,
+    (line, what): (u64, &str),
+) -> Result<Option<(Embedded, &'b [u8])>, RestError> {
+    let Some(json) = json else { return Ok(None) };
+    let example = r#"{"type":"JSON","data":...}"#;
+    let Data { kind, data } = embedded::object(json.get().as_bytes(), line, example)?;
+    let name = kind.as_ref().map_or("", |it| &*it.0);
+    let kinds = [Embedded::Json, Embedded::Base64, Embedded::Text];
+    match kinds.into_iter().find(|it| type_name(*it).eq_ignore_ascii_case(name)) {
+        Some(kind) => Ok(kind.decode(data, buffer, (line, what))?.map(|bytes| (kind, bytes))),
+        None if kind.is_none() && data.is_none() => Ok(None),
+        None if kind.is_none() => Err(RestError::bad_request(format!(
+            "line {line}: {what} has no type; write it as {example}"
+        ))),
+        None => Err(RestError::bad_request(format!(
+            "line {line}: {what} has the type {}; without a schema registry the types are JSON, \
+             BINARY and STRING",
+            quoted(name)
+        ))),
+    }
+}
+
+fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
+    let example = r#"{"name":"...","value":"BASE64"}"#;
+    let listed: Vec<&RawValue> = serde_json::from_str(json.get()).map_err(|_| {
+        RestError::bad_request(format!("line {line}: headers is not an array of {example}"))
+    })?;
+    let header = |json: &RawValue| -> Result<OwnedHeader, RestError> {
+        let NamedValue { name, value } = embedded::object(json.get().as_bytes(), line, example)?;
+        let mut buffer = Vec::new();
+        let place = (line, "the value of a header");
+        let is_present = Embedded::Base64.decode(value, &mut buffer, place)?.is_some();
+        Ok((name, is_present.then_some(buffer)))
+    };
+    listed.into_iter().map(header).collect()
+}
+
+fn time(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
+    let text = serde_json::from_str::<Text<'_>>(json.get());
+    let time = ingest::event_time(text.as_ref().map_or(json.get(), |it| &*it.0));
+    time.map_err(|cause| RestError::bad_request(format!("line {line}: timestamp: {cause}")))
+}

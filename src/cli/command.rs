@@ -147,8 +147,13 @@ pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usiz
         Some(ErrorCode::MessageTooLarge) => raise("max.message.bytes"),
         Some(ErrorCode::RecordListTooLarge) => raise("segment.bytes"),
         Some(ErrorCode::InvalidRecord) => {
-            "a compacted topic needs keys: produce with --key-separator or --key".to_owned()
+            "a compacted topic needs keys: produce with --key-separator or --key, or --key-field"
+                .to_owned()
         }
+        Some(ErrorCode::InvalidTimestamp) => format!(
+            "see message.timestamp.after.max.ms and message.timestamp.before.max.ms in: uringlog \
+             config describe topic/{topic} --all"
+        ),
         Some(ErrorCode::InvalidTopicException) if topic.is_internal() => {
             "the broker alone writes its own topics; choose another one".to_owned()
         }

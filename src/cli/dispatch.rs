@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::args::clients::{AssignorChoice, ProtocolChoice};
 use super::args::{self, Command, Config};
 use super::command::{self, CommandError};
-use super::consume::Style;
+use super::consume::{Start, Style};
 use super::{
     Version, acl, bench, cluster, config, config_check, consume, doctor, group, health, logging,
     manual, offsets, output, produce, recover, serve, top, topic, transaction, user, wire_number,
@@ -167,11 +167,16 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         }
     }
     let group = consume.group;
+    let (from, last) = match consume.from {
+        Start::At(from) => (from, None),
+        Start::Last(count) => (consume::From::Latest, Some(count)),
+    };
     let options = consume::ConsumeOptions {
         server: consume.server,
         topics,
         partition: consume.partition.map(wire_number),
-        from: consume.from,
+        from,
+        last,
         until: consume.until,
         count: consume.count,
         follow: consume.follow,

@@ -31,6 +31,7 @@ pub async fn run(options: &args::Offsets, out: &mut impl Write) -> Result<(), Co
     let client = options.server.server.connect().await?;
     let wanted = wanted(&client, options).await?;
     let now = time::now_ms();
+    options.at.iter().for_each(|when| super::output::hint(when.unit_hint()));
     let times: Vec<i64> = options.at.iter().map(|when| when.ms(now)).collect();
     let ends = look(&client, &wanted, &times).await?;
     let rows: Vec<_> = wanted.into_iter().zip(ends).collect();

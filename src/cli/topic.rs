@@ -355,6 +355,9 @@ async fn trim<W: Write>(
     (output, out): (&Output, &mut W),
 ) -> Result<(), CommandError> {
     let topic = find(client, name).await?;
+    if let From::Time(when) = before {
+        output::hint(when.unit_hint());
+    }
     let mut table = Table::new(&[left("TOPIC"), right("PARTITION"), right("LOG-START")]);
     let (mut json, mut total) = (Vec::new(), 0);
     for one in partitions_of(&topic, partition)? {

@@ -214,7 +214,7 @@ fn decode(body: &[u8], base_timestamp: Timestamp) -> Result<RecordView<'_>, Reco
     })
 }
 
-type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
 fn take_header<'a>(rest: &mut &'a [u8]) -> Result<Header<'a>, RecordError> {
     let left = u64_of(rest.len());

@@ -38,6 +38,21 @@ impl When {
             When::Ago(span) => now.saturating_sub(span).max(0),
         }
     }
+
+    /// A hint, if it is a recent time in another unit than milliseconds.
+    pub fn unit_hint(self) -> Option<String> {
+        let When::At(number) = self else { return None };
+        let (unit, ms) = match number.checked_ilog10()? + 1 {
+            10 => ("seconds", number * SECOND_MS),
+            16 => ("microseconds", number / 1_000),
+            19 => ("nanoseconds", number / 1_000_000),
+            _ => return None,
+        };
+        Some(format!(
+            "@{number} looks like {unit}, but @ takes milliseconds; for {} write @{ms}",
+            utc(ms)
+        ))
+    }
 }
 
 impl FromStr for When {
@@ -164,7 +179,11 @@ fn zone(time: &str) -> Option<(&str, i64)> {
     let Some(at) = time.find(['+', '-']) else { return Some((time, 0)) };
     let (clock, zone) = time.split_at(at);
     let sign = if zone.starts_with('-') { -1 } else { 1 };
-    let [hours, minutes] = numbers(&zone[1..], ':', [2, 2])?;
+    let [hours, minutes] = match &zone[1..] {
+        short if short.len() == 2 => [digits(short)?, 0],
+        basic if basic.len() == 4 => digits(basic).map(|it| [it / 100, it % 100])?,
+        extended => numbers(extended, ':', [2, 2])?,
+    };
     (hours <= 18 && minutes < 60).then_some((clock, sign * (hours * HOUR_MS + minutes * MINUTE_MS)))
 }
 
@@ -234,6 +253,8 @@ mod tests {
             ("2023-11-14T22:13:20.1", 1_700_000_000_100),
             ("2023-11-14T23:13+01:00", 1_699_999_980_000),
             ("2023-11-14T16:43-05:30", 1_699_999_980_000),
+            ("2023-11-14T16:43-0530", 1_699_999_980_000),
+            ("2023-11-14T23:13+01", 1_699_999_980_000),
             ("2100-03-01T00:00", 4_107_542_400_000),
         ] {
             assert_eq!(text.parse(), Ok(When::At(ms)), "{text}");

@@ -16,6 +16,7 @@ mod batches;
 mod broker;
 mod configuration;
 mod files;
+mod ingest;
 mod internal_topics;
 mod recovery;
 mod security;

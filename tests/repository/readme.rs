@@ -26,6 +26,7 @@ const FOREIGN: &[&str] = &[
     "printf",
     "echo",
     "ls",
+    "tail",
     "export",
     "mkdir",
     "tar",

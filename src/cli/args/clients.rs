@@ -6,12 +6,14 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::structure::Structure;
 use super::{ADDRESS_DEFAULT, BATCH_BYTES_MAX, HostPort, parse_pair};
 use crate::cli::command_config;
-use crate::cli::consume::{From, Until};
+use crate::cli::consume::{From, Start, Until};
 use crate::cli::output::{ColourChoice, Output};
+use crate::cli::produce::Wait;
 use crate::cli::record_format::{self, RecordFormat};
-use crate::client::{Client, ClientError, Isolation};
+use crate::client::{Client, ClientError, ClientOptions, Isolation, Security};
 use crate::format::batch;
 use crate::format::names::TopicName;
 use crate::units::PartitionId;
@@ -37,10 +39,14 @@ impl Bootstrap {
     /// # Errors
     /// As [`Client::connect`].
     pub async fn connect(&self) -> Result<Client, ClientError> {
-        let read = |path| command_config::read(path, &self.bootstrap);
-        let (options, security) =
-            self.command_config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let (options, security) = self.settings()?;
         Client::connect_secured(&self.bootstrap, options, security).await
+    }
+
+    /// What `--command-config` says. It may be a pipe, which can be read only once.
+    pub(in crate::cli) fn settings(&self) -> Result<(ClientOptions, Security), ClientError> {
+        let read = |path| command_config::read(path, &self.bootstrap);
+        Ok(self.command_config.as_deref().map(read).transpose()?.unwrap_or_default())
     }
 }
 
@@ -216,6 +222,17 @@ pub struct Produce {
     /// How lines become records.
     #[command(flatten)]
     pub format: LineFormat,
+    /// How JSON and CSV do.
+    #[command(flatten)]
+    pub structure: Structure,
+    /// Warn of a line that is malformed or too large for the topic, and go on without it.
+    #[arg(long, aliases = ["skip-bad-lines", "skip-errors", "skip-long-lines"])]
+    pub skip_invalid: bool,
+    /// How long the server may be absent, also at the start: 90s, 15m, 2h or forever [default: 30s,
+    /// but not at the start].
+    #[arg(long, aliases = ["wait-for-server", "retry-for"], value_name = "SPAN",
+          allow_negative_numbers = true)]
+    pub wait: Option<Wait>,
     /// A header of every record. May be repeated.
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_pair)]
     pub header: Vec<(String, String)>,
@@ -237,7 +254,7 @@ pub struct Produce {
     /// The server.
     #[command(flatten)]
     pub server: Bootstrap,
-    /// Files of lines, - for standard input.
+    /// Files to read, - for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<Input>,
 }
@@ -357,11 +374,20 @@ pub struct Consume {
     #[arg(long, short, value_name = "P", value_parser = parse_partition)]
     pub partition: Option<PartitionId>,
     /// Where to begin: earliest, latest, an offset, or a time: @ and milliseconds since the epoch,
-    /// 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00), 15m (ago). With --group:
-    /// applies only to partitions in which the group has no committed offset.
-    #[arg(long, short, visible_short_alias = 'o', alias = "offset", value_name = "WHERE",
-          default_value = "earliest", value_parser = parse_from)]
-    pub from: From,
+    /// 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00), 15m (ago). A time leaves
+    /// out all older records, wherever they stand. -5 is the last five records of all partitions
+    /// together, the newest by their times. With --group: only where to begin in partitions in
+    /// which the group has no committed offset.
+    #[arg(
+        long,
+        short,
+        visible_short_alias = 'o',
+        alias = "offset",
+        value_name = "WHERE",
+        default_value = "earliest",
+        allow_hyphen_values = true
+    )]
+    pub from: Start,
     /// The same as --from earliest.
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,

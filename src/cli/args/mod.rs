@@ -11,6 +11,8 @@ pub mod bench;
 
 pub mod clients;
 
+pub mod structure;
+
 pub mod group;
 
 pub mod serve;
@@ -108,7 +110,7 @@ pub enum Command {
     /// List, describe and abort transactions.
     #[command(subcommand, aliases = ["transactions", "txn"])]
     Transaction(Transaction),
-    /// Send lines of a file, each as a record.
+    /// Send lines, JSON values or CSV rows, each as a record.
     Produce(Produce),
     /// Print records of a topic.
     Consume(Consume),

@@ -23,6 +23,7 @@ use crate::cli::topic;
 use crate::client::member::decide::{Verdict, verdict};
 use crate::client::member::{Happening, Member, MemberOptions};
 use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
+use crate::inspect::time::now_ms;
 
 /// Pause between commits, as in Kafka's consumer.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
@@ -224,7 +225,7 @@ impl Reader<'_> {
                  {earliest} to {latest}; beginning as --from says"
             ));
         }
-        Ok(start_one(client, self.own.options, at).await?.map(|found| found.next))
+        Ok(start_one(client, self.own.options, at, now_ms()).await?.map(|found| found.next))
     }
 
     /// Says how far the group is, with the positions of this member, if that is wanted.

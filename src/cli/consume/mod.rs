@@ -4,6 +4,10 @@ mod follower;
 
 mod group;
 
+mod hints;
+
+mod last;
+
 mod print;
 
 mod reading;
@@ -12,13 +16,14 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use self::follower::{Cursor, Source};
+pub use self::last::Start;
 use self::print::Printer;
 pub use self::print::Style;
 use self::reading::Reading;
 use super::args::clients::With;
 use super::command::{CommandError, Interrupt};
 use super::record_format::RecordFormat;
-use super::{time, topic};
+use super::{output, time, topic};
 use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
@@ -36,6 +41,8 @@ pub struct ConsumeOptions {
     pub partition: Option<i32>,
     /// Where to begin in each partition.
     pub from: From,
+    /// How many records to go back from there, all partitions together.
+    pub last: Option<usize>,
     /// Where to stop.
     pub until: Option<Until>,
     /// How many records to print, all partitions together.
@@ -77,29 +84,47 @@ pub struct GroupOptions {
 /// [`CommandError`].
 pub async fn run(options: &ConsumeOptions, out: &mut impl Write) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::install()?;
+    if options.last.is_some() && options.group.is_some() {
+        let text = "--from -N counts over all partitions, which a group shares out; leave out \
+                    --group, or move the group with: uringlog group reset";
+        return Err(CommandError::Usage(text.to_owned()));
+    }
     let client = options.server.connect().await?;
+    let now = time::now_ms();
+    let hint = hints::of_bounds(options.from, options.until, now);
+    output::hint(hint.clone());
+    let since = match options.from {
+        // A group must not commit past records that it hasn't printed.
+        From::Time(when) if options.group.is_none() => Some(when.ms(now)),
+        From::Time(_) | From::Earliest | From::Latest | From::Offset(_) => None,
+    };
     let before = match options.until {
-        Some(Until::Time(when)) => Some(when.ms(time::now_ms())),
+        Some(Until::Time(when)) => Some(when.ms(now)),
         Some(Until::Offset(_)) | None => None,
     };
     let left = options.count.unwrap_or(u64::MAX);
     let (topics, style) = (options.topics.as_slice(), &options.style);
-    let mut printer = Printer { topics, style, left, before, out };
+    let mut printer = Printer { topics, style, left, since, before, out };
     if let Some(group) = &options.group {
         let own = group::Own { client, options, group };
         return group::run(own, &mut printer, interrupt).await;
     }
     let cursors = tokio::select! {
-        cursors = start(&client, options) => cursors?,
+        cursors = start(&client, options, (now, before)) => cursors?,
         () = interrupt.wait() => return Ok(()),
     };
-    let mut reading = Reading::start(client, Source::of(options), cursors);
+    let mut reading = Reading::start(client.clone(), Source::of(options), cursors.clone());
     let consumed = tokio::select! {
         result = consume(&mut reading, &mut printer) => result,
         () = interrupt.wait() => Ok(()),
     };
     printer.flush()?;
-    consumed
+    consumed?;
+    let is_by_time = (since.is_some() || before.is_some()) && !options.follow;
+    if is_by_time && hint.is_none() && left > 0 && printer.left == left {
+        output::hint(hints::of_nothing(&client, options, &cursors).await);
+    }
+    Ok(())
 }
 
 async fn consume<W: Write>(
@@ -116,13 +141,25 @@ async fn consume<W: Write>(
     Ok(())
 }
 
-async fn start(client: &Client, options: &ConsumeOptions) -> Result<Vec<Cursor>, CommandError> {
+async fn start(
+    client: &Client,
+    options: &ConsumeOptions,
+    (now, before): (i64, Option<i64>),
+) -> Result<Vec<Cursor>, CommandError> {
     let mut cursors = Vec::new();
     for topic in &options.topics {
         let found = topic::find(client, topic).await?;
         for at in topic::partitions_of(&found, options.partition)? {
-            cursors.extend(start_one(client, options, &at).await?);
+            cursors.extend(start_one(client, options, &at, now).await?);
         }
+    }
+    if let Some(count) = options.last {
+        last::rewind(client, options, &mut cursors, (count, before)).await?;
+    }
+    if let Some(Until::Offset(offset)) = options.until
+        && cursors.iter().all(|cursor| cursor.end < Some(offset))
+    {
+        output::hint(hints::of_offset(offset));
     }
     Ok(cursors)
 }
@@ -131,6 +168,7 @@ async fn start_one(
     client: &Client,
     options: &ConsumeOptions,
     at: &TopicPartition,
+    now: i64,
 ) -> Result<Option<Cursor>, CommandError> {
     let Some(topic) = options.place(at) else { return Ok(None) };
     let partition = at.partition;
@@ -143,10 +181,13 @@ async fn start_one(
         From::Earliest => find(timestamp::EARLIEST).await?,
         From::Latest => latest,
         From::Offset(offset) => {
-            in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest))
-                .map_err(CommandError::Usage)?
+            let found = in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest));
+            found.map_err(|why| match hints::of_offset(offset) {
+                Some(hint) => CommandError::Usage(format!("{why}; {hint}")),
+                None => CommandError::Usage(why),
+            })?
         }
-        From::Time(when) => match find(when.ms(time::now_ms())).await? {
+        From::Time(when) => match find(when.ms(now)).await? {
             // No record is that young.
             -1 => latest,
             offset => offset,
@@ -209,6 +250,7 @@ mod tests {
             topics: vec!["t".to_owned()],
             partition: None,
             from: From::Earliest,
+            last: None,
             until,
             count: None,
             follow,

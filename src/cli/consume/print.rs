@@ -6,8 +6,7 @@ use super::follower::Chunk;
 use crate::cli::command::CommandError;
 use crate::cli::record_format::{Located, RecordFormat};
 use crate::client::{Aborted, Batches};
-use crate::format::batch::BatchHeader;
-use crate::format::record::RecordsIter;
+use crate::format::record::{RecordView, RecordsIter};
 use crate::format::stored::{self, check_crc};
 use crate::inspect::record_json;
 use crate::units::{ByteCount, u64_of};
@@ -30,6 +29,8 @@ pub(super) struct Printer<'a, W> {
     pub style: &'a Style,
     /// Records that may still be printed.
     pub left: u64,
+    /// Older records are left out: times need not rise with offsets.
+    pub since: Option<i64>,
     /// Records of this time or later are left out.
     pub before: Option<i64>,
     pub out: &'a mut W,
@@ -43,43 +44,21 @@ impl<W: Write> Printer<'_, W> {
     /// Prints what is wanted of a chunk; returns the first offset behind what was looked at.
     pub(super) fn print(&mut self, chunk: &Chunk) -> Result<i64, CommandError> {
         let mut position = chunk.cursor.next;
-        let mut aborted = Aborted::new(&chunk.aborted);
-        for batch in Batches::new(&chunk.records) {
-            let (header, bytes) = batch.map_err(|error| wrong(chunk, &error))?;
-            if !aborted.is_hidden(&header) {
-                self.print_batch(chunk, (&header, bytes), &mut position)?;
+        for_each_record(chunk, |offset, record| {
+            if self.left == 0 {
+                return Ok(());
             }
-        }
-        Ok(if self.left == 0 { position } else { chunk.next })
-    }
-
-    fn print_batch(
-        &mut self,
-        chunk: &Chunk,
-        (header, bytes): (&BatchHeader, &[u8]),
-        position: &mut i64,
-    ) -> Result<(), CommandError> {
-        check_crc(header, bytes).map_err(|error| wrong(chunk, &error))?;
-        let (header, payload) =
-            stored::unpack(header, bytes, BATCH_BYTES_MAX).map_err(|error| wrong(chunk, &error))?;
-        for record in RecordsIter::new(&header, &payload) {
-            let record = record.map_err(|error| wrong(chunk, &error))?;
-            let offset = header.base_offset.saturating_add(i64::from(record.offset_delta));
-            let is_wanted =
-                offset >= chunk.cursor.next && chunk.cursor.end.is_none_or(|end| offset < end);
-            if !is_wanted || self.left == 0 {
-                continue;
-            }
-            *position = offset.saturating_add(1);
-            if self.before.is_some_and(|before| record.timestamp.0 >= before) {
-                continue;
+            position = offset.saturating_add(1);
+            let time = record.timestamp.0;
+            if self.since.is_some_and(|it| time < it) || self.before.is_some_and(|it| time >= it) {
+                return Ok(());
             }
             self.left -= 1;
             let (topic, partition) = (&self.topics[chunk.cursor.topic], chunk.cursor.partition);
             let one = Located { topic, partition, offset, record };
-            self.print_one(&one).map_err(CommandError::Output)?;
-        }
-        Ok(())
+            self.print_one(&one).map_err(CommandError::Output)
+        })?;
+        Ok(if self.left == 0 { position } else { chunk.next })
     }
 
     fn print_one(&mut self, one: &Located<'_>) -> io::Result<()> {
@@ -88,6 +67,34 @@ impl<W: Write> Printer<'_, W> {
             Style::Json => record_json::write_line(self.out, one),
         }
     }
+}
+
+/// Calls `each` with the records between the chunk's cursor and its end, and their offsets.
+pub(super) fn for_each_record(
+    chunk: &Chunk,
+    mut each: impl FnMut(i64, RecordView<'_>) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let mut aborted = Aborted::new(&chunk.aborted);
+    for batch in Batches::new(&chunk.records) {
+        let (header, bytes) = batch.map_err(|error| wrong(chunk, &error))?;
+        if chunk.cursor.end.is_some_and(|end| end <= header.base_offset) {
+            break;
+        }
+        if aborted.is_hidden(&header) {
+            continue;
+        }
+        check_crc(&header, bytes).map_err(|error| wrong(chunk, &error))?;
+        let unpacked = stored::unpack(&header, bytes, BATCH_BYTES_MAX);
+        let (header, payload) = unpacked.map_err(|error| wrong(chunk, &error))?;
+        for record in RecordsIter::new(&header, &payload) {
+            let record = record.map_err(|error| wrong(chunk, &error))?;
+            let offset = header.base_offset.saturating_add(i64::from(record.offset_delta));
+            if offset >= chunk.cursor.next && chunk.cursor.end.is_none_or(|end| offset < end) {
+                each(offset, record)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn wrong(chunk: &Chunk, error: &dyn std::fmt::Display) -> CommandError {
@@ -130,7 +137,8 @@ mod tests {
         let mut out = Vec::new();
         let left = count.unwrap_or(u64::MAX);
         let topics = &["t".to_owned()];
-        let mut printer = Printer { topics, style: &style, left, before, out: &mut out };
+        let mut printer =
+            Printer { topics, style: &style, left, since: None, before, out: &mut out };
         let position = printer.print(chunk)?;
         Ok((String::from_utf8(out).expect("ASCII"), position))
     }

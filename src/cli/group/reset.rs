@@ -148,6 +148,7 @@ pub(super) async fn run<W: Write>(
 }
 
 fn goal(options: &Reset, now: i64) -> Option<Goal> {
+    crate::cli::output::hint(options.to_time.and_then(|when| when.unit_hint()));
     let time = options.to_time.map(|when| Goal::Time(when.ms(now)));
     let ago = options.by_duration.map(|span| Goal::Time(now.saturating_sub(span.0).max(0)));
     let flags = [

@@ -120,6 +120,13 @@ pub fn say(text: &str) {
     let _ = io::stderr().write_all(lines.as_bytes());
 }
 
+/// Says that an argument is probably a mistake, if there is such a hint.
+pub fn hint(text: Option<String>) {
+    if let Some(text) = text {
+        say(&format!("hint: {text}"));
+    }
+}
+
 /// Progress on standard error when that is a terminal: how many records, how fast, and how long
 /// it will take where the number is known.
 pub fn progress(records: Option<u64>) -> ProgressBar {

@@ -8,13 +8,12 @@ use tokio::sync::mpsc;
 
 use crate::cli::args::Input;
 use crate::cli::command::CommandError;
+use crate::ingest::RECORD_BYTES_MAX;
 
 /// Bytes that are read at once.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks that wait to be sent.
-const CHUNKS_MAX: usize = 4;
-/// Largest record: a broker's largest frame has no room for more.
-const RECORD_BYTES_MAX: usize = 64 << 20;
+pub(super) const CHUNKS_MAX: usize = 4;
 
 /// Whole lines, or why there are no more.
 pub(super) type Chunk = io::Result<Vec<u8>>;
@@ -31,14 +30,29 @@ pub(super) fn check(input: &Input) -> Result<(), CommandError> {
     checked.map_err(|source| CommandError::Input { name: input.to_string(), source })
 }
 
-/// The input in chunks; in a single one with `is_whole`.
-pub(super) fn read(input: Input, is_whole: bool) -> mpsc::Receiver<Chunk> {
+pub(super) fn open(input: &Input) -> io::Result<Box<dyn Read>> {
+    match input {
+        Input::StandardInput => Ok(Box::new(io::stdin())),
+        Input::File(path) => Ok(Box::new(File::open(path)?)),
+    }
+}
+
+/// How an input is cut into chunks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cut {
+    /// It is a single one.
+    Whole,
+    /// After lines; one beyond [`RECORD_BYTES_MAX`] is an error.
+    Lines,
+    /// The same, but such a line only loses its middle. It stays too large to be sent.
+    AnyLines,
+}
+
+/// The input in chunks.
+pub(super) fn read(input: Input, cut: Cut) -> mpsc::Receiver<Chunk> {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     tokio::task::spawn_blocking(move || {
-        let sent = match input {
-            Input::StandardInput => send_chunks(io::stdin(), is_whole, &sender),
-            Input::File(path) => File::open(path).and_then(|it| send_chunks(it, is_whole, &sender)),
-        };
+        let sent = open(&input).and_then(|it| send_chunks(it, cut, &sender));
         if let Err(error) = sent {
             // Nobody is left to be told when the command has ended.
             let _ = sender.blocking_send(Err(error));
@@ -47,8 +61,8 @@ pub(super) fn read(input: Input, is_whole: bool) -> mpsc::Receiver<Chunk> {
     receiver
 }
 
-fn send_chunks(mut input: impl Read, is_whole: bool, to: &mpsc::Sender<Chunk>) -> io::Result<()> {
-    let mut rest = Vec::new();
+fn send_chunks(mut input: impl Read, cut: Cut, to: &mpsc::Sender<Chunk>) -> io::Result<()> {
+    let (mut rest, is_whole) = (Vec::new(), cut == Cut::Whole);
     loop {
         let read = read_some(&mut input, &mut rest)?;
         if read == 0 {
@@ -61,7 +75,9 @@ fn send_chunks(mut input: impl Read, is_whole: bool, to: &mpsc::Sender<Chunk>) -
         if has_lines && to.blocking_send(Ok(split_lines(&mut rest))).is_err() {
             return Ok(());
         }
-        if rest.len() > RECORD_BYTES_MAX {
+        if cut == Cut::AnyLines {
+            rest.truncate(RECORD_BYTES_MAX);
+        } else if rest.len() > RECORD_BYTES_MAX {
             let what = if is_whole { "record" } else { "line" };
             let text = format!("it has a {what} of more than {RECORD_BYTES_MAX} bytes");
             return Err(io::Error::other(text));
@@ -70,7 +86,7 @@ fn send_chunks(mut input: impl Read, is_whole: bool, to: &mpsc::Sender<Chunk>) -
 }
 
 /// Reads what is there, without waiting for a whole chunk.
-fn read_some(input: &mut impl Read, rest: &mut Vec<u8>) -> io::Result<usize> {
+pub(super) fn read_some(input: &mut impl Read, rest: &mut Vec<u8>) -> io::Result<usize> {
     let before = rest.len();
     rest.resize(before + CHUNK_BYTES, 0);
     let read = loop {
@@ -114,7 +130,8 @@ mod tests {
 
     fn check(pieces: Vec<&'static [u8]>, is_whole: bool, expected: &[&[u8]]) {
         let (sender, mut receiver) = mpsc::channel(16);
-        send_chunks(Pieces(pieces), is_whole, &sender).expect("readable");
+        let cut = if is_whole { Cut::Whole } else { Cut::Lines };
+        send_chunks(Pieces(pieces), cut, &sender).expect("readable");
         let found: Vec<_> = std::iter::from_fn(|| receiver.try_recv().ok()?.ok()).collect();
         assert_eq!(found, expected);
     }

@@ -1,4 +1,4 @@
-//! `uringlog produce`: one record for each line of a file or of standard input.
+//! `uringlog produce`: one record for each line, JSON value or CSV row of its input.
 //!
 //! Batches go out as soon as they are full, or as soon as no more input is at hand, so a person who
 //! types sees each line sent.
@@ -6,6 +6,12 @@
 mod input;
 
 mod lines;
+
+mod structured;
+
+mod rules;
+
+mod waiting;
 
 mod window;
 
@@ -17,13 +23,20 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use self::input::Cut;
+use self::rules::{MESSAGE_BYTES_DEFAULT, Rules};
+pub use self::waiting::Wait;
+use self::waiting::Waiter;
 use self::window::{Place, Window};
+use super::args::clients::{Codec, LineFormat};
 use super::args::{Input, Produce};
 use super::command::{self, CommandError, Interrupt};
 use super::{output, topic};
-use crate::format::record::NewRecord;
+use crate::client::Client;
+use crate::format::record::{Header, NewRecord};
+use crate::ingest::{Parsed, RECORD_BYTES_MAX};
 use crate::shard::now;
-use crate::units::usize_of;
+use crate::units::{Timestamp, usize_of};
 
 /// Input that pauses for so long is no stream that waiting for answers would slow down.
 const LULL: Duration = Duration::from_millis(20);
@@ -34,8 +47,8 @@ const LULL: Duration = Duration::from_millis(20);
 /// [`CommandError`]; records before the failure may have been stored.
 pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let interrupt = Interrupt::install()?;
-    options.files.iter().try_for_each(input::check)?;
-    let window = open_window(options).await?;
+    check(options)?;
+    let (window, rules) = open_window(options).await?;
     let is_typed = options.files == [Input::StandardInput] && io::stdin().is_terminal();
     if is_typed {
         let unit = if options.format.whole { "all that you type" } else { "each line" };
@@ -43,28 +56,69 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     }
     let bar = if is_typed { ProgressBar::hidden() } else { output::progress(None) };
     let start = Instant::now();
-    let mut producer = Producer { options, window, interrupt, is_typed, bar, start };
+    let headers = options.header.iter().map(|it| (it.0.as_bytes(), Some(it.1.as_bytes())));
+    let headers = &headers.collect::<Vec<_>>();
+    let mut producer =
+        Producer { options, headers, window, rules, skipped: 0, interrupt, is_typed, bar, start };
     let sent = producer.send_all().await;
     producer.bar.finish_and_clear();
     if is_typed && sent.is_ok() {
         // Ends the line of the last prompt.
         output::say("");
     }
-    let (window, elapsed) = (producer.window, start.elapsed());
+    let (window, skipped, elapsed) = (producer.window, producer.skipped, start.elapsed());
     if options.json {
-        output::print(&mut io::stdout(), &format!("{:#}\n", summary_json(&window, elapsed)))?;
+        let mut summary = summary_json(&window, elapsed);
+        if options.skip_invalid {
+            summary["skipped"] = skipped.into();
+        }
+        output::print(&mut io::stdout(), &format!("{summary:#}\n"))?;
+    } else if skipped > 0 {
+        output::say(&format!("{}; {skipped} skipped", summary(&window, elapsed)));
     } else {
         output::say(&summary(&window, elapsed));
     }
     sent.map_err(|error| command::advise_producer(error, &options.topic, window.largest()))
 }
 
-async fn open_window(options: &Produce) -> Result<Window, CommandError> {
-    let (client, name) = (options.server.connect().await?, options.topic.as_str());
-    let found = match options.no_create {
-        true => topic::find(&client, name).await?,
-        false => topic::find_or_create(&client, name).await?,
+/// Fails for what is wrong before anything is created or sent.
+fn check(options: &Produce) -> Result<(), CommandError> {
+    let LineFormat { key_separator, null_empty, null_marker, raw, whole, .. } = &options.format;
+    let of_lines = [
+        ("--key-separator", key_separator.is_some()),
+        ("--null-empty", *null_empty),
+        ("--null-marker", null_marker.is_some()),
+        ("--raw", *raw),
+        ("--whole", *whole),
+    ];
+    if options.structure.is_wanted()
+        && let Some((name, _)) = of_lines.into_iter().find(|(_, is_given)| *is_given)
+    {
+        return Err(CommandError::Usage(format!(
+            "{name} is for plain lines, not for JSON or CSV; these have --key-field, and CSV has \
+             --separator"
+        )));
+    }
+    options.files.iter().try_for_each(input::check)
+}
+
+async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError> {
+    let (mut settings, security) = options.server.settings()?;
+    if let Some(wait) = options.wait {
+        settings.timeout = wait.timeout(settings.timeout);
+    }
+    let (settings, security, name) = (&settings, &security, options.topic.as_str());
+    let connect = move || async move {
+        let address = &options.server.bootstrap;
+        let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
+        let found = match options.no_create {
+            true => topic::find(&client, name).await?,
+            false => topic::find_or_create(&client, name).await?,
+        };
+        Ok::<_, CommandError>((client, found))
     };
+    let mut waiter = Waiter::new(options.wait)?;
+    let (client, found) = waiter.retry(tokio::time::Instant::now(), connect).await?;
     let partitions = topic::partitions_of(&found, options.partition.map(super::wire_number))?;
     let place = Place {
         topic: found.name,
@@ -72,12 +126,42 @@ async fn open_window(options: &Produce) -> Result<Window, CommandError> {
         acks: options.acks.into(),
         codec: options.codec.into(),
     };
-    Window::start(client, place, usize_of(u64::from(options.batch_bytes))).await
+    let rules = rules(&client, options).await;
+    let batch_bytes = usize_of(u64::from(options.batch_bytes));
+    let batch_bytes = batch_bytes.min(rules.bytes_max.unwrap_or(usize::MAX));
+    Ok((Window::start(client, waiter, place, batch_bytes).await?, rules))
+}
+
+/// What is checked before a record is sent. Plain lines are left to the broker, unless bad ones are
+/// to be skipped.
+async fn rules(client: &Client, options: &Produce) -> Rules {
+    if !options.structure.is_wanted() && !options.skip_invalid {
+        return Rules::default();
+    }
+    let mut rules = Rules::ask(client, options.topic.as_str()).await;
+    if options.skip_invalid {
+        // Below the size to which a longer line is shortened, with room for what ends it.
+        let bytes_max = rules.bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT);
+        rules.bytes_max = Some(bytes_max.min(RECORD_BYTES_MAX / 2));
+    } else if options.codec != Codec::None {
+        // The topic's limit is for compressed batches.
+        rules.bytes_max = None;
+    }
+    if options.structure.time_field.is_some()
+        && let Some(warning) = rules.replaced_times()
+    {
+        output::say(&format!("warning: {warning}"));
+    }
+    rules
 }
 
 struct Producer<'a> {
     options: &'a Produce,
+    headers: &'a [Header<'a>],
     window: Window,
+    rules: Rules,
+    /// Lines that `--skip-invalid` has left out.
+    skipped: u64,
     interrupt: Interrupt,
     /// Whether a person types the lines.
     is_typed: bool,
@@ -88,7 +172,11 @@ struct Producer<'a> {
 impl Producer<'_> {
     async fn send_all(&mut self) -> Result<(), CommandError> {
         for input in &self.options.files {
-            match self.send(input).await {
+            let sent = match self.options.structure.is_wanted() {
+                true => self.send_structured(input).await,
+                false => self.send(input).await,
+            };
+            match sent {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => break,
                 Err(error @ CommandError::Client(_)) => return Err(error),
@@ -101,7 +189,12 @@ impl Producer<'_> {
 
     /// Sends one input; breaks at an interrupt.
     async fn send(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
-        let mut chunks = input::read(input.clone(), self.options.format.whole);
+        let cut = match (self.options.format.whole, self.options.skip_invalid) {
+            (true, _) => Cut::Whole,
+            (false, false) => Cut::Lines,
+            (false, true) => Cut::AnyLines,
+        };
+        let mut chunks = input::read(input.clone(), cut);
         let mut number = 0;
         loop {
             let chunk = match self.next(&mut chunks).await? {
@@ -114,12 +207,37 @@ impl Producer<'_> {
         }
     }
 
+    /// The same for JSON or CSV.
+    async fn send_structured(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
+        let (options, headers) = (self.options, self.headers);
+        let common_key = options.format.key.as_deref().map(str::as_bytes);
+        let mut chunks = structured::read(input.clone(), options.structure.clone());
+        loop {
+            let chunk = match self.next(&mut chunks).await? {
+                ControlFlow::Continue(Some(chunk)) => chunk?,
+                end => return Ok(end.map_continue(drop)),
+            };
+            let now = now();
+            for record in chunk.records() {
+                match record {
+                    Ok(Parsed { key, value, timestamp, line }) => {
+                        let (key, timestamp) = (key.or(common_key), timestamp.unwrap_or(now));
+                        let record = NewRecord { timestamp, key, value: Some(value), headers };
+                        self.push_one(&record, (input, line), now).await?;
+                    }
+                    Err(error) => self.refuse((input, error.line), &error.cause)?,
+                }
+            }
+            self.show_progress();
+        }
+    }
+
     /// The next chunk. While it keeps us waiting the answers are taken in, so that the count is
     /// right and a refusal is told at once.
-    async fn next(
+    async fn next<T>(
         &mut self,
-        chunks: &mut mpsc::Receiver<input::Chunk>,
-    ) -> Result<ControlFlow<(), Option<input::Chunk>>, CommandError> {
+        chunks: &mut mpsc::Receiver<T>,
+    ) -> Result<ControlFlow<(), Option<T>>, CommandError> {
         if chunks.is_empty() {
             self.window.flush().await?;
         }
@@ -145,23 +263,60 @@ impl Producer<'_> {
         input: &Input,
         mut number: u64,
     ) -> Result<u64, CommandError> {
-        let Produce { format, header, .. } = self.options;
-        let bad = |number: u64, why| CommandError::Usage(format!("{input}, line {number}: {why}"));
+        let (options, headers) = (self.options, self.headers);
+        let format = &options.format;
+        let bad = |why| CommandError::Usage(format!("{input}, line 1: {why}"));
         if number == 0
-            && let Some(warning) = format.sniff(chunk).map_err(|why| bad(1, why))?
+            && let Some(warning) = format.sniff(chunk).map_err(bad)?
         {
-            self.bar.suspend(|| output::say(&format!("warning: {input} {warning}")));
+            self.warn(&format!("{input} {warning}"));
         }
-        let headers: Vec<_> =
-            header.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).collect();
         let timestamp = now();
         for line in format.lines(chunk) {
             number += 1;
-            if let Some((key, value)) = format.fields(line).map_err(|why| bad(number, why))? {
-                self.window.push(&NewRecord { timestamp, key, value, headers: &headers }).await?;
+            match format.fields(line) {
+                Ok(Some((key, value))) => {
+                    let record = NewRecord { timestamp, key, value, headers };
+                    self.push_one(&record, (input, number), timestamp).await?;
+                }
+                Ok(None) => {}
+                Err(why) => self.refuse((input, number), &why)?,
             }
         }
         Ok(number)
+    }
+
+    async fn push_one(
+        &mut self,
+        record: &NewRecord<'_>,
+        (input, line): (&Input, u64),
+        now: Timestamp,
+    ) -> Result<(), CommandError> {
+        if let Err(why) = self.rules.check(record, now) {
+            return self.refuse((input, line), &why);
+        }
+        if let Some(warning) = self.rules.expiry(record.timestamp, now) {
+            self.warn(&format!("{input}, line {line}: {warning}"));
+        }
+        self.window.push(record).await
+    }
+
+    /// Fails because of a line, unless such lines are to be skipped.
+    fn refuse(
+        &mut self,
+        (input, line): (&Input, u64),
+        why: &dyn std::fmt::Display,
+    ) -> Result<(), CommandError> {
+        if !self.options.skip_invalid {
+            return Err(CommandError::Usage(format!("{input}, line {line}: {why}")));
+        }
+        self.skipped += 1;
+        self.warn(&format!("{input}, line {line} is skipped: {why}"));
+        Ok(())
+    }
+
+    fn warn(&self, text: &str) {
+        self.bar.suspend(|| output::say(&format!("warning: {text}")));
     }
 
     fn show_progress(&self) {

@@ -10,7 +10,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
+use super::waiting::Waiter;
 use crate::cli::command::CommandError;
 use crate::client::{
     Acks, Answering, Client, ClientError, ProducerIdentity, Target, decode_produced,
@@ -37,6 +39,7 @@ pub(super) struct Place {
 /// The producing side of the command.
 pub(super) struct Window {
     client: Client,
+    waiter: Waiter,
     place: Place,
     batch_bytes: usize,
     identity: Option<ProducerIdentity>,
@@ -72,6 +75,7 @@ impl Window {
     /// Asks for a producer id, unless there are no answers to be had anyway.
     pub(super) async fn start(
         client: Client,
+        mut waiter: Waiter,
         place: Place,
         batch_bytes: usize,
     ) -> Result<Window, CommandError> {
@@ -79,12 +83,15 @@ impl Window {
             let text = format!("topic {} has no partitions", place.topic);
             return Err(CommandError::Usage(text));
         }
+        let asking = &client;
+        let ask =
+            move || async move { asking.init_producer_id().await.map_err(CommandError::from) };
         let identity = match place.acks {
             Acks::None => None,
-            Acks::Leader | Acks::All => match client.init_producer_id().await {
+            Acks::Leader | Acks::All => match waiter.retry(Instant::now(), ask).await {
                 Ok(identity) => Some(identity),
-                Err(ClientError::Unsupported { .. }) => None,
-                Err(error) => return Err(error.into()),
+                Err(CommandError::Client(ClientError::Unsupported { .. })) => None,
+                Err(error) => return Err(error),
             },
         };
         let codec = place.codec;
@@ -94,6 +101,7 @@ impl Window {
         let keyless = partition_of_key(uuid::Uuid::new_v4().as_bytes(), place.partitions.len());
         Ok(Window {
             client,
+            waiter,
             place,
             batch_bytes,
             identity,
@@ -194,9 +202,7 @@ impl Window {
         self.largest = self.largest.max(batch.len());
         let partition = self.place.partitions[slot];
         if self.place.acks == Acks::None {
-            self.client.produce(self.target(partition), batch.clone()).await?;
-            self.count(&batch, records);
-            return Ok(());
+            return self.send_each(vec![(partition, batch, records)], Instant::now()).await;
         }
         let sent = self.try_send(partition, batch.clone()).await;
         self.in_flight.push_back(InFlight { partition, batch, records, sent });
@@ -231,10 +237,16 @@ impl Window {
     /// Waits for the oldest batch's answer; see to it that it and those behind it get through.
     async fn await_answer(&mut self, oldest: InFlight) -> Result<(), CommandError> {
         let (batch, records, partition) = (oldest.batch.clone(), oldest.records, oldest.partition);
+        let since = Instant::now();
         match self.outcome(oldest).await {
             Ok(()) => self.count(&batch, records),
-            Err(error) if error.is_retriable() => {
+            Err(error) if self.waiter.notice(&error) || error.is_retriable() => {
                 let mut failed = vec![(partition, batch, records)];
+                if matches!(error, ClientError::Timeout { .. }) {
+                    // The others would wait as long, one after the other.
+                    let rest = self.in_flight.drain(..);
+                    failed.extend(rest.map(|it| (it.partition, it.batch, it.records)));
+                }
                 while let Some(next) = self.in_flight.pop_front() {
                     let again = (next.partition, next.batch.clone(), next.records);
                     match self.outcome(next).await {
@@ -243,21 +255,33 @@ impl Window {
                         Err(error) => return Err(error.into()),
                     }
                 }
-                self.send_again(failed).await?;
+                self.send_each(failed, since).await?;
             }
             Err(error) => return Err(error.into()),
         }
         Ok(())
     }
 
-    async fn send_again(&mut self, failed: Vec<(i32, Bytes, u32)>) -> Result<(), CommandError> {
-        for (partition, batch, records) in failed {
-            match self.client.produce(self.target(partition), batch.clone()).await {
-                Err(error) if error.code() != Some(ErrorCode::DuplicateSequenceNumber) => {
-                    return Err(error.into());
+    /// Sends batches one by one. The server has not been heard of `since` then.
+    async fn send_each(
+        &mut self,
+        batches: Vec<(i32, Bytes, u32)>,
+        mut since: Instant,
+    ) -> Result<(), CommandError> {
+        for (partition, batch, records) in batches {
+            let (client, acks) = (&self.client, self.place.acks);
+            let (topic, bytes) = (self.place.topic.as_str(), &batch);
+            let attempt = move || async move {
+                match client.produce(Target { topic, partition, acks }, bytes.clone()).await {
+                    Err(error) if error.code() != Some(ErrorCode::DuplicateSequenceNumber) => {
+                        Err(CommandError::Client(error))
+                    }
+                    Ok(_) | Err(_) => Ok(()),
                 }
-                Ok(_) | Err(_) => self.count(&batch, records),
-            }
+            };
+            self.waiter.retry(since, attempt).await?;
+            self.count(&batch, records);
+            since = Instant::now();
         }
         Ok(())
     }
@@ -278,10 +302,6 @@ impl Window {
             Err(error) if error.code() == Some(ErrorCode::DuplicateSequenceNumber) => Ok(()),
             other => other.map(drop),
         }
-    }
-
-    fn target(&self, partition: i32) -> Target<'_> {
-        Target { topic: &self.place.topic, partition, acks: self.place.acks }
     }
 
     fn count(&mut self, batch: &Bytes, records: u32) {

@@ -1,0 +1,65 @@
+//! The options of `produce` for files with structure.
+
+use clap::{Args, ValueEnum};
+
+use crate::ingest;
+
+/// How `produce` reads JSON and CSV.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Structure {
+    /// What the input is [default: lines; with a field option, what its name or start shows].
+    #[arg(long, visible_alias = "format", value_name = "FORMAT", value_enum, ignore_case = true)]
+    pub input_format: Option<InputFormat>,
+    /// The same as --input-format csv.
+    #[arg(long, hide = true, conflicts_with_all = ["input_format", "ndjson"])]
+    pub csv: bool,
+    /// The same as --input-format ndjson.
+    #[arg(long, hide = true, alias = "jsonl", conflicts_with = "input_format")]
+    pub ndjson: bool,
+    /// The CSV column or JSON member that has the key; user.id is a member of a member.
+    #[arg(long, alias = "key-column", value_name = "FIELD", conflicts_with = "key")]
+    pub key_field: Option<String>,
+    /// The column or member that has the record's time: ISO 8601 and other usual spellings (UTC
+    /// without a zone), or seconds to nanoseconds since 1970.
+    #[arg(long, aliases = ["timestamp-field", "time-column"], value_name = "FIELD")]
+    pub time_field: Option<String>,
+    /// How the times are written, where that is ambiguous: a layout of strptime such as
+    /// '%d/%m/%Y %H:%M', or a unit since 1970: s, ms, us, ns.
+    #[arg(long, alias = "timestamp-format", value_name = "FORMAT", requires = "time_field")]
+    pub time_format: Option<String>,
+    /// What separates the fields of CSV [default: the comma, semicolon, tab or | of the header].
+    #[arg(long, aliases = ["delimiter", "csv-separator"], value_name = "CHARACTER",
+          value_parser = ingest::separator)]
+    pub separator: Option<u8>,
+}
+
+/// `--input-format`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum InputFormat {
+    /// Each line is a record.
+    #[value(alias = "text")]
+    Lines,
+    /// Each line is a JSON value; blank lines are skipped.
+    #[value(aliases = ["jsonl", "jsonlines"])]
+    Ndjson,
+    /// The elements of an array, or values one after the other, on any number of lines.
+    Json,
+    /// A header, and rows that become JSON objects.
+    Csv,
+    /// CSV with tabs.
+    Tsv,
+}
+
+impl Structure {
+    /// The format, if an option says or implies it.
+    pub fn format(&self) -> Option<InputFormat> {
+        let implied = (self.csv || self.separator.is_some()).then_some(InputFormat::Csv);
+        self.input_format.or(self.ndjson.then_some(InputFormat::Ndjson)).or(implied)
+    }
+
+    /// Whether the input is parsed, and not only cut into lines.
+    pub fn is_wanted(&self) -> bool {
+        let has_fields = self.key_field.is_some() || self.time_field.is_some();
+        has_fields || self.format().is_some_and(|format| format != InputFormat::Lines)
+    }
+}

@@ -1,0 +1,69 @@
+//! Hints for a `--from` or `--until` that is probably a mistake. They change nothing.
+
+use std::ops::RangeInclusive;
+
+use super::follower::Cursor;
+use super::{ConsumeOptions, From, Until};
+use crate::client::{Client, timestamp};
+use crate::inspect::time::{When, utc};
+
+/// The years 2001 to 2286 in seconds since 1970.
+const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
+
+/// What is odd about the two options themselves.
+pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<String> {
+    let begin = if let From::Time(when) = from { Some(when) } else { None };
+    let end = if let Some(Until::Time(when)) = until { Some(when) } else { None };
+    if let Some(hint) = begin.into_iter().chain(end).find_map(When::unit_hint) {
+        return Some(hint);
+    }
+    match (from, until) {
+        (From::Time(begin), Some(Until::Time(end))) if begin.ms(now) >= end.ms(now) => {
+            let ages = matches!((begin, end), (When::Ago(_), When::Ago(_)));
+            Some(format!(
+                "--from ({}) is not before --until ({}), so no record fits{}",
+                utc(begin.ms(now)),
+                utc(end.ms(now)),
+                if ages { "; an age counts back from now, so swap them" } else { "" }
+            ))
+        }
+        (From::Offset(begin), Some(Until::Offset(end))) if begin > end => {
+            Some(format!("--from {begin} is after --until {end}, so no record fits"))
+        }
+        (From::Time(begin), _) if begin.ms(now) > now => Some(format!(
+            "--from ({}) is in the future; it is {} now, and a time without a zone is UTC",
+            utc(begin.ms(now)),
+            utc(now)
+        )),
+        _ => None,
+    }
+}
+
+/// For an offset beyond a partition's end that may have been meant as a time.
+pub(super) fn of_offset(offset: i64) -> Option<String> {
+    let in_ms = [offset.saturating_mul(1_000), offset];
+    let ms = in_ms.into_iter().find(|ms| SECONDS.contains(&(ms / 1_000)))?;
+    Some(format!("a bare number is an offset; for the time {} write @{ms}", utc(ms)))
+}
+
+/// For times that have selected nothing: which times there are.
+pub(super) async fn of_nothing(
+    client: &Client,
+    options: &ConsumeOptions,
+    cursors: &[Cursor],
+) -> Option<String> {
+    let mut times = Vec::new();
+    for cursor in cursors {
+        // The first record with a time, and the one with the greatest.
+        for target in [0, timestamp::MAX] {
+            let topic = &options.topics[cursor.topic];
+            let found = client.list_offsets(topic, cursor.partition, target).await.ok()?;
+            times.extend(Some(found.timestamp).filter(|time| *time >= 0));
+        }
+    }
+    Some(format!(
+        "no record has a time in that range; the first is of {}, the newest of {}",
+        utc(*times.iter().min()?),
+        utc(*times.iter().max()?)
+    ))
+}

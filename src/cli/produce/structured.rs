@@ -1,0 +1,181 @@
+//! Parses JSON or CSV on the thread that reads it. Records come through a bounded channel.
+
+use std::io::Read;
+use std::ops::Range;
+
+use tokio::sync::mpsc;
+
+use super::input::{self, CHUNK_BYTES, CHUNKS_MAX};
+use crate::cli::args::Input;
+use crate::cli::args::structure::{InputFormat, Structure};
+use crate::cli::command::CommandError;
+use crate::ingest::{Format, Options, ParseError, Parsed, Parser};
+use crate::units::Timestamp;
+
+/// Records and errors in one chunk.
+const ENTRIES_MAX: usize = 4_096;
+
+/// Records of an input, and the errors between them.
+#[derive(Default)]
+pub(super) struct Chunk {
+    bytes: Vec<u8>,
+    entries: Vec<Result<Entry, ParseError>>,
+}
+
+struct Entry {
+    key: Option<Range<usize>>,
+    value: Range<usize>,
+    timestamp: Option<Timestamp>,
+    line: u64,
+}
+
+impl Chunk {
+    pub(super) fn records(&self) -> impl Iterator<Item = Result<Parsed<'_>, &ParseError>> {
+        self.entries.iter().map(|entry| {
+            entry.as_ref().map(|entry| Parsed {
+                key: entry.key.clone().map(|key| &self.bytes[key]),
+                value: &self.bytes[entry.value.clone()],
+                timestamp: entry.timestamp,
+                line: entry.line,
+            })
+        })
+    }
+
+    fn push(&mut self, record: Result<Parsed<'_>, ParseError>) {
+        let mut keep = |bytes: &[u8]| {
+            self.bytes.extend_from_slice(bytes);
+            self.bytes.len() - bytes.len()..self.bytes.len()
+        };
+        let entry = record.map(|Parsed { key, value, timestamp, line }| Entry {
+            key: key.map(&mut keep),
+            value: keep(value),
+            timestamp,
+            line,
+        });
+        self.entries.push(entry);
+    }
+}
+
+/// Why reading ends before the input does.
+enum Stop {
+    Unreadable(std::io::Error),
+    Malformed(ParseError),
+    /// The command has ended.
+    Unwanted,
+}
+
+impl From<ParseError> for Stop {
+    fn from(error: ParseError) -> Stop {
+        Stop::Malformed(error)
+    }
+}
+
+struct Outbox {
+    open: Chunk,
+    sender: mpsc::Sender<Result<Chunk, CommandError>>,
+}
+
+impl Outbox {
+    /// Sends as soon as a chunk is full: few bytes of CSV can become many records.
+    fn add(&mut self, record: Result<Parsed<'_>, ParseError>) -> Result<(), Stop> {
+        self.open.push(record);
+        let is_full =
+            self.open.bytes.len() >= CHUNK_BYTES || self.open.entries.len() >= ENTRIES_MAX;
+        if is_full { self.send() } else { Ok(()) }
+    }
+
+    fn send(&mut self) -> Result<(), Stop> {
+        if self.open.entries.is_empty() {
+            return Ok(());
+        }
+        self.sender.blocking_send(Ok(std::mem::take(&mut self.open))).map_err(|_| Stop::Unwanted)
+    }
+}
+
+/// The records of the input. An error in place of a chunk is the last thing to come.
+pub(super) fn read(
+    input: Input,
+    structure: Structure,
+) -> mpsc::Receiver<Result<Chunk, CommandError>> {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    tokio::task::spawn_blocking(move || {
+        let mut outbox = Outbox { open: Chunk::default(), sender };
+        let parsed = parse(&input, &structure, &mut outbox);
+        let error = match outbox.send().and(parsed) {
+            Ok(()) | Err(Stop::Unwanted) => return,
+            Err(Stop::Unreadable(source)) => {
+                CommandError::Input { name: input.to_string(), source }
+            }
+            Err(Stop::Malformed(error)) => CommandError::Usage(format!("{input}, {error}")),
+        };
+        // Nobody is left to be told when the command has ended.
+        let _ = outbox.sender.blocking_send(Err(error));
+    });
+    receiver
+}
+
+fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<(), Stop> {
+    let mut source = input::open(input).map_err(Stop::Unreadable)?;
+    let mut piece = Vec::new();
+    let mut has_more = read_first_line(&mut source, &mut piece).map_err(Stop::Unreadable)?;
+    let (format, separator) = match structure.format() {
+        Some(InputFormat::Lines) => (Format::Lines, None),
+        Some(InputFormat::Ndjson) => (Format::Ndjson, None),
+        Some(InputFormat::Json) => (Format::Json, None),
+        Some(InputFormat::Csv) => (Format::Csv, None),
+        Some(InputFormat::Tsv) => (Format::Csv, Some(b'\t')),
+        None => (guess(input, &piece), None),
+    };
+    let mut parser = Parser::new(Options {
+        key_field: structure.key_field.clone(),
+        time_field: structure.time_field.clone(),
+        time_format: structure.time_format.clone(),
+        separator: structure.separator.or(separator),
+        ..Options::new(format)
+    });
+    loop {
+        parser.push::<Stop>(&piece, |record| outbox.add(record))?;
+        if !has_more {
+            return parser.finish::<Stop>(|record| outbox.add(record));
+        }
+        outbox.send()?;
+        piece.clear();
+        has_more = input::read_some(&mut source, &mut piece).map_err(Stop::Unreadable)? > 0;
+    }
+}
+
+/// Reads until a line with content has ended, or a chunk is full. Returns whether more may come.
+fn read_first_line(source: &mut impl Read, start: &mut Vec<u8>) -> std::io::Result<bool> {
+    while start.len() < CHUNK_BYTES && !content(start).any(is_line_end) {
+        if input::read_some(source, start)? == 0 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The format by the first line, unless the file's name rules that out.
+fn guess(input: &Input, start: &[u8]) -> Format {
+    let extension = match input {
+        Input::File(path) => path.extension().and_then(|it| it.to_str()).unwrap_or_default(),
+        Input::StandardInput => "",
+    };
+    let mut line = content(start).take_while(|byte| !is_line_end(*byte)).filter(|it| *it != b' ');
+    match (extension.to_ascii_lowercase().as_str(), line.next(), line.last()) {
+        ("csv" | "tsv", ..) => Format::Csv,
+        (_, Some(b'{'), Some(b'}')) => Format::Ndjson,
+        ("json", ..) | (_, Some(b'{' | b'['), _) => Format::Json,
+        ("ndjson" | "jsonl", ..) => Format::Ndjson,
+        _ => Format::Csv,
+    }
+}
+
+/// The bytes after a byte order mark and blank lines, without the zeros of UTF-16.
+fn content(start: &[u8]) -> impl Iterator<Item = u8> {
+    let bytes = start.iter().copied().filter(|byte| *byte != 0);
+    bytes.skip_while(|byte| byte.is_ascii_whitespace() || b"\xef\xbb\xbf\xfe\xff".contains(byte))
+}
+
+fn is_line_end(byte: u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}

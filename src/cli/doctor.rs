@@ -81,7 +81,7 @@ pub struct Storage {
     pub free: Option<(u64, u64)>,
     /// Whether an ext4 has a journal; `None` for others and where it can't be seen.
     pub has_journal: Option<bool>,
-    /// Times of syncs behind a write of 4 KiB, sorted.
+    /// Times of appends of 4 KiB with their sync, sorted.
     pub syncs: Result<Vec<Duration>, String>,
     /// What a commit journal would cost, or why `journal.enable=auto` does without.
     pub journal: Result<JournalProbe, NoJournal>,
@@ -317,6 +317,9 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
         Err(why) => out.line("fdatasync", &format!("not measured: {why}")),
     }
     out.line("commit journal", &journal(&storage.journal));
+    if storage.syncs.is_ok() && matches!(storage.journal, Ok(_) | Err(NoJournal::Slower(_))) {
+        out.line("", "these best cases only choose the method - expect the median for a sync");
+    }
     let segments = match (&storage.journal, storage.no_direct_writes) {
         (Ok(_), None) => "written directly (O_DIRECT), from the write cache".to_owned(),
         (Ok(_), Some(why)) => format!("written through the page cache: {why}"),
@@ -338,7 +341,9 @@ fn journal(tried: &Result<JournalProbe, NoJournal>) -> String {
     match tried {
         Ok(probed) => {
             let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
-            format!("used: a direct write takes {direct} us, an append with fdatasync {append} us")
+            format!(
+                "used: the fastest direct write took {direct} us, the fastest append {append} us"
+            )
         }
         Err(why) => format!("not used: {why}"),
     }
@@ -348,9 +353,10 @@ fn sync_times(times: &[Duration]) -> String {
     let shown = |time: Option<&Duration>| {
         time.map_or("-".to_owned(), |time| format!("{:.2} ms", time.as_secs_f64() * 1000.0))
     };
-    let (median, worst) = (times.get(times.len() / 2), times.last());
-    let (median, worst) = (shown(median), shown(worst));
-    format!("median {median}, worst {worst} of {} after 4 KiB each", times.len())
+    let [fastest, median, worst] =
+        [times.first(), times.get(times.len() / 2), times.last()].map(shown);
+    let count = times.len();
+    format!("median {median}, fastest {fastest}, worst {worst} of {count} appends of 4 KiB")
 }
 
 /// Bytes in the largest unit that divides readably.
@@ -398,8 +404,9 @@ fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let start = Instant::now();
     let mut times = Vec::with_capacity(SYNC_SAMPLES);
     while times.len() < SYNC_SAMPLES && start.elapsed() < SYNC_TIME_MAX {
-        (&file).write_all(&bytes)?;
+        // With the write, as the journal's probe measures it.
         let before = Instant::now();
+        (&file).write_all(&bytes)?;
         file.sync_data()?;
         times.push(before.elapsed());
     }
@@ -473,8 +480,9 @@ directory         /srv/data doesn't exist yet, looking at /srv
 file system       ext4 on /dev/vdb at /srv (rw,noatime)
                   ext4 without a journal - names may be lost when the power fails
 space             3.0 GiB free of 10.0 GiB
-fdatasync         median 2.00 ms, worst 30.00 ms of 3 after 4 KiB each
-commit journal    used: a direct write takes 170 us, an append with fdatasync 390 us
+fdatasync         median 2.00 ms, fastest 1.00 ms, worst 30.00 ms of 3 appends of 4 KiB
+commit journal    used: the fastest direct write took 170 us, the fastest append 390 us
+                  these best cases only choose the method - expect the median for a sync
 durable segments  written directly (O_DIRECT), from the write cache
 buffered writes   handed to kernel workers on this file system
 write method      inline: appends without a sync go by system call, all others by io_uring
@@ -493,7 +501,7 @@ engine auto       uring: everything that it needs works
         check(NoJournal::CopyOnWrite("btrfs"), "not used: btrfs writes no block in place");
         check(
             NoJournal::Slower(times(90, 40)),
-            "not used: a direct write takes 90 us here, an append with fdatasync 40 us; \
+            "not used: the fastest direct write took 90 us, the fastest append 40 us; \
              journal.enable=true uses the journal all the same",
         );
     }

@@ -328,6 +328,12 @@ impl Producers {
         self.transactions.ongoing.values().next().copied()
     }
 
+    /// How many producers have written a marker, of the first `among` that are remembered.
+    pub fn with_markers(&self, among: usize) -> usize {
+        let sample = self.producers.values().take(among);
+        sample.filter(|it| it.coordinator_epoch != COORDINATOR_EPOCH_NONE).count()
+    }
+
     /// Ends of transactions before the high watermark hold readers up no longer.
     pub fn replicated(&mut self, high_watermark: Offset) {
         self.transactions.replicated(high_watermark);

@@ -118,7 +118,7 @@ pub enum NoJournal {
     Untried(DiskError),
     /// The probe says that it doesn't pay.
     #[error(
-        "a direct write takes {} us here, an append with fdatasync {} us; journal.enable=true \
+        "the fastest direct write took {} us, the fastest append {} us; journal.enable=true \
          uses the journal all the same",
         .0.in_place.as_micros(), .0.appended.as_micros()
     )]

@@ -48,9 +48,10 @@ CLIENTS = {
     "bad-input": ["bad_input.py"],
     "topic-changes": ["topic_changes.py"],
     "doors": ["doors.py"],
+    "status-page": ["status_page.py"],
 }
 # These start their servers themselves.
-OWN_SERVER = ("takeover", "doors")
+OWN_SERVER = ("takeover", "doors", "status-page")
 # Ten thousand groups, each of which would wait for more members, and none of which may expire while
 # the others join; transactions of the dead.
 SETTINGS = {
@@ -79,6 +80,7 @@ QUICK = (
     Cell("bad-input", "uring", "page-cache", 2),
     Cell("topic-changes", "uring", "device", 2),
     Cell("doors", "uring", "page-cache", 2),
+    Cell("status-page", "uring", "device", 2),
 )
 CELL_S = 1200
 # These begin first, so that none of them is left to run alone at the end.
@@ -221,11 +223,12 @@ def conclude(report, log, server_log):
 def choose(arguments):
     if arguments.stock:
         # Without replicas Kafka's tier promises nothing after a kill in the middle of a write.
-        others = [client for client in CLIENTS if client != "kills"]
+        others = [client for client in CLIENTS if client not in ("kills", "status-page")]
         return [Cell(client, "stock", "page-cache", 2) for client in arguments.clients or others]
     cells = full() if arguments.full else list(QUICK)
     if arguments.locked:
-        cells = [cell._replace(is_locked=True) for cell in cells if cell.client != "doors"]
+        cells = [cell for cell in cells if cell.client not in ("doors", "status-page")]
+        cells = [cell._replace(is_locked=True) for cell in cells]
     for field, wanted in (
         ("client", arguments.clients),
         ("engine", arguments.engines),

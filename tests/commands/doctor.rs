@@ -45,6 +45,7 @@ fn where_io_uring_works_the_ring_is_taken() {
     assert!(line(&report, "fdatasync").starts_with("median"), "{report}");
     let journal = line(&report, "commit journal");
     let (direct, append) = measured(journal);
+    assert!(journal.contains("fastest append") && report.contains("expect the median"), "{report}");
     // The journal is taken up to a quarter above a tie; both times are shown rounded down.
     if journal.starts_with("used: ") {
         assert!(4 * direct <= 5 * (append + 1), "{report}");

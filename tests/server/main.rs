@@ -31,6 +31,8 @@ mod journal;
 mod journal_files;
 mod kept_files;
 mod kills;
+mod lag;
+mod lag_causes;
 mod large;
 mod limits;
 mod losses;

@@ -13,10 +13,15 @@ use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;
 use crate::shard::{Partition, ShardStats, Traffic, now, runtime};
-use crate::units::{Offset, PartitionId, Timestamp, TopicId};
+use crate::units::{Offset, PartitionId, Timestamp, TopicId, u64_of};
 
 /// A census lets clients have their turn after so long.
 const SLICE: Duration = Duration::from_micros(500);
+
+/// Bounds on the guess at what a consumer skips, which must be quick and reads no record.
+const PRODUCERS_SAMPLED: usize = 64;
+const MARKERS_MAX: usize = 8;
+const ABORTED_MAX: usize = 16;
 
 /// What one shard has.
 pub struct Census {
@@ -61,6 +66,8 @@ pub struct Figures {
     pub high_watermark: Option<Offset>,
     /// Where readers of committed records stop.
     pub last_stable: Option<Offset>,
+    /// So many offsets before that may be markers or aborted records.
+    pub skipped: u64,
     /// As the partition alone knows it; a survey's row has the true age.
     pub transaction: Option<Oldest>,
     /// Where its log ended when it was opened, if it is older than the start.
@@ -99,6 +106,7 @@ impl Figures {
         log_start: None,
         high_watermark: None,
         last_stable: None,
+        skipped: 0,
         transaction: None,
         opened_end: None,
         producers: 0,
@@ -182,6 +190,7 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         log_start: Some(log_start),
         high_watermark: Some(high_watermark),
         last_stable: Some(log.last_stable()),
+        skipped: skipped(partition),
         transaction: log.producers().oldest_open().map(|it| Oldest::of(it, now)),
         opened_end: None,
         producers: log.producers().len(),
@@ -189,6 +198,22 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         segments: Some(segments),
         traffic: partition.cell.meter.read(),
     }
+}
+
+/// Each transactional producer may have left a marker just before the last stable offset, and
+/// aborted transactions may end among those.
+fn skipped(partition: &Partition) -> u64 {
+    let log = partition.cell.log();
+    let markers = u64_of(log.producers().with_markers(PRODUCERS_SAMPLED).min(MARKERS_MAX));
+    let stable = log.last_stable();
+    let mut first = stable;
+    for _ in 0..ABORTED_MAX {
+        let ending = log.aborted(Offset(first.0.saturating_sub(markers + 1)), first);
+        let ending = ending.take(ABORTED_MAX).filter(|it| it.last_offset < stable);
+        let Some(earlier) = ending.map(|it| it.first_offset).min() else { break };
+        first = earlier;
+    }
+    stable.0 - first.0 + markers
 }
 
 /// By the engine's list, which has the metadata log too.

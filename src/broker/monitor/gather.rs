@@ -4,13 +4,14 @@
 //! so later surveys are quick and its mailbox doesn't fill.
 
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, oneshot};
 
 use crate::broker::monitor::beyond_end::{self, Loaded, Tracker};
 use crate::broker::monitor::census::{self, Census};
+use crate::broker::monitor::histories::Histories;
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::{Usages, Warned};
 use crate::broker::monitor::rest::RestTraffic;
@@ -34,6 +35,8 @@ pub struct Monitor {
     started: Timestamp,
     asking: Arc<Mutex<Asking>>,
     loaded: mpsc::Sender<Loaded>,
+    /// Apart from `asking`, which is held while a shard is waited for. No shard takes this lock.
+    histories: Arc<std::sync::Mutex<Histories>>,
 }
 
 struct Asking {
@@ -59,14 +62,13 @@ impl Monitor {
         let asking = Asking { shards: sources, host: Source::new(), newest: None, warned, tracker };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
-        Monitor {
-            shared,
-            rest: Arc::default(),
-            shards,
-            started,
-            asking: Arc::new(Mutex::new(asking)),
-            loaded,
-        }
+        let asking = Arc::new(Mutex::new(asking));
+        let (rest, histories) = Default::default();
+        Monitor { shared, rest, shards, started, asking, loaded, histories }
+    }
+
+    pub(super) fn histories(&self) -> MutexGuard<'_, Histories> {
+        self.histories.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Counters and histograms of every shard; `None` when one has stopped.
@@ -109,6 +111,7 @@ impl Monitor {
         let topics = survey.topics();
         let usages = Usages::of(&survey, &topics);
         asking.warned.follow(&usages);
+        self.histories().follow(&survey, &topics);
         let beyond_end = asking.tracker.follow(&survey, &topics, &suspects);
         asking.newest.insert(Arc::new(Survey { usages, beyond_end, ..survey })).clone()
     }

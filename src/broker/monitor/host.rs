@@ -15,6 +15,8 @@ pub struct Host {
     pub disk_bytes: Option<u64>,
     /// What an ordinary user may still fill.
     pub disk_free_bytes: Option<u64>,
+    /// Without the blocks that are reserved, which are neither used nor free.
+    pub disk_used_bytes: Option<u64>,
     pub cpu: Option<Duration>,
     pub resident_bytes: Option<u64>,
     pub descriptors: Option<u64>,
@@ -27,11 +29,20 @@ impl Host {
         Host {
             disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
             disk_free_bytes: disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
+            disk_used_bytes: disk
+                .as_ref()
+                .map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize)),
             cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
             resident_bytes: resident_pages().map(|it| it * u64_of(rustix::param::page_size())),
             descriptors: descriptors(),
             descriptors_max: getrlimit(Resource::Nofile).current,
         }
+    }
+
+    /// As `df` has it: of what an ordinary user can fill, rounded up.
+    pub fn disk_used_percent(&self) -> Option<u64> {
+        let (used, free) = (u128::from(self.disk_used_bytes?), u128::from(self.disk_free_bytes?));
+        u64::try_from((100 * used).div_ceil((used + free).max(1))).ok()
     }
 }
 

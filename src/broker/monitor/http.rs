@@ -21,7 +21,7 @@ use crate::broker::state::peers::SILENCE_MAX;
 use crate::security::tls::ServerTls;
 
 const INDEX: &str = "\
-This is the HTTP port of uringlog. Kafka clients use another one, 9092 by default.
+This is the HTTP port of uringlog. Kafka clients use another one, which the status page names.
 
 /         the status page
 /status   its figures, as JSON
@@ -157,7 +157,8 @@ async fn report(
         (Some(monitor), Ok(query)) => {
             let window = windows.next(monitor).await;
             let is_ready = sources.ready.load(Ordering::Acquire);
-            let status = status::of(&window, &query, &sources.version, is_ready);
+            let status =
+                status::of(&window, &monitor.histories(), &query, (&sources.version, is_ready));
             ([(header::CONTENT_TYPE, "application/json")], status.to_string()).into_response()
         }
     }

@@ -3,7 +3,8 @@
 //! When somebody asks, each shard takes a `census` of what it holds in memory, and the thread of
 //! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
 //! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
-//! thread takes one now and then (`unattended`).
+//! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
+//! from which `diagnosis` tells why one lags.
 
 mod segments;
 
@@ -21,13 +22,17 @@ mod beyond_end;
 
 mod mismatches;
 
-mod gather;
+mod listing;
 
-pub(super) mod unattended;
+pub mod diagnosis;
 
 mod lag;
 
-mod listing;
+mod histories;
+
+mod gather;
+
+pub(super) mod unattended;
 
 mod exposition;
 
@@ -36,6 +41,8 @@ mod damage;
 pub mod metrics;
 
 mod window;
+
+pub mod groups;
 
 pub mod status;
 

@@ -1,16 +1,20 @@
 //! `/status`: what the page and `uringlog top` show, as JSON. What is unknown is `null`.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
+use crate::broker::config::HostPort;
 use crate::broker::monitor::census::State;
 use crate::broker::monitor::damage;
+use crate::broker::monitor::groups::{self, Groups};
+use crate::broker::monitor::histories::Histories;
 use crate::broker::monitor::lag::{self, GroupLag};
-use crate::broker::monitor::listing::{bounded, highest};
+use crate::broker::monitor::listing::highest;
 use crate::broker::monitor::segments::{Outlook, Run, Segments};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::broker::monitor::window::{Rates, Window};
@@ -22,7 +26,6 @@ use crate::units::Timestamp;
 pub const ROWS_MAX: usize = 1_000;
 const ROWS_DEFAULT: usize = 20;
 const DELETIONS_MAX: usize = 5;
-const TOPICS_OF_GROUP_MAX: usize = 3;
 
 /// The stages that a request passes: the metric's name, a label for people, and its meaning.
 const STAGES: [(&str, &str, &str); 5] = [
@@ -39,14 +42,19 @@ pub(super) struct Query {
     limit: usize,
     /// In lower case.
     part_of_name: String,
+    /// The one that is wanted in full.
+    group: Option<String>,
 }
 
 type Rated<'a> = (&'a Row<'a>, Option<Rates>);
 
 impl Query {
     pub fn parse(text: &str) -> Result<Query, String> {
-        let usage = || format!("/status takes sort=size|rate, limit=0..{ROWS_MAX}, match=TEXT\n");
-        let mut query = Query { is_by_rate: false, limit: ROWS_DEFAULT, part_of_name: "".into() };
+        let usage = || {
+            format!("/status takes sort=size|rate, limit=0..{ROWS_MAX}, match=TEXT, group=NAME\n")
+        };
+        let mut query =
+            Query { is_by_rate: false, limit: ROWS_DEFAULT, part_of_name: "".into(), group: None };
         for pair in text.replace('+', " ").split_terminator('&') {
             match pair.split_once('=').ok_or_else(usage)? {
                 ("sort", by @ ("size" | "rate")) => query.is_by_rate = by == "rate",
@@ -58,6 +66,9 @@ impl Query {
                     query.part_of_name =
                         percent_decode_str(part).decode_utf8_lossy().to_lowercase();
                 }
+                ("group", name) => {
+                    query.group = Some(percent_decode_str(name).decode_utf8_lossy().into_owned());
+                }
                 _ => return Err(usage()),
             }
         }
@@ -68,9 +79,23 @@ impl Query {
         self.part_of_name.is_empty() || name.to_string().to_lowercase().contains(&self.part_of_name)
     }
 
-    fn wants(&self, Row { topic, number, state, figures, .. }: &Row<'_>) -> bool {
+    /// The topics of the groups that are searched for.
+    fn topics_of<'a>(&self, groups: &[GroupLag<'a>]) -> BTreeSet<&'a str> {
+        let is_sought =
+            |it: &&GroupLag<'a>| !self.part_of_name.is_empty() && self.matches(&it.progress.group);
+        let topics = groups.iter().filter(is_sought).flat_map(|it| &it.topics);
+        topics.map(|it| it.progress).map(|it| &*it.topic).collect()
+    }
+
+    fn wants(
+        &self,
+        Row { topic, number, state, figures, .. }: &Row<'_>,
+        read: &BTreeSet<&str>,
+    ) -> bool {
+        let is_found = read.contains(topic.name.as_str())
+            || self.matches(format_args!("{}-{number}", topic.name));
         let is_unused = topic.name.is_internal() && figures.bytes.unwrap_or(0) == 0;
-        (!is_unused || state.has_failed()) && self.matches(format_args!("{}-{number}", topic.name))
+        (!is_unused || state.has_failed()) && is_found
     }
 
     fn rank(&self, (row, rates): &Rated<'_>) -> impl Ord + use<> {
@@ -80,23 +105,26 @@ impl Query {
     }
 }
 
-pub(super) fn of(window: &Window, query: &Query, version: &str, is_ready: bool) -> Value {
+pub(super) fn of(
+    window: &Window,
+    histories: &Histories,
+    query: &Query,
+    (version, is_ready): (&str, bool),
+) -> Value {
     let (survey, now) = (&*window.now, now());
     let (topics, before) = (survey.topics(), window.before.topics());
     let all = Vec::from_iter(topics.values().flatten().map(|it| (it, window.rates(&before, it))));
     let total = |of: fn(Rates) -> f64| all.iter().flat_map(|it| it.1).fold(0.0, |n, it| n + of(it));
-    let wanted = all.iter().filter(|(row, _)| query.wants(row));
+    let lags = lag::of_groups(survey, &topics);
+    let read = query.topics_of(&lags);
+    let wanted = all.iter().filter(|(row, _)| query.wants(row, &read));
     let (partitions, more_partitions) = highest(wanted.clone(), query.limit, |it| query.rank(it));
     let deletions = wanted.filter_map(|it| Some((it, deleted_in(it, now)?)));
     let (deletions, _) = highest(deletions, DELETIONS_MAX, |(_, wait)| Reverse(*wait));
-    let lags = lag::of_groups(survey, &topics);
-    let groups = lags.iter().filter(|it| {
-        let reads_it = it.topics.iter().any(|it| query.matches(&it.progress.topic));
-        reads_it || query.matches(&it.progress.group)
-    });
-    let (groups, more_groups) =
-        highest(groups, query.limit, |it| (it.records.unwrap_or(0), it.unknown));
-    json!({
+    let is_internal = |rows: &&Vec<Row<'_>>| rows.iter().any(|it| it.topic.name.is_internal());
+    let internal = Vec::from_iter(topics.values().filter(is_internal).map(Vec::len));
+    let internal_partitions: usize = internal.iter().sum();
+    let mut status = json!({
         "version": version,
         "broker": survey.shared.node.0,
         "cluster_id": survey.shared.cluster_id,
@@ -106,12 +134,16 @@ pub(super) fn of(window: &Window, query: &Query, version: &str, is_ready: bool) 
         "problems": problems(survey, &topics, is_ready),
         "shards": survey.shards.len(),
         "connections": survey.connections(),
-        "topic_count": topics.len(),
-        "partition_count": all.len(),
-        "group_count": lags.len(),
+        "listeners": listeners(survey),
+        "topic_count": topics.len() - internal.len(),
+        "partition_count": all.len() - internal_partitions,
+        "internal_topic_count": internal.len(),
+        "internal_partition_count": internal_partitions,
         "size_bytes": bytes_of(topics.values().flatten()),
         "disk_size_bytes": survey.host.disk_bytes,
         "disk_free_bytes": survey.host.disk_free_bytes,
+        "disk_used_bytes": survey.host.disk_used_bytes,
+        "disk_used_percent": survey.host.disk_used_percent(),
         "retention_check_ms": survey.shared.config.retention_check_ms,
         "records_in_per_second": total(|it| it.records_in),
         "bytes_in_per_second": total(|it| it.bytes_in),
@@ -121,9 +153,43 @@ pub(super) fn of(window: &Window, query: &Query, version: &str, is_ready: bool) 
         "partitions": Value::from_iter(partitions.into_iter().map(partition)),
         "partitions_omitted": more_partitions,
         "next_deletions": Value::from_iter(deletions.into_iter().map(|it| partition(it.0))),
-        "groups": Value::from_iter(groups.into_iter().map(group)),
-        "groups_omitted": more_groups,
-    })
+    });
+    add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);
+    status
+}
+
+/// Those that lag for a known cause are the last of the problems.
+fn add_groups(status: &mut Value, groups: &Groups<'_>, query: &Query) {
+    let wanted = groups.all.iter().filter(|it| {
+        let reads_it = it.topics.iter().any(|it| query.matches(&it.progress.topic));
+        reads_it || query.matches(&it.progress.group)
+    });
+    let (listed, more) = highest(wanted, query.limit, |it| (it.records.unwrap_or(0), it.unknown));
+    status["group_count"] = groups.all.len().into();
+    status["groups"] = Value::from_iter(listed.into_iter().map(|it| groups.row(it)));
+    status["groups_omitted"] = more.into();
+    let (lagging, more) = groups.lagging();
+    let problems = status["problems"].as_array_mut().expect("they are a list");
+    problems.extend(lagging.iter().map(|it| it["problem"].clone()));
+    problems.extend(groups::more_lagging(more).map(Value::from));
+    status["lagging"] = lagging.into();
+    status["lagging_omitted"] = more.into();
+    if let Some(name) = &query.group {
+        status["group"] = groups.opened(name, query.limit);
+    }
+}
+
+/// Each with the address that its clients are told, and its own port if that is set to another.
+fn listeners(survey: &Survey) -> Value {
+    let both = survey.shared.config.listeners.iter().zip(&survey.shared.endpoints);
+    Value::from_iter(both.map(|(listener, told)| {
+        json!({
+            "name": listener.name,
+            "protocol": listener.protocol.name(),
+            "address": HostPort { host: told.host.clone(), port: told.port }.to_string(),
+            "listen_port": Some(listener.address.port).filter(|it| ![0, told.port].contains(it)),
+        })
+    }))
 }
 
 /// What an operator has to act on, a sentence each.
@@ -153,9 +219,7 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
     problems.extend(beyond_end::problems(&survey.beyond_end));
     problems.extend(mismatches::problems(survey));
     problems.extend(survey.usages.problems());
-    if let Some((free, size)) = survey.host.disk_free_bytes.zip(survey.host.disk_bytes)
-        && free < size / 10
-    {
+    if survey.host.disk_used_percent().is_some_and(|it| 90 < it) {
         problems.push("Less than 10% of the disk is free.".to_owned());
     }
     if survey.coordinators_loading() != 0 {
@@ -225,17 +289,4 @@ fn deletion(segments: &Segments) -> Option<Value> {
         Outlook::Ahead { run, at, after_bytes } => (run, None, at.map(|it| it.0), after_bytes),
     };
     Some(json!({"segments": run(&going), "due_because": due, "at_ms": at, "after_bytes": after}))
-}
-
-fn group(lag: &GroupLag<'_>) -> Value {
-    let (topics, more) = highest(&lag.topics, TOPICS_OF_GROUP_MAX, |it| it.records);
-    json!({
-        "group": bounded(&lag.progress.group),
-        "state": lag.progress.state,
-        "members": lag.progress.members,
-        "lag": lag.records.filter(|_| lag.unknown == 0),
-        "known_lag": lag.records,
-        "topics": Value::from_iter(topics.iter().map(|it| &*it.progress.topic)),
-        "topics_omitted": more,
-    })
 }

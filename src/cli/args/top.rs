@@ -23,6 +23,9 @@ pub struct Top {
     /// File with that port's token [default: the token in URINGLOG_HTTP_TOKEN, or none].
     #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
     pub http_token_file: Option<PathBuf>,
+    /// Open this consumer group: its lag by partition and member, and the likely cause.
+    #[arg(long, short, value_name = "NAME", allow_hyphen_values = true)]
+    pub group: Option<String>,
     /// Order of the partitions.
     #[arg(long, value_enum, default_value_t = Sort::Rate)]
     pub sort: Sort,

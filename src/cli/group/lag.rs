@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::cause::{self, Blocking};
+use crate::broker::monitor::diagnosis::{Cause, Diagnosis};
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
 use crate::client::{
@@ -26,6 +28,8 @@ pub(in crate::cli) struct Lag {
     pub position: Option<i64>,
     pub high_watermark: Option<i64>,
     pub log_end: Option<i64>,
+    pub last_stable: Option<i64>,
+    pub transaction: Option<Blocking>,
     /// The member that reads it, and where that comes from.
     pub reader: Option<(String, String)>,
 }
@@ -42,8 +46,13 @@ impl Lag {
     }
 
     /// The committed offset and the log's end, if the first is beyond the second.
-    fn beyond_end(&self) -> Option<(i64, i64)> {
+    pub(super) fn beyond_end(&self) -> Option<(i64, i64)> {
         self.committed.zip(self.high_watermark.max(self.log_end)).filter(|(it, end)| end < it)
+    }
+
+    /// Whether an open transaction keeps `read_committed` consumers from its end.
+    pub(super) fn has_open_transaction(&self) -> bool {
+        self.last_stable.is_some() && self.last_stable < self.high_watermark
     }
 
     fn finding(&self, group: &str) -> Option<BeyondEnd> {
@@ -128,8 +137,15 @@ pub(super) fn rows(group: &GroupDescription, committed: &[Committed]) -> Vec<Lag
 
 /// A line for each offset beyond its log's end, with the command that resets it.
 pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator<Item = String> {
+    beyond_ends(groups).map(|it| format!("warning: {it}"))
+}
+
+/// The same as sentences.
+pub(in crate::cli) fn beyond_ends(
+    groups: &[(GroupDescription, Vec<Lag>)],
+) -> impl Iterator<Item = String> {
     let found = groups.iter().flat_map(|(group, lags)| lags.iter().map(|it| it.finding(&group.id)));
-    found.flatten().map(|it| format!("warning: {}", it.sentence(usize::MAX)))
+    found.flatten().map(|it| it.sentence(usize::MAX))
 }
 
 /// What is asked for each partition, and where the answer goes.
@@ -139,6 +155,10 @@ pub(super) const QUESTIONS: &[Question] = &[
     (timestamp::EARLIEST, Asker::Consumer, |lag, offset| lag.log_start = offset),
     (timestamp::LATEST, Asker::Consumer, |lag, offset| lag.high_watermark = offset),
     (timestamp::LATEST, Asker::Debugger, |lag, offset| lag.log_end = offset),
+    // After the high watermark, so that records which came meanwhile don't pass for a transaction.
+    (timestamp::LATEST, Asker::Committed, |lag, offset| {
+        lag.last_stable = offset.min(lag.high_watermark)
+    }),
 ];
 
 fn entry<'a>(rows: &'a mut BTreeMap<TopicPartition, Lag>, at: &TopicPartition) -> &'a mut Lag {
@@ -172,7 +192,8 @@ pub(super) async fn with_leader(
 /// The table of one group or of several.
 pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
     let has_positions = groups.iter().flat_map(|it| &it.1).any(|one| one.position.is_some());
-    let mut table = Table::new(&[
+    let has_transactions = groups.iter().flat_map(|it| &it.1).any(Lag::has_open_transaction);
+    let mut columns = vec![
         left("GROUP"),
         left("TOPIC"),
         right("PARTITION"),
@@ -184,11 +205,14 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
         right("LAG"),
         left("MEMBER").optional(4).shortened(),
         left("HOST").optional(5),
-    ]);
+    ];
+    // At the end, so that the other columns keep their places.
+    columns.extend(has_transactions.then_some(right("LAST-STABLE").optional(3)));
+    let mut table = Table::new(&columns);
     for (group, lags) in groups {
         for one in lags {
             let (member, host) = one.reader.clone().unwrap_or(("-".to_owned(), "-".to_owned()));
-            table.row([
+            let cells = [
                 Cell::from(group.id.as_str()),
                 Cell::from(one.topic.as_str()),
                 Cell::from(one.partition),
@@ -200,7 +224,10 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
                 Total::of(std::slice::from_ref(one)).cell(),
                 Cell::from(member),
                 Cell::from(host),
-            ]);
+            ];
+            table.row(
+                cells.into_iter().chain(has_transactions.then(|| Cell::known(one.last_stable))),
+            );
         }
     }
     table
@@ -208,7 +235,7 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
 
 /// The same for programs.
 pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[Broker]) -> Value {
-    let partition = |group: &str, one: &Lag| {
+    let partition = |group: &str, (one, cause): (&Lag, &Option<Cause>)| {
         json!({
             "topic": one.topic,
             "partition": one.partition,
@@ -217,7 +244,9 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "position": one.position,
             "high_watermark": one.high_watermark,
             "log_end_offset": one.log_end,
+            "last_stable_offset": one.last_stable,
             "lag": one.lag(),
+            "cause": cause.map(Cause::name),
             "beyond_end": one.beyond_end().is_some(),
             "reset_command": one.finding(group).and_then(|it| it.command()),
             "member": one.reader.as_ref().map(|(member, _)| member),
@@ -225,6 +254,9 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
         })
     };
     let group = |(group, lags): &(GroupDescription, Vec<Lag>)| {
+        let observed = cause::group(group, lags);
+        let diagnosis = Diagnosis::of(&observed, None);
+        let partitions = lags.iter().zip(diagnosis.causes()).map(|one| partition(&group.id, one));
         json!({
             "group": group.id,
             "type": group.kind,
@@ -237,7 +269,9 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "lag": Total::of(lags).exact(),
             "known_lag": Total::of(lags).known,
             "beyond_end": Total::of(lags).is_beyond_end,
-            "partitions": lags.iter().map(|one| partition(&group.id, one)).collect::<Vec<_>>(),
+            "cause": diagnosis.cause().map(Cause::name),
+            "findings": diagnosis.findings(),
+            "partitions": Value::from_iter(partitions),
         })
     };
     groups.iter().map(group).collect()

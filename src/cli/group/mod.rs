@@ -2,6 +2,8 @@
 
 pub(super) mod lag;
 
+pub(super) mod cause;
+
 pub(super) mod listed;
 
 mod reset;
@@ -19,6 +21,7 @@ use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
+use crate::broker::monitor::diagnosis::Diagnosis;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
@@ -222,6 +225,7 @@ async fn describe<W: Write>(
         let lags = lag::lags(client, &group).await?;
         groups.push((group, lags));
     }
+    cause::add_transactions(client, &mut groups).await;
     if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;
@@ -230,8 +234,16 @@ async fn describe<W: Write>(
     if output.json {
         return Ok(());
     }
-    let warnings = lag::warnings(&groups).map(|line| output::printable(&line) + "\n");
-    output::print(out, &String::from_iter(warnings))
+    let mut lines = match &groups[..] {
+        [(group, lags)] => {
+            cause::lines(&Diagnosis::of(&cause::group(group, lags), None).findings())
+        }
+        several => Vec::from_iter(several.iter().filter_map(|(group, lags)| {
+            Diagnosis::of(&cause::group(group, lags), None).sentence()
+        })),
+    };
+    lines.extend(lag::warnings(&groups));
+    output::print(out, &String::from_iter(lines.iter().map(|it| output::printable(it) + "\n")))
 }
 
 fn heading(group: &GroupDescription) -> String {

@@ -3,14 +3,15 @@
 use std::io;
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::Query;
 use crate::broker::config::HostPort;
 use crate::broker::monitor::lock::{TOKEN_VARIABLE, Token};
-use crate::cli::args::top::Sort;
 use crate::cli::command::CommandError;
 use crate::client::{Client, Cluster, Resource};
 use crate::security::tls::{self, TlsSettings};
@@ -43,10 +44,13 @@ impl ByHttp {
         (port != 0).then_some(ByHttp { address, token, tls })
     }
 
-    pub async fn status(&self, sort: Sort, limit: usize) -> Result<Value, CommandError> {
+    pub async fn status(&self, query: &Query) -> Result<Value, CommandError> {
         let failure = |why: &str| CommandError::Usage(format!("{}: {why}", self.address));
-        let answer = self.get(&format!("/status?sort={}&limit={limit}", sort.name())).await;
-        let answer = answer.map_err(|error| failure(&error.to_string()))?;
+        let mut path = format!("/status?sort={}&limit={}", query.sort.name(), query.limit);
+        if let Some(group) = &query.group {
+            path += &format!("&group={}", utf8_percent_encode(group, NON_ALPHANUMERIC));
+        }
+        let answer = self.get(&path).await.map_err(|error| failure(&error.to_string()))?;
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
         match (head.split(' ').nth(1), serde_json::from_str::<Value>(body)) {
             (Some("200"), Ok(status)) if status["partitions"].is_array() => Ok(status),

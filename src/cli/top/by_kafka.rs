@@ -7,21 +7,21 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::Query;
+use super::lags::Lags;
 use crate::cli::args::top::Sort;
 use crate::cli::command::CommandError;
-use crate::cli::group::lag::Total;
-use crate::cli::group::listed;
+use crate::cli::topic::is_internal;
 use crate::client::{Asker, Client, Cluster, LogDirectory, TopicPartition, timestamp};
 
 const WINDOW_MIN: Duration = Duration::from_secs(1);
-/// The client would try an offline partition for 30 s.
-const LAG_WAIT: Duration = Duration::from_secs(2);
 
 pub struct ByKafka {
     client: Client,
     /// Why this source is used.
     note: String,
     last: Ends,
+    pub lags: Lags,
 }
 
 /// The high watermark of every partition that tells it.
@@ -33,16 +33,16 @@ struct Ends {
 
 impl ByKafka {
     pub async fn start(client: Client, note: String) -> Result<ByKafka, CommandError> {
-        Ok(ByKafka { last: Ends::of(&client).await?, client, note })
+        Ok(ByKafka { last: Ends::of(&client).await?, client, note, lags: Lags::new() })
     }
 
-    pub async fn status(&mut self, sort: Sort, limit: usize) -> Result<Value, CommandError> {
+    pub async fn status(&mut self, query: &Query) -> Result<Value, CommandError> {
+        let Query { sort, limit, .. } = *query;
         tokio::time::sleep_until(self.last.at + WINDOW_MIN).await;
         let before = std::mem::replace(&mut self.last, Ends::of(&self.client).await?);
         let (now, mut problems) = (&self.last, Vec::new());
         // A user may have the right to see topics, and not these.
         let directories = or_problem(self.directories().await, &mut problems);
-        let groups = or_problem(self.groups(&mut problems).await, &mut problems);
         let sizes = BTreeMap::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
         let seconds = (now.at - before.at).as_secs_f64();
         let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
@@ -65,22 +65,26 @@ impl ByKafka {
             })
         });
         let fullest = directories.iter().filter(|it| 0 <= it.usable).min_by_key(|it| it.usable);
-        Ok(json!({
+        let topics = now.cluster.topics.iter().filter(|it| !is_internal(&it.name));
+        let partition_count: usize = topics.clone().map(|it| it.partitions.len()).sum();
+        let mut status = json!({
             "note": self.note,
             "cluster_id": now.cluster.id,
             "window_seconds": seconds,
-            "problems": problems,
-            "topic_count": now.cluster.topics.len(),
-            "partition_count": now.offsets.len(),
+            "topic_count": topics.clone().count(),
+            "partition_count": partition_count,
+            "internal_topic_count": now.cluster.topics.len() - topics.count(),
+            "internal_partition_count": now.offsets.len().saturating_sub(partition_count),
             "size_bytes": (!directories.is_empty()).then(|| sizes.values().sum::<i64>()),
             "disk_size_bytes": fullest.map(|it| it.total),
             "disk_free_bytes": fullest.map(|it| it.usable),
             "records_in_per_second": rate(rows.iter().filter_map(|row| row.2).sum()),
             "partitions": Value::from_iter(partitions),
             "partitions_omitted": rows.len().saturating_sub(limit),
-            "groups": groups[..limit.min(groups.len())],
-            "groups_omitted": groups.len().saturating_sub(limit),
-        }))
+        });
+        self.lags.add(&self.client, query, (&mut status, &mut problems)).await;
+        status["problems"] = problems.into();
+        Ok(status)
     }
 
     async fn directories(&self) -> Result<Vec<LogDirectory>, CommandError> {
@@ -89,25 +93,6 @@ impl ByKafka {
             all.extend(self.client.log_directories(broker.id).await?);
         }
         Ok(all)
-    }
-
-    async fn groups(&self, problems: &mut Vec<String>) -> Result<Vec<Value>, CommandError> {
-        let all = self.client.list_groups().await?;
-        let found = listed::lags(&self.client, &all, LAG_WAIT).await;
-        problems.extend(found.failures.first().map(ToString::to_string));
-        let mut groups = Vec::new();
-        for (group, lags) in found.groups {
-            let total = Total::of(&lags);
-            groups.push(json!({
-                "group": group.id,
-                "state": group.state,
-                "members": group.members.len(),
-                "lag": total.exact(),
-                "known_lag": total.known,
-            }));
-        }
-        groups.sort_by_key(|group| Reverse(group["known_lag"].as_i64()));
-        Ok(groups)
     }
 }
 

@@ -5,10 +5,12 @@
 
 mod by_http;
 mod by_kafka;
+mod group;
+mod lags;
 mod screen;
 mod view;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use super::args::top::HttpAddress;
 use super::args::top::{Sort, Top};
 use super::command::{CommandError, Interrupt};
 use super::command_config;
-use super::output;
+use super::output::{self, Output};
 use crate::broker::monitor::lock::Token;
 use crate::broker::monitor::status::ROWS_MAX;
 
@@ -32,6 +34,17 @@ const ROWS_DEFAULT: usize = 20;
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 /// A view that takes longer is said to be old.
 const LATE_AFTER: Duration = Duration::from_secs(5);
+/// For so long one view of a group may watch it by Kafka's protocol, which tells no history.
+const WATCH_MAX: Duration = Duration::from_secs(25);
+
+/// What a status is to hold.
+#[derive(Clone)]
+struct Query {
+    sort: Sort,
+    limit: usize,
+    /// The one that is open.
+    group: Option<String>,
+}
 
 enum Source {
     Http(ByHttp),
@@ -48,26 +61,67 @@ pub async fn run(options: &Top, out: &mut impl Write) -> Result<(), CommandError
     if io::stdout().is_terminal() && !(options.once || output.json || is_dumb) {
         return live(options, out).await;
     }
-    let (_, status) = Source::open(options, options.limit.unwrap_or(ROWS_DEFAULT)).await?;
+    let query = Query::of(options, ROWS_DEFAULT);
+    let (mut source, mut status) = Source::open(options, &query).await?;
+    if let Some(name) = &query.group {
+        let began = Instant::now();
+        let is_undecided = |source: &Source, status: &Value| {
+            let is_open = matches!(source, Source::Kafka(it) if it.lags.is_undecided(name));
+            is_open && status["group"]["cause"].is_null() && began.elapsed() < WATCH_MAX
+        };
+        if is_undecided(&source, &status) {
+            output::say(&format!("watching the group for up to {} s", WATCH_MAX.as_secs()));
+        }
+        while is_undecided(&source, &status) {
+            status = source.status(&query).await?;
+        }
+        if status["group"].is_null() {
+            return Err(CommandError::Usage(absent(name)));
+        }
+    }
     let text = match output.json {
         true => format!("{status:#}"),
-        false => view::lines(&status, output, usize::MAX).join("\n"),
+        false => lines(&status, &query, output, usize::MAX).join("\n"),
     };
     output::print(out, &(text + "\n"))
 }
 
+fn absent(group: &str) -> String {
+    format!("there is no group {group:?}; `uringlog group list` shows those that there are")
+}
+
+/// The overview, or the group that is open.
+fn lines(status: &Value, query: &Query, output: Output, height: usize) -> Vec<String> {
+    let Some(name) = &query.group else { return view::lines(status, output, height) };
+    let mut lines = view::top(status, output, false);
+    match &status["group"] {
+        Value::Null => lines.push(output::printable(&absent(name))),
+        found => lines.extend(group::lines(found, output, height.saturating_sub(lines.len()))),
+    }
+    lines
+}
+
 async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
-    let limit = || options.limit.unwrap_or_else(|| screen::size().0.min(ROWS_MAX));
-    let (mut source, first) = Source::open(options, limit()).await?;
-    let (sort, sorted, status) =
-        (Cell::new(options.sort), Notify::new(), watch::Sender::new(first));
+    let query = Query::of(options, screen::size().0);
+    let (mut source, first) = Source::open(options, &query).await?;
+    // The status goes with the query that it answers, so a view changes when its figures are there.
+    let status = watch::Sender::new((first, query.clone()));
+    let (query, changed) = (RefCell::new(query), Notify::new());
     let interval = Duration::from_millis(options.interval.0.unsigned_abs());
-    let fail = |why: String| status.send_modify(|it| it["problems"] = [why].into());
+    let fail = |why: String| {
+        status.send_modify(|(it, _)| {
+            it["problems"] = [why].into();
+            it["lagging"] = Value::Null;
+            it["lagging_omitted"] = Value::Null;
+        });
+    };
     let mut asking = std::pin::pin!(async {
         loop {
-            let _ = timeout(interval, sorted.notified()).await;
+            let _ = timeout(interval, changed.notified()).await;
             let began = Instant::now();
-            let mut asked = std::pin::pin!(source.status(sort.get(), limit()));
+            let limit = Query::of(options, screen::size().0).limit;
+            let wanted = Query { limit, ..query.borrow().clone() };
+            let mut asked = std::pin::pin!(source.status(&wanted));
             let answer = loop {
                 match timeout(LATE_AFTER, &mut asked).await {
                     Ok(answer) => break answer,
@@ -75,51 +129,102 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
                 }
             };
             match answer {
-                Ok(answer) => drop(status.send_replace(answer)),
+                Ok(answer) => drop(status.send_replace((answer, wanted.clone()))),
                 Err(error) => {
                     fail(format!("Old figures: {error}"));
-                    let _ = timeout_at(began + Duration::from_secs(1), sorted.notified()).await;
+                    let _ = timeout_at(began + Duration::from_secs(1), changed.notified()).await;
                 }
             }
         }
     });
     let (mut interrupt, mut changes) = (Interrupt::install()?, status.subscribe());
-    let mut screen = Screen::enter(out)?;
+    let (mut screen, mut selected) = (Screen::enter(out)?, None);
     loop {
-        let lines = view::lines(&status.borrow(), options.server.output(), screen::size().0 - 1);
-        let keys =
-            format!("partitions by {}   r: by rate   s: by size   q: quit", sort.get().name());
-        screen.draw(lines, keys)?;
+        let (mut shown, answered) = status.borrow().clone();
+        let names = mark(&mut shown, &mut selected);
+        // The overview is in every status, so going back need not wait.
+        let open = Query { group: query.borrow().group.as_ref().and(answered.group), ..answered };
+        let lines = lines(&shown, &open, options.server.output(), screen::size().0 - 1);
+        screen.draw(lines, query.borrow().keys())?;
         tokio::select! {
             () = &mut asking => {}
             _ = timeout(REDRAW_EVERY, changes.changed()) => {}
             () = interrupt.wait() => return Ok(()),
-            Some(key) = screen.key() => match key {
-                Key::Quit => return Ok(()),
-                Key::Sort(by) => {
-                    sort.set(by);
-                    sorted.notify_one();
+            Some(key) = screen.key() => {
+                if matches!(key, Key::Quit) {
+                    return Ok(());
                 }
-            },
+                if query.borrow_mut().follow(&key, &names, &mut selected) {
+                    changed.notify_one();
+                }
+            }
         }
+    }
+}
+
+/// Marks the selected group, which is the first unless another has been chosen and is still listed.
+/// Returns the names of all.
+fn mark(status: &mut Value, selected: &mut Option<String>) -> Vec<String> {
+    let Some(rows) = status["groups"].as_array_mut() else { return Vec::new() };
+    let names = Vec::from_iter(rows.iter().map(|row| view::text(&row["group"]).to_owned()));
+    selected.take_if(|it| !names.contains(it));
+    for (row, name) in rows.iter_mut().zip(&names) {
+        row["selected"] = (Some(name) == selected.as_ref().or(names.first())).into();
+    }
+    names
+}
+
+impl Query {
+    fn of(options: &Top, rows: usize) -> Query {
+        let limit = options.limit.unwrap_or(rows.min(ROWS_MAX));
+        Query { sort: options.sort, limit, group: options.group.clone() }
+    }
+
+    fn keys(&self) -> String {
+        if self.group.is_some() {
+            return "Esc: back   up, down: other groups   q: quit".to_owned();
+        }
+        let sort = self.sort.name();
+        format!("partitions by {sort}  r: rate  s: size  up, down, Enter: open a group  q: quit")
+    }
+
+    /// Whether the key calls for a new status.
+    fn follow(&mut self, key: &Key, names: &[String], selected: &mut Option<String>) -> bool {
+        let current = self.group.as_ref().or(selected.as_ref());
+        let at = names.iter().position(|it| Some(it) == current).unwrap_or(0);
+        let next = match key {
+            Key::Up => names.get(at.saturating_sub(1)),
+            Key::Down => names.get(at + 1),
+            Key::Open => names.get(at).filter(|_| self.group.is_none()),
+            Key::Sort(by) => {
+                self.sort = *by;
+                return true;
+            }
+            Key::Back | Key::Quit => return self.group.take().is_some(),
+        };
+        let Some(next) = next else { return false };
+        *selected = Some(next.clone());
+        let opens = self.group.is_some() || matches!(key, Key::Open);
+        self.group = opens.then(|| next.clone());
+        opens
     }
 }
 
 impl Source {
     /// The best source that answers, and its first answer.
-    async fn open(options: &Top, limit: usize) -> Result<(Source, Value), CommandError> {
+    async fn open(options: &Top, query: &Query) -> Result<(Source, Value), CommandError> {
         let token = Token::find(options.http_token_file.as_deref());
         let token = token.map_err(|error| CommandError::Usage(error.to_string()))?;
         let tls = command_config::tls(options.server.server.command_config.as_deref())?;
         if let Some(HttpAddress { address, is_https }) = options.http.clone() {
             let port = ByHttp { address, token, tls: is_https.then_some(tls) };
-            return port.status(options.sort, limit).await.map(|it| (Source::Http(port), it));
+            return port.status(query).await.map(|it| (Source::Http(port), it));
         }
         let client = options.server.server.connect().await?;
         let cluster = client.metadata(Some(&[])).await?;
         let why = match ByHttp::named_by(&client, &cluster, token, tls).await {
             None => "they need the broker's HTTP port (--http)".to_owned(),
-            Some(port) => match port.status(options.sort, limit).await {
+            Some(port) => match port.status(query).await {
                 Ok(status) if status["cluster_id"].as_str() == cluster.id.as_deref() => {
                     return Ok((Source::Http(port), status));
                 }
@@ -129,13 +234,13 @@ impl Source {
         };
         let note = format!("No latencies or byte rates: {why}");
         let mut source = Source::Kafka(Box::new(ByKafka::start(client, note).await?));
-        source.status(options.sort, limit).await.map(|status| (source, status))
+        source.status(query).await.map(|status| (source, status))
     }
 
-    async fn status(&mut self, sort: Sort, limit: usize) -> Result<Value, CommandError> {
+    async fn status(&mut self, query: &Query) -> Result<Value, CommandError> {
         match self {
-            Source::Http(port) => port.status(sort, limit).await,
-            Source::Kafka(broker) => broker.status(sort, limit).await,
+            Source::Http(port) => port.status(query).await,
+            Source::Kafka(broker) => broker.status(query).await,
         }
     }
 }

@@ -14,10 +14,17 @@ const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 const CTRL_C: u8 = 3;
 const CTRL_D: u8 = 4;
+const BACKSPACE: u8 = 8;
+const ESCAPE: u8 = 27;
+const DELETE: u8 = 127;
 
 pub enum Key {
     Quit,
     Sort(Sort),
+    Up,
+    Down,
+    Open,
+    Back,
 }
 
 /// Gives the terminal back as it was when it is dropped.
@@ -45,10 +52,7 @@ impl<'a, W: Write> Screen<'a, W> {
             modes.special_codes[SpecialCodeIndex::VMIN] = 1;
             let set = termios::tcsetattr(io::stdin(), OptionalActions::Now, &modes);
             set.map_err(|error| CommandError::Start(error.into()))?;
-            std::thread::spawn(move || {
-                let bytes = io::stdin().lock().bytes().map_while(Result::ok);
-                bytes.filter_map(key).try_for_each(|key| typed.blocking_send(key))
-            });
+            std::thread::spawn(move || read_keys(&typed));
         }
         output::print(screen.out, ENTER)?;
         Ok(screen)
@@ -84,11 +88,43 @@ impl<W: Write> Drop for Screen<'_, W> {
     }
 }
 
-fn key(byte: u8) -> Option<Key> {
-    match byte {
+/// A terminal sends the bytes of one key together, which tells Escape from an arrow.
+fn read_keys(typed: &mpsc::Sender<Key>) {
+    let mut bytes = [0; 256];
+    while let Ok(count @ 1..) = io::stdin().read(&mut bytes) {
+        let mut rest = &bytes[..count];
+        while !rest.is_empty() {
+            let (key, length) = key(rest);
+            if key.is_some_and(|key| typed.blocking_send(key).is_err()) {
+                return;
+            }
+            rest = &rest[length.min(rest.len())..];
+        }
+    }
+}
+
+/// The first key, if it means anything, and its length.
+fn key(bytes: &[u8]) -> (Option<Key>, usize) {
+    if let [ESCAPE, b'[' | b'O', rest @ ..] = bytes {
+        let parameters = rest.iter().take_while(|it| **it < b'@').count();
+        let key = match rest.get(parameters) {
+            Some(b'A') => Some(Key::Up),
+            Some(b'B') => Some(Key::Down),
+            Some(b'C') => Some(Key::Open),
+            Some(b'D') => Some(Key::Back),
+            _ => None,
+        };
+        return (key, parameters + 3);
+    }
+    let key = match bytes[0] {
         b'q' | CTRL_C | CTRL_D => Some(Key::Quit),
         b'r' => Some(Key::Sort(Sort::Rate)),
         b's' => Some(Key::Sort(Sort::Size)),
+        b'k' => Some(Key::Up),
+        b'j' | b'\t' => Some(Key::Down),
+        b'\n' | b'\r' | b'g' => Some(Key::Open),
+        b'b' | ESCAPE | BACKSPACE | DELETE => Some(Key::Back),
         _ => None,
-    }
+    };
+    (key, 1)
 }

@@ -5,20 +5,34 @@ use serde_json::Value;
 
 use crate::cli::output::{Cell, Column, Output, Table, Tone, left, plural, printable, right};
 use crate::inspect::explain::time::span;
+use crate::units::u64_of;
 
 /// An empty line, the names of the columns, and how many rows are left out.
-const LINES_AROUND_TABLE: usize = 3;
+pub const LINES_AROUND_TABLE: usize = 3;
 
 /// A column, the field that it shows, and how. A source that lacks the field has no such column.
-type Field<'a> = (Column, &'static str, &'a dyn Fn(&Value, &Value) -> Cell);
+pub type Field<'a> = (Column, &'static str, &'a dyn Fn(&Value, &Value) -> Cell);
 
-/// Partitions and groups share what the rest leaves of `height`.
-pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
+/// The broker and its problems. Those about groups that lag are the last, and can be left out.
+pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
     let mut lines = Vec::from_iter(head(status).iter().map(|line| printable(line)));
-    let problems = list(&status["problems"]).iter().map(|it| (it, Style::new().red().bold()));
-    for (line, style) in problems.chain(status.get("note").map(|it| (it, Style::new().dim()))) {
+    let lagging =
+        list(&status["lagging"]).len() + usize::from(Some(0) < status["lagging_omitted"].as_u64());
+    let problems = list(&status["problems"]);
+    let (own, lagging) = problems.split_at(problems.len().saturating_sub(lagging));
+    let own = own.iter().map(|it| (it, Style::new().red().bold()));
+    let lagging = lagging.iter().filter(|_| has_lagging).map(|it| (it, Style::new().yellow()));
+    let note = status.get("note").map(|it| (it, Style::new().dim()));
+    for (line, style) in own.chain(lagging).chain(note) {
         lines.push(style.force_styling(output.colour).apply_to(printable(text(line))).to_string());
     }
+    lines
+}
+
+/// Partitions and groups share what the rest leaves of `height`. The group whose row says
+/// `selected` is marked, and always among those shown.
+pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
+    let mut lines = top(status, output, true);
     let table =
         |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, (rows, output));
     let stages: [Field<'_>; _] = [
@@ -39,10 +53,13 @@ pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
         (left("NEXT-DELETION").optional(3), "deletes_next", &|it, _| deletion(it, status).into()),
     ];
     let groups: [Field<'_>; _] = [
+        (left(""), "selected", &|it, _| Cell::from(if *it == true { ">" } else { "" })),
         (left("GROUP").shortened(), "group", &|it, _| text(it).into()),
-        (left("STATE").optional(2), "state", &|it, _| text(it).into()),
-        (right("MEMBERS").optional(1), "members", &|it, _| Cell::known(it.as_i64())),
+        (left("STATE").optional(4), "state", &|it, _| text(it).into()),
+        (right("MEMBERS").optional(3), "members", &|it, _| Cell::known(it.as_i64())),
         (right("LAG"), "known_lag", &lag),
+        (left("TREND").optional(2), "trend", &|it, _| text(it).into()),
+        (left("CAUSE").optional(1), "cause_label", &|it, _| cause(it)),
     ];
     let room = height.saturating_sub(lines.len() + 2 * LINES_AROUND_TABLE);
     let spare = room.saturating_sub(list(&status["partitions"]).len());
@@ -56,7 +73,7 @@ pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
 fn head(status: &Value) -> [String; 3] {
     let many = |field: &str, thing| plural(status[field].as_u64().unwrap_or(0), thing);
     let records = format!("{} records/s", count(&status["records_in_per_second"]));
-    let stored = format!(
+    let mut stored = format!(
         "{}, {}, {} stored; disk: {} free of {}",
         many("topic_count", "topic"),
         many("partition_count", "partition"),
@@ -64,6 +81,9 @@ fn head(status: &Value) -> [String; 3] {
         bytes(&status["disk_free_bytes"]),
         bytes(&status["disk_size_bytes"]),
     );
+    if let Some(percent) = status["disk_used_percent"].as_u64() {
+        stored += &format!(", {percent}% used");
+    }
     let Some(uptime_ms) = status["uptime_ms"].as_i64() else {
         return [
             format!("cluster {}", text(&status["cluster_id"])),
@@ -88,7 +108,7 @@ fn head(status: &Value) -> [String; 3] {
     [who, stored, traffic]
 }
 
-fn table(
+pub fn table(
     status: &Value,
     name: &str,
     fields: &[Field<'_>],
@@ -96,7 +116,10 @@ fn table(
 ) -> Vec<String> {
     let all = list(&status[name]);
     let Some(first) = all.first() else { return Vec::new() };
-    let (rows, cut) = all.split_at(rows_max.min(all.len()));
+    let selected = all.iter().position(|row| row["selected"] == true).unwrap_or(0);
+    let rows = &all[(selected + 1).saturating_sub(rows_max)..];
+    let rows = &rows[..rows_max.min(rows.len())];
+    let cut = all.len() - rows.len();
     let fields = fields.iter().filter(|(_, field, _)| first.get(field).is_some());
     let mut table = Table::new(&Vec::from_iter(fields.clone().map(|it| it.0)));
     for row in rows {
@@ -106,7 +129,7 @@ fn table(
     let text = format!("\n{}", table.render(output.colour, output.width));
     let mut lines = Vec::from_iter(text.lines().take(rows.len() + 2).map(str::to_owned));
     let omitted = status[format!("{name}_omitted")].as_u64().unwrap_or(0);
-    let more = omitted.saturating_add(crate::units::u64_of(cut.len()));
+    let more = omitted.saturating_add(u64_of(cut));
     lines.extend((more != 0).then(|| format!("({more} more)")));
     lines
 }
@@ -121,11 +144,16 @@ fn partition(row: &Value) -> Cell {
 
 fn lag(known: &Value, group: &Value) -> Cell {
     match (known.as_u64(), group["lag"].as_u64()) {
+        _ if group["beyond_end"] == true => Cell::from("beyond-end").toned(Tone::Bad),
         (None, _) => Cell::known(None),
         (_, Some(0)) => Cell::from(0).toned(Tone::Good),
         (_, Some(lag)) => Cell::from(lag).toned(Tone::Warning),
         (Some(least), None) => Cell::from(format!("{least}+")).toned(Tone::Warning),
     }
+}
+
+pub fn cause(label: &Value) -> Cell {
+    Cell::from(text(label)).toned(if label.is_null() { Tone::Plain } else { Tone::Warning })
 }
 
 fn deletion(next: &Value, status: &Value) -> String {
@@ -139,7 +167,7 @@ fn deletion(next: &Value, status: &Value) -> String {
     }
 }
 
-fn coarse(ms: i64) -> String {
+pub fn coarse(ms: i64) -> String {
     span((ms - ms % 1_000).max(1_000))
 }
 
@@ -166,11 +194,11 @@ fn scaled(value: &Value, units: &[&str]) -> String {
     format!("{number:.digits$}{}", units[step])
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or("-")
 }
 
-fn list(value: &Value) -> &[Value] {
+pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 

@@ -3,7 +3,10 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::coordinator::group::classic::{self, ClassicGroup};
+use crate::coordinator::group::consumer;
 use crate::coordinator::group::machine::GroupCoordinator;
+use crate::format::consumer_protocol::{Assignment, NamedPartitions};
 use crate::units::{Offset, PartitionId, Timestamp};
 
 /// A copy of what the lag of a group follows from.
@@ -21,6 +24,23 @@ pub struct Progress {
     pub offsets: usize,
     /// The topics that it has offsets of or subscribes to.
     pub topics: Vec<TopicProgress>,
+    /// Its generation or epoch.
+    pub epoch: i32,
+    /// Its members.
+    pub readers: Vec<MemberProgress>,
+}
+
+/// A member and what it reads.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberProgress {
+    /// The id that it has in the group.
+    pub id: Arc<str>,
+    /// As its client calls itself.
+    pub client_id: String,
+    /// Where it comes from.
+    pub host: String,
+    /// Nothing unless it is a consumer.
+    pub assigned: NamedPartitions,
 }
 
 /// A group in one topic.
@@ -32,6 +52,8 @@ pub struct TopicProgress {
     pub is_subscribed: bool,
     /// In the order of the partitions.
     pub committed: Vec<(PartitionId, Offset)>,
+    /// When each of those was last committed.
+    pub committed_at: Vec<Timestamp>,
 }
 
 /// An offset as a coordinator found it in its log.
@@ -80,7 +102,12 @@ impl GroupCoordinator {
             (None, None) => return None,
         };
         let mut topics: Vec<TopicProgress> = Vec::new();
-        let new = |topic, is_subscribed| TopicProgress { topic, is_subscribed, committed: vec![] };
+        let new = |topic, is_subscribed| TopicProgress {
+            topic,
+            is_subscribed,
+            committed: vec![],
+            committed_at: vec![],
+        };
         for ((topic, number), committed) in self.offsets.of_group(id) {
             if topics.last().is_none_or(|last| last.topic != *topic) {
                 topics.push(new(topic.clone(), subscribed.remove(&**topic)));
@@ -88,7 +115,9 @@ impl GroupCoordinator {
             // Clients commit -1 for "none".
             let offset = Offset::from_wire(committed.offset);
             let entry = u32::try_from(*number).ok().map(PartitionId).zip(offset);
-            topics.last_mut().expect("just pushed").committed.extend(entry);
+            let last = topics.last_mut().expect("just pushed");
+            last.committed.extend(entry);
+            last.committed_at.extend(entry.map(|_| committed.commit_timestamp));
         }
         topics.extend(subscribed.into_iter().map(|topic| new(topic.into(), true)));
         let members_max = match consumer {
@@ -96,6 +125,37 @@ impl GroupCoordinator {
             None => self.settings.members_max,
         };
         let offsets = self.offsets.count(id);
-        Some(Progress { group: id.clone(), state, members, members_max, offsets, topics })
+        let (epoch, readers) = match (consumer, classic) {
+            (Some((_, it)), _) => (it.epoch(), it.members().map(|it| self.of_modern(it)).collect()),
+            (None, Some((_, it))) => (it.generation, of_classic(it)),
+            (None, None) => return None,
+        };
+        let group = id.clone();
+        Some(Progress { group, state, members, members_max, offsets, topics, epoch, readers })
     }
+
+    fn of_modern(&self, member: &consumer::Member) -> MemberProgress {
+        let assigned = member.assigned.iter().chain(&member.revoking).filter_map(|(id, held)| {
+            Some((self.topics.by_id(*id)?.0.to_owned(), held.keys().copied().collect()))
+        });
+        MemberProgress {
+            id: member.id.clone(),
+            client_id: member.said.client_id.clone(),
+            host: member.said.client_host.clone(),
+            assigned: assigned.collect(),
+        }
+    }
+}
+
+fn of_classic(group: &ClassicGroup) -> Vec<MemberProgress> {
+    let copy = |member: &classic::Member| {
+        let assignment = group.is_consumer().then(|| Assignment::decode(&member.assignment).ok());
+        MemberProgress {
+            id: member.id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.client_host.clone(),
+            assigned: assignment.flatten().map(|it| it.partitions).unwrap_or_default(),
+        }
+    };
+    group.members().map(copy).collect()
 }

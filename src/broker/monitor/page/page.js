@@ -15,6 +15,7 @@ const STATES = {
 const trends = new Map();
 let limit = 10;
 let paused = false;
+let isOpening = false;
 let round = 0;
 let timer;
 
@@ -31,8 +32,10 @@ const row = (...cells) => element("tr", "", ...cells);
 const cell = (...children) => element("td", "", ...children);
 const figure = (...children) => element("td", "number", ...children);
 const note = (text) => element("div", "note", text);
-const named = (name, ...below) =>
-  element("td", "name", name.replaceAll("\n", "\\n").replaceAll("\t", "\\t") || '""', ...below);
+const visible = (name) => name.replaceAll("\n", "\\n").replaceAll("\t", "\\t") || '""';
+const named = (name, ...below) => element("td", "name", visible(name), ...below);
+const groupLink = (group) => Object.assign(element("a", "", visible(group)), { href: `#${new URLSearchParams({ group })}` });
+const openGroup = () => new URLSearchParams(location.hash.slice(1)).get("group");
 
 // Figures in words
 
@@ -54,6 +57,8 @@ function span(ms) {
   return plural(Math.max(1, Math.round(ms / length)), unit);
 }
 
+const ago = (ms) => (ms === null ? UNKNOWN : `${span(ms)} ago`);
+const known = (n) => (n === null ? UNKNOWN : count(n));
 const amount = (run) => `${plural(run.count, "segment")}, ${bytes(run.size_bytes)}`;
 const offsets = (run) =>
   run.size_bytes ? `offsets ${count(run.base_offset)} to ${count(run.end_offset - 1)}` : "empty";
@@ -76,12 +81,18 @@ function rule(next) {
 function trend(name, value) {
   const values = [...(trends.get(name) ?? [value]), value].slice(-TREND_POINTS);
   trends.set(name, values);
-  const most = Math.max(1, ...values);
+  return curve(values.map((it, at) => [at, it]));
+}
+
+// Points of time and value, from zero up.
+function curve(points) {
+  const [first, last] = [points[0][0], points.at(-1)[0]];
+  const most = Math.max(1, ...points.map(([, it]) => it));
   const [svg, line] = ["svg", "polyline"].map((tag) => document.createElementNS("http://www.w3.org/2000/svg", tag));
-  svg.setAttribute("viewBox", `0 -0.2 ${values.length - 1} 1.3`);
+  svg.setAttribute("viewBox", "0 -0.2 1 1.3");
   svg.setAttribute("preserveAspectRatio", "none");
   svg.setAttribute("aria-hidden", "true");
-  line.setAttribute("points", values.map((it, at) => `${at},${1 - it / most}`).join(" "));
+  line.setAttribute("points", points.map(([at, it]) => `${(at - first) / (last - first)},${1 - it / most}`).join(" "));
   svg.append(line);
   return svg;
 }
@@ -90,25 +101,73 @@ function tiles(status) {
   const tile = (title, value, detail, picture) =>
     element("section", "", element("h2", "", title), element("strong", "", value), note(detail), picture);
   const { bytes_in_per_second: read, bytes_out_per_second: sent, requests_per_second: requests } = status;
-  const { disk_free_bytes: free, disk_size_bytes: size } = status;
-  const used = size ? 1 - free / size : 0;
-  const meter = Object.assign(element("meter", ""), { value: used, high: 0.9, title: "Part of the disk in use" });
+  const { disk_free_bytes: free, disk_used_bytes: used, disk_used_percent: percent } = status;
+  const meter = Object.assign(element("meter", ""), { value: percent / 100, high: 0.9, title: "Part of the disk in use" });
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
-  const disk = `${count(100 * used)}% of ${bytes(size)} used${stored}`;
+  const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
   return [
     tile("In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
     tile("Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
-    tile("Disk", `${bytes(free)} free`, size ? disk : "", meter),
+    tile("Disk", `${bytes(free)} free`, disk, meter),
   ];
+}
+
+const stateOf = (group) => ({ Stable: "active", Empty: "empty" })[group.state] ?? "rebalancing";
+
+// What is wrong with a group, or with one of its partitions or members.
+function trouble({ beyond_end: isBeyondEnd, cause_label: label }) {
+  return element("div", isBeyondEnd ? "note bad" : "note warning", isBeyondEnd ? "offset beyond the log's end" : (label ?? ""));
 }
 
 function groupRow(group) {
   const topics = group.topics.join(", ") + (group.topics_omitted ? ` and ${group.topics_omitted} more` : "");
-  const state = { Stable: "active", Empty: "empty" }[group.state] ?? "rebalancing";
   const lag = group.known_lag === null ? ["unknown"] : [count(group.known_lag)];
   if (group.lag !== group.known_lag) lag.push(note("or more"));
-  return row(named(group.group, note(topics && `on ${topics}`)), cell(state), figure(count(group.members)), figure(...lag));
+  if (group.trend && group.trend !== "steady") lag.push(note(group.trend));
+  const name = element("td", "name", groupLink(group.group), note(topics && `on ${topics}`));
+  return row(name, cell(stateOf(group), trouble(group)), figure(count(group.members)), figure(...lag));
+}
+
+function finding({ cause_label: label, explanation, remedy, commands }) {
+  const title = element("strong", "warning", `Likely cause: ${label}`);
+  const [what, how] = [explanation, remedy.replaceAll("`", "")].map((text) => element("p", "", text));
+  return element("div", "finding", title, what, how, ...commands.map((it) => element("code", "", it)));
+}
+
+function groupSummary(group) {
+  const fact = (title, value) => element("div", "", note(title), element("strong", "", value));
+  const lag = group.known_lag === null ? "unknown" : count(group.known_lag) + (group.lag === null ? " or more" : "");
+  const speed = group.lag_per_second ? ` by ${count(Math.abs(group.lag_per_second))}/s` : "";
+  const facts = [
+    fact("Lag", lag),
+    fact("Trend", (group.trend ?? "not known yet") + speed),
+    fact("Last commit", group.last_commit_age_ms === null ? "never" : ago(group.last_commit_age_ms)),
+    fact("State", `${stateOf(group)}, ${plural(group.members, "member")}`),
+  ];
+  const said = group.remark ? [element("p", "", group.remark)] : group.findings.map(finding);
+  const parts = [element("div", "facts", ...facts), element("div", "", ...said)];
+  if (group.history.length < 2) return parts;
+  const points = group.history.map((it) => [-it.age_ms, it.lag]);
+  const most = count(Math.max(...group.history.map((it) => it.lag)));
+  return [...parts, curve(points), note(`Lag in the last ${span(group.history[0].age_ms)}, at most ${most}`)];
+}
+
+function groupPartitionRow(it) {
+  const isHeld = it.last_stable_offset < it.high_watermark;
+  return row(
+    named(`${it.topic}-${it.partition}`, trouble(it)),
+    figure(known(it.lag)),
+    figure(it.committed_offset === null ? "never" : count(it.committed_offset)),
+    figure(known(it.high_watermark), note(isHeld ? `last stable ${count(it.last_stable_offset)}` : "")),
+    figure(ago(it.last_commit_age_ms)),
+    named(it.member ?? "no member"),
+  );
+}
+
+function memberRow(it) {
+  const name = named(it.member, note(`${visible(it.client_id)} at ${it.host}`), trouble(it));
+  return row(name, figure(known(it.lag)), figure(count(it.partition_count)), figure(ago(it.last_commit_age_ms)));
 }
 
 function stageRow(stage) {
@@ -138,9 +197,9 @@ function segmentLine(partition, now) {
 }
 
 function partitionRow(partition, now) {
-  const trouble = [STATES[partition.state], partition.cause].filter(Boolean).join(": ");
+  const failure = [STATES[partition.state], partition.cause].filter(Boolean).join(": ");
   return row(
-    named(`${partition.topic}-${partition.partition}`, element("div", "note bad", trouble)),
+    named(`${partition.topic}-${partition.partition}`, element("div", "note bad", failure)),
     figure(bytes(partition.size_bytes)),
     figure(byteRate(partition.bytes_in_per_second)),
     figure(byteRate(partition.bytes_out_per_second)),
@@ -153,34 +212,81 @@ function deletionRow({ topic, partition, deletes_next: next }, now) {
   return row(named(`${topic}-${partition}`), what, cell(when(next, now), note(rule(next))));
 }
 
-// What stays the same is left alone: a button keeps its focus, and a screen reader its peace.
+// What stays the same is left alone: a link keeps its focus, a command its selection, and a screen
+// reader its peace.
+function patch(parent, children) {
+  children.forEach((child, at) => {
+    const old = parent.childNodes[at];
+    if (!old) parent.append(child);
+    else if (old.cloneNode().isEqualNode(child.cloneNode())) patch(old, [...child.childNodes]);
+    else old.replaceWith(child);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
 function update(id, ...children) {
-  if (element("div", "", ...children).textContent !== byId(id).textContent) byId(id).replaceChildren(...children);
+  const link = byId(id).contains(document.activeElement) && document.activeElement.href;
+  patch(byId(id), [...element("div", "", ...children).childNodes]);
+  // The row of a link may have moved.
+  if (link) [...byId(id).querySelectorAll("a")].find((it) => it.href === link)?.focus({ preventScroll: true });
 }
 
 function fill(id, rows, omitted, whenEmpty) {
-  byId(id).replaceChildren(...rows);
-  const rest = [];
-  if (!rows.length) rest.push(byId("match").value ? "Nothing matches." : whenEmpty);
+  update(id, ...rows);
+  const rest = rows.length ? [] : [whenEmpty];
   if (omitted) rest.push(`${count(omitted)} not shown. `);
   if (omitted && limit < ROWS_MAX) rest.push(Object.assign(element("button", "", "Show more"), { onclick: showMore }));
   update(`${id}-rest`, ...rest);
 }
 
+// The groups that lag are the last of the problems.
+function verdict(status) {
+  const own = status.problems.length - status.lagging.length - Math.min(1, status.lagging_omitted);
+  const problems = [
+    ...status.problems.slice(0, own).map((text) => element("p", "bad", text)),
+    ...status.lagging.map((it) => element("p", "warning", "Group ", groupLink(it.group), ` lags: ${it.cause_label}.`)),
+    ...(status.lagging_omitted ? [element("p", "warning", status.problems.at(-1))] : []),
+  ];
+  const served = `${plural(status.topic_count, "topic")} with ${plural(status.partition_count, "partition")}`;
+  return problems.length ? problems : [element("p", "good", `Healthy: serving ${served}.`)];
+}
+
+function listener({ protocol, address, listen_port: port }) {
+  return `${address} (${protocol}${port === null ? "" : `, listening on port ${port}`})`;
+}
+
+// Undefined while none is open, and null for one that the broker doesn't have.
+function drawGroup(group) {
+  byId("group").hidden = group === undefined;
+  if (group === undefined) return;
+  update("group-name", `Group ${visible(group?.group ?? openGroup())}`);
+  update("group-summary", ...(group ? groupSummary(group) : [element("p", "", "There is no such group.")]));
+  byId("group-tables").hidden = !group;
+  if (!group) return;
+  fill("group-partitions", group.partitions.map(groupPartitionRow), group.partitions_omitted, "It reads no partitions.");
+  fill("group-members", group.readers.map(memberRow), group.readers_omitted, "It has no members.");
+}
+
 function draw(status) {
   const now = status.time_ms;
   const identity = [`broker ${status.broker}`, status.version, plural(status.shards, "shard")];
-  update("identity", [...identity, `up ${span(status.uptime_ms)}`].join(" · "));
   const served = `${plural(status.topic_count, "topic")} with ${plural(status.partition_count, "partition")}`;
-  const problems = status.problems.map((text) => element("p", "bad", text));
-  update("verdict", ...(problems.length ? problems : [element("p", "good", `Healthy: serving ${served}.`)]));
+  const internal = status.internal_topic_count ? `, and ${count(status.internal_topic_count)} internal` : "";
+  update("identity", [...identity, `up ${span(status.uptime_ms)}`, served + internal].join(" · "));
+  update("listeners", `Kafka clients connect to ${status.listeners.map(listener).join(" or ")}.`);
+  update("verdict", ...verdict(status));
+  drawGroup(status.group);
+  if (isOpening && status.group !== undefined) byId("group-name").focus();
+  isOpening = false;
   byId("tiles").replaceChildren(...tiles(status));
   byId("stages").replaceChildren(...status.stages.map(stageRow));
-  fill("groups", status.groups.map(groupRow), status.groups_omitted, "No consumer groups yet.");
+  const unmatched = byId("match").value && "Nothing matches.";
+  fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || "No consumer groups yet.");
   const partitions = status.partitions.map((it) => partitionRow(it, now));
-  fill("partitions", partitions, status.partitions_omitted, "No topics yet. Try: echo hello | uringlog produce greetings");
+  const hint = "No topics yet. Try: echo hello | uringlog produce greetings";
+  fill("partitions", partitions, status.partitions_omitted, unmatched || hint);
   update("retention", `Retention deletes whole segments, oldest first. It checks every ${span(status.retention_check_ms)}.`);
-  fill("deletions", status.next_deletions.map((it) => deletionRow(it, now)), 0, "No open partition has anything to delete.");
+  fill("deletions", status.next_deletions.map((it) => deletionRow(it, now)), 0, unmatched || "No open partition has anything to delete.");
 }
 
 // Asking
@@ -189,6 +295,7 @@ async function ask() {
   // Without the user and password that the address may hold: fetch refuses those.
   const url = new URL("status", location.origin + location.pathname);
   url.search = new URLSearchParams({ sort: byId("sort").value, limit, match: byId("match").value.trim() });
+  if (openGroup() !== null) url.searchParams.set("group", openGroup());
   try {
     const answer = await fetch(url, { signal: AbortSignal.timeout(PATIENCE_MS) });
     return answer.ok ? { status: await answer.json() } : { failure: `The broker says: ${await answer.text()}` };
@@ -219,6 +326,32 @@ function showMore() {
   refreshIn(0);
 }
 
+function closeGroup() {
+  const link = groupLink(openGroup()).href;
+  history.pushState(null, "", location.pathname + location.search);
+  follow();
+  [...byId("groups").querySelectorAll("a")].find((it) => it.href === link)?.focus();
+}
+
+// The address says which group is open. An answer that is on its way is about another.
+function follow() {
+  round++;
+  isOpening = openGroup() !== null;
+  if (!isOpening) drawGroup(undefined);
+  refreshIn(0);
+}
+
+window.onhashchange = follow;
+byId("close").onclick = closeGroup;
+document.onkeydown = (event) => {
+  if (event.key === "Escape" && openGroup() !== null && event.target !== byId("match")) closeGroup();
+};
+// The whole row opens its group. The link of the open one changes no address, and leads to it too.
+byId("groups").onclick = (event) => {
+  const link = event.target.closest("tr")?.querySelector("a");
+  if (link?.href === location.href) byId("group-name").focus();
+  else if (link !== event.target && getSelection().isCollapsed) link?.click();
+};
 byId("sort").onchange = () => refreshIn(0);
 byId("match").oninput = () => refreshIn(200);
 byId("pause").onclick = () => {

@@ -1,0 +1,76 @@
+//! The groups of a status by Kafka's protocol, with the histories that `top` itself keeps.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::Query;
+use crate::broker::monitor::diagnosis::{Diagnosis, History};
+use crate::broker::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
+use crate::cli::group::{cause, lag, listed};
+use crate::client::Client;
+
+/// The client would try an offline partition for 30 s.
+const LAG_WAIT: Duration = Duration::from_secs(2);
+/// A commit before this time is too early to show whether its member keeps up.
+const SETTLING_MS: i64 = 5_500;
+const BEYOND_ENDS_MAX: usize = 10;
+
+pub struct Lags {
+    began: Instant,
+    histories: HashMap<String, History>,
+}
+
+impl Lags {
+    pub fn new() -> Lags {
+        Lags { began: Instant::now(), histories: HashMap::new() }
+    }
+
+    /// Whether further looks may show why the group lags.
+    pub fn is_undecided(&self, group: &str) -> bool {
+        self.histories.get(group).is_some_and(|it| it.is_undecided(SETTLING_MS))
+    }
+
+    /// Looks at all groups, and adds them to the status and its problems.
+    pub async fn add(
+        &mut self,
+        client: &Client,
+        query: &Query,
+        (status, problems): (&mut Value, &mut Vec<String>),
+    ) {
+        let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
+        let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;
+        cause::add_transactions(client, &mut found.groups).await;
+        problems.extend(found.failures.first().map(ToString::to_string));
+        problems.extend(lag::beyond_ends(&found.groups).take(BEYOND_ENDS_MAX));
+        let now_ms = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let (mut before, mut rows) = (std::mem::take(&mut self.histories), Vec::new());
+        for (description, lags) in &found.groups {
+            let group = cause::group(description, lags);
+            let mut history = before.remove(group.name).unwrap_or_default();
+            history.observe(&group, now_ms);
+            let diagnosis = Diagnosis::of(&group, Some(&history));
+            let row = diagnosis.summary();
+            if query.group.as_deref().is_some_and(|it| it == group.name || row["group"] == it) {
+                status["group"] = diagnosis.details(query.limit);
+            }
+            rows.push((row, diagnosis.problem()));
+            self.histories.insert(description.id.clone(), history);
+        }
+        rows.sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
+        let mut lagging = Vec::from_iter(rows.iter().filter(|it| it.1.is_some()));
+        lagging.sort_by_key(|(row, _)| row["members"] == 0);
+        let more = lagging.len().saturating_sub(LAGGING_NAMED_MAX);
+        lagging.truncate(LAGGING_NAMED_MAX);
+        let named = Vec::from_iter(lagging.iter().filter_map(|it| it.1.clone()));
+        problems.extend(named.iter().filter_map(|it| it["problem"].as_str()).map(str::to_owned));
+        problems.extend(more_lagging(more));
+        status["lagging"] = named.into();
+        status["lagging_omitted"] = more.into();
+        status["groups_omitted"] = rows.len().saturating_sub(query.limit).into();
+        status["groups"] = Value::from_iter(rows.into_iter().take(query.limit).map(|it| it.0));
+    }
+}

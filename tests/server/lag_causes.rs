@@ -1,0 +1,179 @@
+//! The cause of a lag, for simulated consumers on a simulated clock.
+
+use uringlog::broker::monitor::diagnosis::{
+    Cause, Diagnosis, Group, History, LogOffsets, Member, Partition, Transaction,
+};
+
+/// How far apart a server's looks are: when it is small, busy, and very large.
+const LOOKS_MS: [i64; 3] = [2_000, 7_300, 30_000];
+const END_MS: i64 = 240_000;
+const MEMBER: Member<'static> = Member { id: "m", client_id: "c", host: "h" };
+
+/// Offsets in a partition by the time in milliseconds.
+type Offsets = fn(i64) -> i64;
+
+/// 100 records a second.
+fn steady(ms: i64) -> i64 {
+    ms / 10
+}
+
+/// A member commits how far it has read, every 5 s.
+fn partition(now_ms: i64, end: Offsets, read: Offsets) -> Partition<'static> {
+    committing_every(5_000, now_ms, (end, read))
+}
+
+fn committing_every(
+    interval_ms: i64,
+    now_ms: i64,
+    (end, read): (Offsets, Offsets),
+) -> Partition<'static> {
+    let (age_ms, end) = (now_ms % interval_ms, end(now_ms));
+    Partition {
+        topic: "t",
+        member: Some(MEMBER.id),
+        is_subscribed: true,
+        committed: Some(read(now_ms - age_ms)),
+        commit_age_ms: Some(age_ms),
+        log: Some(LogOffsets { start: 0, stable: end, end, skipped: 0 }),
+        ..Partition::default()
+    }
+}
+
+fn uncommitted(now_ms: i64, end: Offsets) -> Partition<'static> {
+    Partition { committed: None, commit_age_ms: None, ..partition(now_ms, end, end) }
+}
+
+/// With a transaction that began at this time, in a log that grows steadily.
+fn held(now_ms: i64, began_ms: i64, one: Partition<'static>) -> Partition<'static> {
+    let log = one.log.map(|it| LogOffsets { stable: steady(began_ms), skipped: 1, ..it });
+    let age_ms = now_ms - began_ms;
+    Partition {
+        log,
+        transaction: Some(Transaction { id: Some("-a b"), producer_id: 7, age_ms }),
+        ..one
+    }
+}
+
+fn group(mut partitions: Vec<Partition<'static>>) -> Group<'static> {
+    (0..).zip(&mut partitions).for_each(|(number, it)| it.number = number);
+    let members = Vec::from_iter(partitions.iter().find_map(|it| it.member).map(|_| MEMBER));
+    let state = if members.is_empty() { "Empty" } else { "Stable" };
+    Group { name: "g", state, epoch: 1, members, partitions }
+}
+
+/// The group's cause at each look, and its last history.
+fn watch(
+    look_ms: i64,
+    at: &impl Fn(i64) -> Vec<Partition<'static>>,
+) -> (Vec<(i64, Option<Cause>)>, History) {
+    let mut history = History::default();
+    let causes = (0..=END_MS / look_ms).map(|look| {
+        let (now_ms, group) = (look * look_ms, group(at(look * look_ms)));
+        history.observe(&group, now_ms);
+        (now_ms, Diagnosis::of(&group, Some(&history)).cause())
+    });
+    (causes.collect(), history)
+}
+
+/// No other cause is ever named, and this one from 25 s and a few looks on.
+#[track_caller]
+fn check(expected: Option<Cause>, at: impl Fn(i64) -> Vec<Partition<'static>>) {
+    for look_ms in LOOKS_MS {
+        for (now_ms, cause) in watch(look_ms, &at).0 {
+            let is_early = cause.is_none() && now_ms < 25_000 + 3 * look_ms;
+            assert!(is_early || cause == expected, "{cause:?} at {now_ms}, every {look_ms}");
+        }
+    }
+}
+
+#[test]
+fn a_group_that_keeps_up_or_catches_up_has_no_cause() {
+    check(None, |ms| vec![partition(ms, steady, steady)]);
+    check(None, |ms| {
+        vec![partition(ms, |ms| 20_000 + steady(ms), |ms| (ms / 5).min(20_000 + steady(ms)))]
+    });
+    // One record a minute, and one burst that takes 100 s.
+    check(None, |ms| vec![partition(ms, |ms| (ms + 59_000) / 60_000, |ms| (ms + 59_000) / 60_000)]);
+    let burst = |ms| if ms < 21_000 { 0 } else { 10_000 };
+    check(None, |ms| vec![partition(ms, burst, |ms| steady(ms - 21_000).clamp(0, 10_000))]);
+    // A client finishes one partition before it begins the next.
+    let (first, second): (Offsets, Offsets) =
+        (|ms| steady(ms).min(9_000), |ms| (steady(ms) - 9_000).clamp(0, 9_000));
+    check(None, |ms| vec![partition(ms, |_| 9_000, first), partition(ms, |_| 9_000, second)]);
+}
+
+#[test]
+fn a_slow_member_is_not_taken_for_stalled_in_the_partitions_that_it_has_not_come_to() {
+    let slow = Some(Cause::SlowConsumer);
+    check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100)]);
+    check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100), partition(ms, steady, |_| 0)]);
+    check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100), uncommitted(ms, steady)]);
+    check(slow, |ms| vec![partition(ms, |_| 10_000_000, steady)]);
+    // As Kafka's protocol tells it.
+    check(slow, |ms| {
+        vec![Partition { commit_age_ms: None, ..partition(ms, steady, |ms| ms / 100) }]
+    });
+}
+
+#[test]
+fn a_partition_stalls_whether_its_offset_is_committed_again_or_not_or_never() {
+    let (stalled, healthy) = (Some(Cause::StalledPartition), |ms| partition(ms, steady, steady));
+    check(stalled, |ms| vec![healthy(ms), partition(ms, steady, |_| 0)]);
+    check(stalled, |ms| vec![healthy(ms), committing_every(i64::MAX, ms, (steady, steady))]);
+    check(stalled, |ms| vec![healthy(ms), uncommitted(ms, |_| 50)]);
+    check(stalled, |ms| vec![partition(ms, |_| 50, |_| 10)]);
+    check(stalled, |ms| vec![uncommitted(ms, steady)]);
+    // A consumer that began at the end has nothing to commit.
+    check(None, |ms| vec![uncommitted(ms, |_| 50)]);
+}
+
+#[test]
+fn only_a_group_that_stands_at_an_old_transaction_is_held_by_it() {
+    let (open, healthy) = (Some(Cause::OpenTransaction), |ms| partition(ms, steady, steady));
+    check(open, |ms| vec![healthy(ms), held(ms, 0, partition(ms, steady, |_| 0))]);
+    check(open, |ms| vec![held(ms, 0, uncommitted(ms, steady))]);
+    // Before the marker of the transaction before.
+    check(open, |ms| vec![held(ms + 1_000, 1_000, partition(ms + 1_000, steady, |_| 99))]);
+    check(None, |ms| vec![held(ms, 0, healthy(ms))]);
+    let past = |ms| partition(ms, |ms| 50 + steady(ms), |_| 10);
+    check(Some(Cause::StalledPartition), |ms| vec![held(ms, 0, past(ms))]);
+    // Transactions of 8 s, one after another.
+    check(None, |ms| {
+        vec![held(ms, ms - ms % 8_000, partition(ms, steady, |ms| steady(ms - ms % 8_000)))]
+    });
+
+    let group = group(vec![held(70_000, 0, partition(70_000, steady, |_| 0))]);
+    let finding = &Diagnosis::of(&group, None).findings()[0];
+    let said =
+        "Transaction -a b, open for 70 s, stops read_committed consumers at offset 0 in t-0.";
+    assert_eq!(finding["explanation"], said);
+    assert_eq!(finding["commands"][1], "uringlog transaction abort -- '-a b'");
+}
+
+#[test]
+fn a_group_without_members_lags_unless_it_has_read_all_or_goes_on_committing() {
+    let alone = |one| vec![Partition { member: None, is_subscribed: false, ..one }];
+    check(Some(Cause::NoMembers), |ms| alone(partition(ms, steady, |_| 0)));
+    check(None, |ms| alone(partition(ms, |_| 50, |_| 50)));
+    let (causes, _) = watch(2_000, &|ms| alone(partition(ms, steady, steady)));
+    assert!(causes.iter().all(|(ms, cause)| *ms < 10_000 || cause.is_none()), "{causes:?}");
+}
+
+#[test]
+fn a_member_that_commits_rarely_is_suspected_only_once() {
+    let (causes, _) = watch(2_000, &|ms| vec![committing_every(60_000, ms, (steady, steady))]);
+    assert!(causes.iter().all(|(ms, cause)| *ms < 60_000 || cause.is_none()), "{causes:?}");
+}
+
+#[test]
+fn the_trend_ignores_the_rise_between_commits() {
+    let reads: [(Offsets, &str); 3] =
+        [(steady, "steady"), (|ms| ms / 20, "rising"), (|ms| ms / 5, "falling")];
+    for (read, expected) in reads {
+        let at = |ms| vec![partition(ms, |ms| 50_000 + steady(ms), read)];
+        let (group, (_, history)) = (group(at(END_MS)), watch(2_000, &at));
+        let details = Diagnosis::of(&group, Some(&history)).details(1);
+        assert_eq!(details["trend"], expected);
+        assert_eq!(details["history"].as_array().map(Vec::len), Some(60));
+    }
+}

@@ -137,6 +137,11 @@ impl<'a> RecordsIter<'a> {
         }
     }
 
+    /// Bytes of the payload after the records read so far.
+    pub(crate) fn bytes_left(&self) -> usize {
+        self.rest.len()
+    }
+
     fn step(&mut self) -> Result<Option<RecordView<'a>>, RecordError> {
         if self.announced < 0 {
             return Err(RecordError::Count(self.announced));

@@ -1,5 +1,6 @@
 //! Where a reader of records begins and where it stops.
 
+use std::collections::{BinaryHeap, VecDeque};
 use std::str::FromStr;
 
 use crate::inspect::time::When;
@@ -29,6 +30,46 @@ impl FromStr for From {
         };
         parsed.ok_or_else(|| wrong(text, "begin: earliest, latest, OFFSET"))
     }
+}
+
+/// The value of `--from`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Start {
+    /// A place in each partition.
+    At(From),
+    /// So many records before the end, all partitions together.
+    Last(usize),
+}
+
+impl FromStr for Start {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Start, String> {
+        match text.strip_prefix('-').and_then(|count| count.parse().ok()) {
+            Some(count) => Ok(Start::Last(count)),
+            None => {
+                text.parse().map(Start::At).map_err(|why| format!("{why}; -5 is the last five"))
+            }
+        }
+    }
+}
+
+/// The time and the offset of a record.
+pub(crate) type Mark = (i64, i64);
+
+/// The offset at which each partition's share of the last `count` records begins, if it has one.
+/// `tails` are the last records of each, in the order of offsets.
+pub(crate) fn last_begins(mut tails: Vec<VecDeque<Mark>>, count: usize) -> Vec<Option<i64>> {
+    let mut begins = vec![None; tails.len()];
+    // Partitions have no common order, so the one whose last record is the newest gives it up.
+    let last_of = |(at, tail): (usize, &mut VecDeque<Mark>)| Some((tail.pop_back()?, at));
+    let mut newest: BinaryHeap<_> = tails.iter_mut().enumerate().filter_map(last_of).collect();
+    for _ in 0..count {
+        let Some(((_, offset), at)) = newest.pop() else { break };
+        begins[at] = Some(offset);
+        newest.extend(tails[at].pop_back().map(|mark| (mark, at)));
+    }
+    begins
 }
 
 /// Where to stop.

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::browser::Browsers;
 use super::budget::Reservation;
@@ -42,6 +42,7 @@ pub(super) struct Shared {
     pub traffic: Arc<RestTraffic>,
     pub stage: watch::Receiver<Stage>,
     threads: Arc<Semaphore>,
+    followers: Arc<Semaphore>,
 }
 
 impl Gateway {
@@ -60,6 +61,9 @@ impl Gateway {
             traffic: broker.traffic(),
             stage,
             threads: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
+            followers: Arc::new(Semaphore::new(
+                config.limits.followers_max.min(Semaphore::MAX_PERMITS),
+            )),
             broker,
         };
         Gateway { limits: config.limits, shared: Arc::new(shared) }
@@ -73,6 +77,15 @@ impl Gateway {
         let traffic = self.shared.traffic.clone();
         let mut reservation = Reservation::empty(traffic, self.limits.in_flight_bytes_max);
         reservation.grow(bytes).map(|()| reservation)
+    }
+
+    /// A place among the streams that follow a topic, free again when it is dropped.
+    pub(super) fn admit_follower(&self) -> Result<OwnedSemaphorePermit, RestError> {
+        self.shared.followers.clone().try_acquire_owned().map_err(|_| {
+            let most = self.limits.followers_max;
+            let text = format!("{most} streams follow already (uringlog.rest.followers.max)");
+            RestError::unavailable(text)
+        })
     }
 
     /// Ends when the server stops, or at once if it does already.

@@ -42,6 +42,8 @@ mod connection;
 
 mod port;
 
+mod read;
+
 use axum::Router;
 use axum::http::{Method, StatusCode, Uri};
 use axum::routing::get;
@@ -68,6 +70,7 @@ fn router(gateway: Gateway) -> Router {
         .route("/", get(INDEX))
         .merge(write::routes())
         .merge(listing::routes())
+        .merge(read::routes())
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)
         .with_state(gateway)

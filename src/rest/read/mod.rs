@@ -1,0 +1,132 @@
+//! Records out: streams of a topic or a partition, and Redpanda's stateless read.
+//!
+//! ```text
+//! request -> start (offsets) -> reader (fetches) -> backlog (pieces) -> stream or stateless
+//! ```
+//!
+//! Whatever is wrong at the start is answered with a status. A stream never skips a record that it
+//! was to send, and never ends early without saying so.
+
+mod refusal;
+
+mod progress;
+
+mod shape;
+
+mod request;
+
+mod start;
+
+mod last;
+
+mod reader;
+
+mod backlog;
+
+mod output;
+
+mod stream;
+
+mod stateless;
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+
+use self::backlog::Context;
+use self::reader::{Fetching, Reader};
+use self::request::Wanted;
+use self::shape::Shape;
+use super::{Caller, Gateway, Query, RestError};
+
+pub(super) fn routes() -> Router<Gateway> {
+    Router::new()
+        .route("/topics/{topic}/records", get(of_topic))
+        .route("/topics/{topic}/partitions/{partition}/records", get(of_partition))
+}
+
+async fn of_topic(
+    (State(gateway), caller): (State<Gateway>, Caller),
+    path: Result<Path<String>, PathRejection>,
+    RawQuery(raw): RawQuery,
+    headers: HeaderMap,
+) -> Result<Response, RestError> {
+    let Path(topic) = path.map_err(|why| RestError::bad_request(why.body_text()))?;
+    let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
+    let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
+    let wanted = Wanted::of(query.parsed("partition")?, &query, &headers)?;
+    streamed(Context { gateway, topic, shape }, &caller, &wanted).await
+}
+
+async fn of_partition(
+    (State(gateway), caller): (State<Gateway>, Caller),
+    path: Result<Path<(String, i32)>, PathRejection>,
+    RawQuery(raw): RawQuery,
+    headers: HeaderMap,
+) -> Result<Response, RestError> {
+    let Path((topic, partition)) = path.map_err(|why| RestError::bad_request(why.body_text()))?;
+    let known = [request::PARAMETERS, stateless::PARAMETERS].concat();
+    let query = Query::parse(raw.as_deref(), &known)?;
+    let shape = request::shape(&query, &headers, |_| true)?.ok_or_else(refusal::not_acceptable)?;
+    let context = Context { gateway, topic, shape };
+    if shape.is_array() {
+        return Ok(answer(shape, stateless::read(context, &caller, partition, &query).await?));
+    }
+    streamed(context, &caller, &Wanted::of(Some(partition), &query, &headers)?).await
+}
+
+async fn streamed(
+    context: Context,
+    caller: &Caller,
+    wanted: &Wanted,
+) -> Result<Response, RestError> {
+    let shape = context.shape;
+    // EventSource comes back after every end of a stream, and stops at any status but 200.
+    if shape == Shape::Events && wanted.is_over() {
+        return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
+    }
+    match open(context, caller, wanted).await {
+        Ok(body) => Ok(answer(shape, body)),
+        Err(error) if shape == Shape::Events && refusal::may_pass(&error) => {
+            Ok(answer(shape, Body::from(shape::error_event(&error))))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn open(context: Context, caller: &Caller, wanted: &Wanted) -> Result<Body, RestError> {
+    let (gateway, shape) = (context.gateway.clone(), context.shape);
+    let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;
+    let client = caller.client().await?;
+    let progress = start::locate(&context, &client, wanted).await?;
+    let grows = wanted.follows && wanted.partition.is_none();
+    let added_end = grows.then(|| wanted.offset_end());
+    let fetching = Fetching { added_end, ..Fetching::of(wanted.isolation) };
+    let mut reader = Reader::new(context, client, fetching, progress);
+    // Only a fetch shows whether the caller may read, and that should be a status.
+    reader.fetch(Duration::ZERO).await?;
+    let ended = async move {
+        let _follower = follower;
+        gateway.stopping().await;
+        refusal::stopping()
+    };
+    Ok(stream::body(reader, shape, ended))
+}
+
+fn answer(shape: Shape, body: Body) -> Response {
+    let headers = [
+        ("content-type", shape.content_type()),
+        ("cache-control", "no-store"),
+        // A browser must not take a value for a page or a script.
+        ("x-content-type-options", "nosniff"),
+        // nginx would hold a follower's records back until its buffer is full.
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, body).into_response()
+}

@@ -1,0 +1,70 @@
+//! A piece of an answer, counted among the port's bytes in flight until the socket has it.
+
+use std::io::{self, Write};
+
+use bytes::Bytes;
+
+use crate::rest::error::RestError;
+use crate::rest::{Gateway, Reservation};
+
+const CAPACITY_MIN: usize = 1 << 10;
+
+pub struct Output {
+    bytes: Vec<u8>,
+    /// As large as the capacity of `bytes`.
+    held: Reservation,
+    /// Why the last write failed.
+    refusal: Option<RestError>,
+}
+
+impl Output {
+    pub fn new(gateway: &Gateway) -> Result<Output, RestError> {
+        Ok(Output { bytes: Vec::new(), held: gateway.reserve(0)?, refusal: None })
+    }
+
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Adds all that `write` writes, or nothing.
+    pub fn add(
+        &mut self,
+        write: impl FnOnce(&mut Output) -> io::Result<()>,
+    ) -> Result<(), RestError> {
+        let before = self.bytes.len();
+        write(self).map_err(|_| {
+            self.bytes.truncate(before);
+            self.refusal.take().expect("only a refused reservation fails a write")
+        })
+    }
+
+    pub fn freeze(self) -> Bytes {
+        Bytes::from_owner(self)
+    }
+}
+
+impl AsRef<[u8]> for Output {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
+        if capacity - length < bytes.len() {
+            let wanted = (length + bytes.len() + CAPACITY_MIN).max(capacity + capacity / 2);
+            if let Err(refusal) = self.held.grow(wanted - capacity) {
+                self.refusal = Some(refusal);
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+            self.bytes.reserve_exact(wanted - length);
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! Fetches a topic's partitions for one answer, one request at a time.
+//!
+//! A reader at the end of the log holds no memory while it waits, and asks for little. One that
+//! lags reserves a large answer first and doesn't wait.
+
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::backlog::{Backlog, Context};
+use super::progress::{Cursor, EVENT_PARTITIONS_MAX, Progress};
+use super::refusal;
+use super::shape::Shape;
+use super::start::find_topic;
+use crate::client::{
+    Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
+};
+use crate::rest::error::RestError;
+use crate::wire::error::ErrorCode;
+
+/// Bytes that a fetch asks for without a reservation, but for a first batch that is larger.
+const WAITING_BYTES_MAX: usize = 32 << 10;
+/// Bytes that a stream's fetch asks for while it lags.
+const LAGGING_BYTES_MAX: usize = 1 << 20;
+/// One fetch takes at most this part of the port's bytes in flight.
+pub const SHARES: usize = 8;
+
+/// How records are fetched.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetching {
+    pub isolation: Isolation,
+    /// Bytes of one fetch, but for a first batch that is larger.
+    pub bytes_max: usize,
+    /// Where partitions end that are added meanwhile; they aren't read without it.
+    pub added_end: Option<i64>,
+}
+
+impl Fetching {
+    pub fn of(isolation: Isolation) -> Fetching {
+        Fetching { isolation, bytes_max: LAGGING_BYTES_MAX, added_end: None }
+    }
+}
+
+pub struct Reader {
+    context: Context,
+    client: Client,
+    fetching: Fetching,
+    progress: Progress,
+    backlog: Backlog,
+    /// Bytes to reserve before the next fetch; 0 at the end of the log.
+    expected: usize,
+    /// The place of the partition that the next fetch names first, so that none is starved.
+    first: usize,
+}
+
+impl Reader {
+    pub fn new(context: Context, client: Client, fetching: Fetching, progress: Progress) -> Reader {
+        let share = context.gateway.limits.in_flight_bytes_max / SHARES;
+        let fetching = Fetching { bytes_max: fetching.bytes_max.min(share).max(1), ..fetching };
+        // An array is made of one fetch.
+        let expected = if context.shape.is_array() { fetching.bytes_max } else { 0 };
+        let backlog = Backlog::default();
+        Reader { context, client, fetching, progress, backlog, expected, first: 0 }
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Frees what was fetched; it will be fetched again.
+    pub fn release(&mut self) {
+        self.backlog = Backlog::default();
+    }
+
+    /// The next piece of the answer; empty when no wanted record came within `wait`. After an error
+    /// it may be called again, but not after it was cancelled.
+    pub async fn piece(&mut self, wait: Duration) -> Result<Bytes, RestError> {
+        if !self.has_backlog() {
+            self.fetch(wait).await?;
+        }
+        if !self.has_backlog() {
+            return Ok(Bytes::new());
+        }
+        let (mut backlog, mut progress) =
+            (mem::take(&mut self.backlog), mem::take(&mut self.progress));
+        let context = self.context.clone();
+        let work = move || (backlog.piece(&context, &mut progress), backlog, progress);
+        let (piece, backlog, progress) = self.context.gateway.compute(work).await;
+        (self.backlog, self.progress) = (backlog, progress);
+        piece
+    }
+
+    /// Fetches once. The broker is asked even if nothing is left to read: it checks the rights.
+    pub async fn fetch(&mut self, wait: Duration) -> Result<(), RestError> {
+        let reserved = self.context.gateway.reserve(self.expected)?;
+        let fetched = self.ask(if self.expected == 0 { wait } else { Duration::ZERO }).await?;
+        drop(reserved);
+        // Over its quota: the broker holds up the next request, which must have no time limit.
+        if fetched.is_empty() {
+            return Ok(());
+        }
+        let bytes: usize = fetched.iter().map(|one| one.records.len()).sum();
+        let lags = 0 < bytes && fetched.iter().any(|one| self.lags_after(one));
+        self.expected = bytes;
+        let held = self.context.gateway.reserve(bytes)?;
+        self.expected = if lags { self.fetching.bytes_max } else { 0 };
+        // Fetch names the topic, so only a look afterwards shows whose records these are.
+        self.check_topic().await?;
+        fetched.iter().try_for_each(|one| self.check_partition(one))?;
+        let served = fetched.iter().find(|one| !one.records.is_empty());
+        if let Some(place) = served.and_then(|one| self.progress.place(one.partition)) {
+            self.first = place + 1;
+        }
+        self.backlog = Backlog::new(fetched, &self.progress, held);
+        Ok(())
+    }
+
+    async fn ask(&self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
+        let Fetching { isolation, bytes_max, .. } = self.fetching;
+        let bytes_max =
+            if self.expected == 0 { bytes_max.min(WAITING_BYTES_MAX) } else { bytes_max };
+        let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
+        let (front, back) = self.progress.cursors.split_at(self.first);
+        let mut cursors: Vec<&Cursor> =
+            back.iter().chain(front).filter(|it| !it.is_done()).collect();
+        if cursors.is_empty() {
+            cursors.extend(self.progress.cursors.first());
+        }
+        let from = |cursor: &Cursor| FetchFrom {
+            topic: self.context.topic.clone(),
+            partition: cursor.partition,
+            offset: cursor.next,
+            bytes_max,
+        };
+        let from: Vec<FetchFrom> = cursors.into_iter().map(from).collect();
+        let wait_max_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+        let limits = FetchLimits { wait_max_ms, bytes_min: 1, bytes_max, isolation };
+        let connection = self.client.any_connection().await?;
+        let request = encode_fetch(&connection, &from, limits)?;
+        let version = request.header.version;
+        let body = connection.send(request).await?.body().await?;
+        Ok(decode_fetched(&connection, version, body)?)
+    }
+
+    /// Whether the partition has more to read than came.
+    fn lags_after(&self, one: &Fetched) -> bool {
+        let Some(place) = self.progress.place(one.partition) else { return false };
+        let cursor = self.progress.cursors[place];
+        let end = match self.fetching.isolation {
+            Isolation::ReadUncommitted => one.high_watermark,
+            Isolation::ReadCommitted => one.last_stable,
+        };
+        let last = Batches::new(&one.records).map_while(Result::ok).last();
+        let last = last.map(|(it, _)| it.base_offset.saturating_add(it.last_offset_delta.into()));
+        last.map_or(cursor.next, |it| it.saturating_add(1)) < end.min(cursor.end)
+    }
+
+    /// Fails unless the topic is still the same, and takes in its new partitions.
+    async fn check_topic(&mut self) -> Result<(), RestError> {
+        let topic = find_topic(&self.client, &self.context.topic).await?;
+        if topic.id.0 != self.progress.topic_id {
+            return Err(refusal::replaced(&topic.name));
+        }
+        let Some(end) = self.fetching.added_end else { return Ok(()) };
+        check_count(self.context.shape, topic.partitions.len())?;
+        let added = topic.partitions.iter().skip(self.progress.cursors.len());
+        self.progress.cursors.extend(added.map(|it| Cursor { partition: it.index, next: 0, end }));
+        Ok(())
+    }
+
+    fn check_partition(&self, one: &Fetched) -> Result<(), RestError> {
+        let Some(place) = self.progress.place(one.partition) else { return Ok(()) };
+        let Cursor { partition, next, .. } = self.progress.cursors[place];
+        match ErrorCode::from_wire(one.error_code) {
+            Some(ErrorCode::OffsetOutOfRange) if self.context.shape.is_array() => {
+                Err(refusal::bad(format!("offset {next} is out of range")))
+            }
+            Some(ErrorCode::OffsetOutOfRange) => Err(refusal::gone(format!(
+                "partition {partition} no longer has offset {next}: records were deleted before \
+                 they were read"
+            ))),
+            // The topic has it, so it is being opened.
+            Some(ErrorCode::UnknownTopicOrPartition) => {
+                Err(RestError::unavailable(format!("partition {partition} is not ready")))
+            }
+            _ => Ok(one.check()?),
+        }
+    }
+}
+
+/// Fails if an answer of this shape can't have so many partitions.
+pub fn check_count(shape: Shape, partitions: usize) -> Result<(), RestError> {
+    if shape == Shape::Events && EVENT_PARTITIONS_MAX < partitions {
+        return Err(refusal::bad(format!(
+            "a stream of events has at most {EVENT_PARTITIONS_MAX} partitions, and the topic has \
+             {partitions}; name one by partition=, or read NDJSON"
+        )));
+    }
+    Ok(())
+}

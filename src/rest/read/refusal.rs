@@ -1,0 +1,61 @@
+//! Why a read is refused or ends early.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+
+use super::progress::Cursor;
+use crate::rest::error::RestError;
+
+/// Redpanda's code for a bad request, an offset out of range included.
+pub fn bad(message: impl Into<String>) -> RestError {
+    RestError::new(StatusCode::BAD_REQUEST, 40002, message)
+}
+
+pub fn no_topic(topic: &str) -> RestError {
+    RestError::new(StatusCode::NOT_FOUND, 40401, format!("topic {topic:?} does not exist"))
+}
+
+pub fn no_partition(topic: &str, partition: i32) -> RestError {
+    let message = format!("topic {topic:?} has no partition {partition}");
+    RestError::new(StatusCode::NOT_FOUND, 40402, message)
+}
+
+pub fn not_acceptable() -> RestError {
+    let message = "Accept must name application/vnd.kafka.json.v2+json, \
+                   application/vnd.kafka.binary.v2+json, application/x-ndjson or text/event-stream";
+    RestError::new(StatusCode::NOT_ACCEPTABLE, 40601, message)
+}
+
+/// Redpanda's code, and the status that it derives from it.
+pub fn not_json(part: &str, offset: i64) -> RestError {
+    let message = format!(
+        "the {part} at offset {offset} is not JSON; accept application/vnd.kafka.binary.v2+json"
+    );
+    RestError::new(StatusCode::REQUEST_TIMEOUT, 40801, message)
+}
+
+/// What the reader was to get next no longer exists.
+pub fn gone(message: String) -> RestError {
+    RestError::new(StatusCode::GONE, 41001, message)
+}
+
+pub fn replaced(topic: &str) -> RestError {
+    gone(format!("topic {topic:?} was deleted and created again, or the id is of another topic"))
+}
+
+/// The batch at the cursor can't be shown; `last` is its last offset.
+pub fn unreadable(cursor: Cursor, last: i64, why: &dyn Display) -> RestError {
+    let Cursor { partition, next, .. } = cursor;
+    let message = format!("partition {partition}, offsets {next} to {last}: {why}");
+    RestError::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, message)
+}
+
+/// Whether the same request may succeed later.
+pub fn may_pass(error: &RestError) -> bool {
+    error.status == StatusCode::SERVICE_UNAVAILABLE
+}
+
+pub fn stopping() -> RestError {
+    RestError::unavailable("the server is stopping")
+}

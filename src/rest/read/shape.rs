@@ -1,0 +1,125 @@
+//! What a record, the end of a stream and an error look like in each kind of answer.
+
+use std::io::{self, Write};
+
+use base64::display::Base64Display;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::value::RawValue;
+
+use super::progress::Progress;
+use super::refusal;
+use crate::inspect::record_json::{self, Located};
+use crate::rest::error::RestError;
+
+/// A kind of answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shape {
+    /// A line of JSON for each record.
+    Ndjson,
+    /// A server-sent event for each record.
+    Events,
+    /// Each value and a line break.
+    Lines,
+    /// The values with nothing between them.
+    Binary,
+    /// Redpanda's array, with keys and values as JSON.
+    ArrayOfJson,
+    /// Redpanda's array, with keys and values in base64.
+    ArrayOfBase64,
+    /// Partition, time and offset in big-endian, for the search of the last records.
+    Marks,
+}
+
+impl Shape {
+    pub fn content_type(self) -> &'static str {
+        match self {
+            Shape::Ndjson => "application/x-ndjson",
+            Shape::Events => "text/event-stream",
+            Shape::Lines => "text/plain; charset=utf-8",
+            Shape::Binary | Shape::Marks => "application/octet-stream",
+            Shape::ArrayOfJson => "application/vnd.kafka.json.v2+json",
+            Shape::ArrayOfBase64 => "application/vnd.kafka.binary.v2+json",
+        }
+    }
+
+    pub fn is_array(self) -> bool {
+        matches!(self, Shape::ArrayOfJson | Shape::ArrayOfBase64)
+    }
+
+    /// Whether a record can be shown in this shape.
+    pub fn check(self, one: &Located<'_>) -> Result<(), RestError> {
+        if self != Shape::ArrayOfJson {
+            return Ok(());
+        }
+        for (name, bytes) in [("key", one.record.key), ("value", one.record.value)] {
+            let Some(bytes) = bytes.filter(|it| !it.is_empty()) else { continue };
+            if serde_json::from_slice::<&RawValue>(bytes).is_err() {
+                return Err(refusal::not_json(name, one.offset));
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a record; `progress` stands after it. An element of an array has a comma before it.
+    pub fn write(
+        self,
+        out: &mut impl Write,
+        one: &Located<'_>,
+        progress: &Progress,
+    ) -> io::Result<()> {
+        let value = one.record.value.unwrap_or_default();
+        match self {
+            Shape::Ndjson => record_json::write_line(out, one),
+            Shape::Events => {
+                write!(out, "id: {}\ndata: ", progress.id(false))?;
+                record_json::write_line(out, one)?;
+                out.write_all(b"\n")
+            }
+            Shape::Lines => out.write_all(value).and_then(|()| out.write_all(b"\n")),
+            Shape::Binary => out.write_all(value),
+            Shape::Marks => {
+                out.write_all(&one.partition.to_be_bytes())?;
+                out.write_all(&one.record.timestamp.0.to_be_bytes())?;
+                out.write_all(&one.offset.to_be_bytes())
+            }
+            Shape::ArrayOfJson | Shape::ArrayOfBase64 => {
+                out.write_all(b",{\"topic\":")?;
+                serde_json::to_writer(&mut *out, one.topic)?;
+                out.write_all(b",\"key\":")?;
+                self.embed(out, one.record.key)?;
+                out.write_all(b",\"value\":")?;
+                self.embed(out, one.record.value)?;
+                write!(out, ",\"partition\":{},\"offset\":{}}}", one.partition, one.offset)
+            }
+        }
+    }
+
+    fn embed(self, out: &mut impl Write, bytes: Option<&[u8]>) -> io::Result<()> {
+        match bytes {
+            Some(bytes) if self == Shape::ArrayOfBase64 => {
+                write!(out, "\"{}\"", Base64Display::new(bytes, &BASE64_STANDARD))
+            }
+            Some(bytes) if !bytes.is_empty() => out.write_all(bytes),
+            Some(_) | None => out.write_all(b"null"),
+        }
+    }
+}
+
+/// An event that only has an id. It has data, since some clients ignore an event without.
+pub fn position_event(id: &str) -> String {
+    format!("event: position\nid: {id}\ndata: {{}}\n\n")
+}
+
+/// The event that ends a stream which has sent everything.
+pub fn end_event(progress: &Progress) -> String {
+    format!("event: end\nid: {}\ndata: {{}}\n\n", progress.id(true))
+}
+
+/// The event that ends a stream early. It leaves the client's last id as it is.
+pub fn error_event(error: &RestError) -> String {
+    format!("event: error\ndata: {}\n\n", error_json(error))
+}
+
+pub fn error_json(error: &RestError) -> String {
+    serde_json::json!({"error_code": error.error_code, "message": error.message}).to_string()
+}

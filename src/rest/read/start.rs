@@ -1,0 +1,145 @@
+//! Finds the offsets at which a read begins and ends.
+
+use super::backlog::Context;
+use super::progress::{Cursor, Progress};
+use super::reader::check_count;
+use super::request::{Begin, Wanted};
+use super::{last, refusal};
+use crate::client::{Asker, Client, ClientError, Isolation, Topic, TopicPartition, timestamp};
+use crate::inspect::bounds::{From, Until, in_range};
+use crate::inspect::time::{self, When};
+use crate::rest::error::RestError;
+use crate::wire::error::ErrorCode;
+
+/// The topic, if it exists and the caller may know.
+pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError> {
+    let found = client.metadata(Some(&[name])).await?.topics.pop();
+    let topic = found.ok_or_else(|| refusal::no_topic(name))?;
+    if ErrorCode::from_wire(topic.error_code) == Some(ErrorCode::UnknownTopicOrPartition) {
+        return Err(refusal::no_topic(name));
+    }
+    ClientError::check(topic.error_code, || format!("looking for topic {name:?}"))?;
+    Ok(topic)
+}
+
+/// The progress before the first record.
+pub async fn locate(
+    context: &Context,
+    client: &Client,
+    wanted: &Wanted,
+) -> Result<Progress, RestError> {
+    let (since, before) = times(wanted, time::now_ms())?;
+    let topic = find_topic(client, &context.topic).await?;
+    let partitions = partitions(&topic, wanted)?;
+    check_count(context.shape, partitions.len())?;
+    let lookups = Lookups { client, partitions: &partitions };
+    let reader = match wanted.isolation {
+        Isolation::ReadUncommitted => Asker::Consumer,
+        Isolation::ReadCommitted => Asker::Committed,
+    };
+    // The ends come first: a record that a search by time doesn't find then lies after them.
+    let ends = lookups.offsets(timestamp::LATEST, reader).await?;
+    let nexts = match &wanted.begin {
+        Begin::Each(From::Earliest) => lookups.offsets(timestamp::EARLIEST, reader).await?,
+        Begin::Each(From::Latest) | Begin::Last(_) => ends.clone(),
+        Begin::Each(From::Offset(offset)) => lookups.checked(|_| Some(*offset)).await?,
+        Begin::Each(From::Time(_)) => {
+            let found = lookups.offsets(since.unwrap_or(0), reader).await?;
+            found.into_iter().zip(&ends).map(|(it, end)| if it < 0 { *end } else { it }).collect()
+        }
+        Begin::Offsets(offsets) => lookups.checked(|it| offsets.get(&it).copied()).await?,
+        Begin::Resumed(resumed, _) => {
+            // A partition that the id lacks was added since, and began at 0.
+            let next = |it| Some(resumed.place(it).map_or(0, |at| resumed.cursors[at].next));
+            lookups.checked(next).await?
+        }
+    };
+    let until = wanted.offset_end();
+    let cursor = |((at, next), end): ((&TopicPartition, i64), i64)| Cursor {
+        partition: at.partition,
+        next,
+        end: if wanted.follows { until } else { until.min(end) },
+    };
+    let cursors = partitions.iter().zip(nexts).zip(ends).map(cursor).collect();
+    let (partition, left) = (wanted.partition, wanted.limit.unwrap_or(u64::MAX));
+    let mut progress = Progress { topic_id: topic.id.0, partition, since, before, left, cursors };
+    if let Begin::Last(count) = wanted.begin {
+        let starts = lookups.offsets(timestamp::EARLIEST, reader).await?;
+        last::rewind((context, client), &mut progress, &starts, (count, wanted.isolation)).await?;
+    }
+    Ok(progress)
+}
+
+/// The times that select records. `1h` stays the same time when a stream is resumed.
+fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
+    let (since, earlier) = match &wanted.begin {
+        Begin::Each(From::Time(when)) => (Some(when.ms(now).max(0)), None),
+        Begin::Resumed(resumed, _) => (resumed.since, resumed.before),
+        Begin::Each(_) | Begin::Last(_) | Begin::Offsets(_) => (None, None),
+    };
+    let before = match wanted.until {
+        Some(Until::Time(When::Ago(_))) if earlier.is_some() => earlier,
+        Some(Until::Time(when)) => Some(when.ms(now).max(0)),
+        Some(Until::Offset(_)) | None => None,
+    };
+    if let (Some(since), Some(before)) = (since, before)
+        && before < since
+    {
+        let (since, before) = (time::utc(since), time::utc(before));
+        return Err(refusal::bad(format!("until ({before}) is earlier than from ({since})")));
+    }
+    Ok((since, before))
+}
+
+/// The partitions to read, once it is clear that the topic has all that the request names.
+fn partitions(topic: &Topic, wanted: &Wanted) -> Result<Vec<TopicPartition>, RestError> {
+    let mut named = Vec::from_iter(wanted.partition);
+    match &wanted.begin {
+        Begin::Each(_) | Begin::Last(_) => {}
+        Begin::Offsets(offsets) => named.extend(offsets.keys()),
+        Begin::Resumed(resumed, _) if resumed.topic_id != topic.id.0 => {
+            return Err(refusal::replaced(&topic.name));
+        }
+        Begin::Resumed(resumed, _) if resumed.partition != wanted.partition => {
+            return Err(refusal::bad("Last-Event-ID is of a stream of other partitions"));
+        }
+        Begin::Resumed(resumed, _) => named.extend(resumed.cursors.last().map(|it| it.partition)),
+    }
+    let exists = |it: i32| usize::try_from(it).is_ok_and(|it| it < topic.partitions.len());
+    if let Some(missing) = named.into_iter().find(|it| !exists(*it)) {
+        return Err(refusal::no_partition(&topic.name, missing));
+    }
+    let all = topic.partitions.iter().map(|it| it.index);
+    let read = all.filter(|it| wanted.partition.is_none_or(|only| only == *it));
+    Ok(read.map(|it| TopicPartition::new(&topic.name, it)).collect())
+}
+
+struct Lookups<'a> {
+    client: &'a Client,
+    partitions: &'a [TopicPartition],
+}
+
+impl Lookups<'_> {
+    /// One offset for each partition, in their order.
+    async fn offsets(&self, target: i64, asker: Asker) -> Result<Vec<i64>, RestError> {
+        let found = self.client.lookup_offsets(self.partitions, target, asker).await?;
+        found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
+    }
+
+    /// The offset that is `named` for each partition, if it has it, or else its oldest.
+    async fn checked(&self, named: impl Fn(i32) -> Option<i64>) -> Result<Vec<i64>, RestError> {
+        let starts = self.offsets(timestamp::EARLIEST, Asker::Consumer).await?;
+        let ends = self.offsets(timestamp::LATEST, Asker::Consumer).await?;
+        let check = |((at, start), end): ((&TopicPartition, i64), i64)| {
+            let offset = named(at.partition).unwrap_or(start);
+            in_range(offset, at.partition, (start, end)).map_err(|why| {
+                if offset < start {
+                    refusal::gone(format!("{why}; the records before were deleted"))
+                } else {
+                    refusal::bad(why)
+                }
+            })
+        };
+        self.partitions.iter().zip(starts).zip(ends).map(check).collect()
+    }
+}

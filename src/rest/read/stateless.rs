@@ -1,0 +1,97 @@
+//! Redpanda's read: one partition from an offset, answered as one array.
+
+use std::convert::Infallible;
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::{Buf, Bytes};
+use tokio::time::Instant;
+
+use super::backlog::Context;
+use super::progress::{Cursor, Progress};
+use super::reader::{Fetching, Reader, SHARES};
+use super::start::find_topic;
+use super::stream::WAIT;
+use super::{refusal, request};
+use crate::rest::Caller;
+use crate::rest::error::RestError;
+use crate::rest::query::Query;
+
+/// The parameters that a stream doesn't have.
+pub const PARAMETERS: &[&str] = &["timeout", "max_bytes"];
+/// Parameters that would be ignored.
+const OF_STREAMS: &[&str] = &["from", "until", "limit", "follow", "last_event_id"];
+
+/// Larger values of `timeout` and `max_bytes` count as these.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const FETCH_BYTES_MAX: usize = 4 << 20;
+
+/// The array. It is empty when no record came in time.
+pub async fn read(
+    context: Context,
+    caller: &Caller,
+    partition: i32,
+    query: &Query,
+) -> Result<Body, RestError> {
+    if let Some(name) = OF_STREAMS.iter().find(|name| query.get(name).is_some()) {
+        return Err(refusal::bad(format!("{name} needs Accept: application/x-ndjson")));
+    }
+    let next: i64 = required(query, "offset")?;
+    let patience = Duration::from_millis(required(query, "timeout")?).min(TIMEOUT_MAX);
+    let bytes_max = required::<usize>(query, "max_bytes")?.min(FETCH_BYTES_MAX);
+    let fetching = Fetching { isolation: request::isolation(query)?, bytes_max, added_end: None };
+    let deadline = Instant::now() + patience;
+    let client = caller.client().await?;
+    let topic = find_topic(&client, &context.topic).await?;
+    if !topic.partitions.iter().any(|it| it.index == partition) {
+        return Err(refusal::no_partition(&topic.name, partition));
+    }
+    let progress = Progress {
+        topic_id: topic.id.0,
+        partition: Some(partition),
+        left: usize::MAX,
+        cursors: vec![Cursor { partition, next, end: i64::MAX }],
+        ..Progress::default()
+    };
+    let gateway = context.gateway.clone();
+    let reader = Reader::new(context, client, fetching, progress);
+    let mut pieces = tokio::select! {
+        pieces = collect(reader, deadline, gateway.limits.in_flight_bytes_max / SHARES) => pieces?,
+        () = gateway.stopping() => return Err(refusal::stopping()),
+    };
+    if let Some(first) = pieces.first_mut() {
+        first.advance(",".len());
+    }
+    let all =
+        [Bytes::from_static(b"[")].into_iter().chain(pieces).chain([Bytes::from_static(b"]")]);
+    Ok(Body::from_stream(futures_util::stream::iter(all.map(Ok::<Bytes, Infallible>))))
+}
+
+/// The pieces of the first fetch that has records, up to the one that passes `bytes_max`. A fetch
+/// with only markers of transactions is followed by another even after the deadline, since the
+/// client would never get past them.
+async fn collect(
+    mut reader: Reader,
+    deadline: Instant,
+    bytes_max: usize,
+) -> Result<Vec<Bytes>, RestError> {
+    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    loop {
+        let before = reader.progress().cursors[0].next;
+        let wait = deadline.saturating_duration_since(Instant::now()).min(WAIT);
+        let piece = reader.piece(wait).await?;
+        bytes += piece.len();
+        pieces.extend(Some(piece).filter(|it| !it.is_empty()));
+        let is_late = deadline <= Instant::now() && before == reader.progress().cursors[0].next;
+        if bytes_max < bytes || (!reader.has_backlog() && (0 < bytes || is_late)) {
+            return Ok(pieces);
+        }
+    }
+}
+
+fn required<T: FromStr>(query: &Query, name: &str) -> Result<T, RestError> {
+    let missing = || format!("{name} is missing; give offset, timeout (ms) and max_bytes");
+    let text = query.get(name).ok_or_else(|| refusal::bad(missing()))?;
+    text.parse().map_err(|_| refusal::bad(format!("{name} is not a number of 0 or more")))
+}

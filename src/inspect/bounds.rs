@@ -48,7 +48,7 @@ impl FromStr for Start {
         match text.strip_prefix('-').and_then(|count| count.parse().ok()) {
             Some(count) => Ok(Start::Last(count)),
             None => {
-                text.parse().map(Start::At).map_err(|why| format!("{why}; -5 is the last five"))
+                text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five")
             }
         }
     }

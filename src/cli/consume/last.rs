@@ -3,40 +3,15 @@
 //! Offsets don't count records: transaction markers, aborted records and compaction leave gaps. So
 //! each partition is read backwards in growing steps, until it has shown enough records.
 
-use std::collections::{BinaryHeap, VecDeque};
-use std::str::FromStr;
+use std::collections::VecDeque;
 
+use super::ConsumeOptions;
 use super::follower::{Cursor, Source};
 use super::print::for_each_record;
 use super::reading::Reading;
-use super::{ConsumeOptions, From};
 use crate::cli::command::CommandError;
 use crate::client::{Client, timestamp};
-
-/// The value of `--from`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Start {
-    /// A place in each partition.
-    At(From),
-    /// So many records before the end, all partitions together.
-    Last(usize),
-}
-
-impl FromStr for Start {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Start, String> {
-        match text.strip_prefix('-').and_then(|count| count.parse().ok()) {
-            Some(count) => Ok(Start::Last(count)),
-            None => {
-                text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five")
-            }
-        }
-    }
-}
-
-/// The time and the offset of a record.
-type Mark = (i64, i64);
+use crate::inspect::bounds::{Mark, last_begins};
 
 /// Moves cursors that stand at their partitions' ends back by `count` records in all. Records of
 /// the time `before` or later don't count.
@@ -50,13 +25,8 @@ pub(super) async fn rewind(
     for cursor in cursors.iter() {
         tails.push(tail(client, options, *cursor, (count, before)).await?);
     }
-    // Partitions have no common order, so the one whose last record is the newest gives it up.
-    let last_of = |(at, tail): (usize, &mut VecDeque<Mark>)| Some((tail.pop_back()?, at));
-    let mut newest: BinaryHeap<_> = tails.iter_mut().enumerate().filter_map(last_of).collect();
-    for _ in 0..count {
-        let Some(((_, offset), at)) = newest.pop() else { break };
-        cursors[at].next = offset;
-        newest.extend(tails[at].pop_back().map(|mark| (mark, at)));
+    for (cursor, begin) in cursors.iter_mut().zip(last_begins(tails, count)) {
+        cursor.next = begin.unwrap_or(cursor.next);
     }
     Ok(())
 }

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use self::follower::{Cursor, Source};
-pub use self::last::Start;
 use self::print::Printer;
 pub use self::print::Style;
 use self::reading::Reading;
@@ -28,7 +27,7 @@ use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 use crate::inspect::bounds::in_range;
-pub use crate::inspect::bounds::{From, Until};
+pub use crate::inspect::bounds::{From, Start, Until};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]

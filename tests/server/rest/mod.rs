@@ -1,0 +1,3 @@
+//! The REST port.
+
+mod write;

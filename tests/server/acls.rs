@@ -30,7 +30,7 @@ const PREFIXED: i8 = 4;
 type Right<'a> = (Operation, ResourceType, &'a str);
 
 /// With an authorizer, and open until there are ACLs.
-fn authorizing(launch: Launch) -> Launch {
+pub fn authorizing(launch: Launch) -> Launch {
     launch
         .set(&format!("authorizer.class.name={}", AuthorizerConfig::CLASS))
         .set("allow.everyone.if.no.acl.found=true")
@@ -51,7 +51,7 @@ fn guest(broker: &Broker) -> Client {
     Client::open_from(GUEST, broker.ports()[0])
 }
 
-fn everything(host: Ipv4Addr) -> [AclCreation; 4] {
+pub fn everything(host: Ipv4Addr) -> [AclCreation; 4] {
     [(Topic, "*"), (Group, "*"), (TransactionalId, "*"), (Cluster, CLUSTER_NAME)]
         .map(|(kind, name)| allow(host, (Operation::All, kind, name)))
 }
@@ -66,7 +66,7 @@ fn allow(host: Ipv4Addr, (operation, kind, name): Right<'_>) -> AclCreation {
         .with_permission_type(3)
 }
 
-fn deny(host: Ipv4Addr, right: Right<'_>) -> AclCreation {
+pub fn deny(host: Ipv4Addr, right: Right<'_>) -> AclCreation {
     allow(host, right).with_permission_type(2)
 }
 
@@ -75,7 +75,7 @@ fn try_create(admin: &mut Client, acls: impl IntoIterator<Item = AclCreation>) -
     admin.call(&request, 3).results.iter().map(|it| it.error_code).collect()
 }
 
-fn create(admin: &mut Client, acls: impl IntoIterator<Item = AclCreation>) {
+pub fn create(admin: &mut Client, acls: impl IntoIterator<Item = AclCreation>) {
     assert!(try_create(admin, acls).iter().all(|code| *code == 0));
 }
 

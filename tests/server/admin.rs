@@ -292,7 +292,7 @@ fn records_are_deleted_up_to_an_offset_and_stay_deleted() {
     }
 }
 
-fn create_partitions(client: &mut Client, topic: &str, (count, is_trial): (i32, bool)) -> i16 {
+pub fn create_partitions(client: &mut Client, topic: &str, (count, is_trial): (i32, bool)) -> i16 {
     let topic = CreatePartitionsTopic::default()
         .with_name(name(topic))
         .with_count(count)

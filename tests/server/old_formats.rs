@@ -60,7 +60,7 @@ fn path(launch: &Launch, base: i64) -> PathBuf {
 }
 
 /// The folder of a broker of that time: format 0 from offset 0 on, format 1 from 20 on.
-fn left(engine: &str, time: i64) -> Launch {
+pub fn left(engine: &str, time: i64) -> Launch {
     let launch = Launch::new(engine);
     fs::create_dir(launch.place().join("old-0")).expect("it is ours");
     for (magic, base) in [(0, 0), (1, 20)] {

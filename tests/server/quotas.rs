@@ -16,7 +16,11 @@ use crate::support::wait;
 const INVALID_REQUEST: i16 = 42;
 
 /// Sets or removes a rate of the clients that call themselves as the tests do, or of all.
-fn alter(client: &mut Client, client_id: Option<&str>, (key, rate): (&str, Option<f64>)) -> i16 {
+pub fn alter(
+    client: &mut Client,
+    client_id: Option<&str>,
+    (key, rate): (&str, Option<f64>),
+) -> i16 {
     let part = EntityData::default()
         .with_entity_type(text("client-id"))
         .with_entity_name(client_id.map(text));

@@ -43,7 +43,12 @@ pub async fn read(
     let fetching = Fetching { isolation: request::isolation(query)?, bytes_max, added_end: None };
     let deadline = Instant::now() + patience;
     let client = caller.client().await?;
-    let topic = find_topic(&client, &context.topic).await?;
+    // Redpanda has one code for an unknown topic and an unknown partition.
+    let topic =
+        find_topic(&client, &context.topic).await.map_err(|error| match error.error_code {
+            40401 => RestError::new(error.status, 40402, error.message),
+            _ => error,
+        })?;
     if !topic.partitions.iter().any(|it| it.index == partition) {
         return Err(refusal::no_partition(&topic.name, partition));
     }

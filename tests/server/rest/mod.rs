@@ -1,3 +1,4 @@
 //! The REST port.
 
+mod read;
 mod write;

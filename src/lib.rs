@@ -80,6 +80,9 @@ pub mod broker;
 pub mod inspect;
 
 #[cfg(feature = "server")]
+pub mod backup;
+
+#[cfg(feature = "server")]
 pub mod ingest;
 
 #[cfg(feature = "server")]

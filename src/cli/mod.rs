@@ -10,6 +10,8 @@ pub mod serve;
 
 pub mod recover;
 
+pub mod backup;
+
 pub mod doctor;
 
 pub mod command;

@@ -62,6 +62,11 @@ pub(super) struct Cleaning {
 }
 
 impl Cleaning {
+    /// Whether the output of a round is taking the names of its segments.
+    pub fn is_swapping(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.is_swapping)
+    }
+
     pub fn is_in_flight(&self) -> bool {
         self.round.is_some()
     }
@@ -364,13 +369,13 @@ impl PartitionLog {
     }
 
     /// Gives the new segment the old ones' place; `None` while one of them is being loaded, or has
-    /// data that a replay of the journal would write into it.
+    /// data that a replay of the journal would write into it, and while a backup opens them.
     fn swap_steps(&self, round: &mut Round) -> Option<Steps> {
         let must_wait = |segment: &SealedSegment| {
             let record = segment.last_record;
             segment.is_loading || record.is_some_and(|record| self.journaled.is_needed(record))
         };
-        if self.of_group(round).any(must_wait) {
+        if self.housekeeping.holds_names || self.of_group(round).any(must_wait) {
             return None;
         }
         round.is_swapping = true;

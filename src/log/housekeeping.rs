@@ -109,6 +109,8 @@ pub(super) struct Housekeeping {
     skips_delay: bool,
     to_close: Vec<FileId>,
     not_before: Option<Timestamp>,
+    /// Whether segments keep their names for now, because a backup opens them.
+    pub holds_names: bool,
     /// Whether the journal wants its space back.
     pub wants_segment_sync: bool,
     /// Whether the cached bytes are to be written, with or without a sync.
@@ -374,6 +376,7 @@ impl PartitionLog {
         }
         if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete)
             && !self.housekeeping.has_failed_rename()
+            && !self.housekeeping.holds_names
         {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
             let pending_delete = PendingDelete::new(segment, self.unlink_at(now));

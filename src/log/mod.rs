@@ -48,6 +48,8 @@ pub mod corrupt_ranges;
 
 mod stored;
 
+mod hold;
+
 mod mismatches;
 
 mod index_check;

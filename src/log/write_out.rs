@@ -119,7 +119,7 @@ impl PartitionLog {
 
     /// The log may have stopped between a roll and its plan, and retention may have taken the
     /// sealed segment since. Its file is open and has its name until that plan has run.
-    fn file_of_unwritten(&self) -> FileId {
+    pub(super) fn file_of_unwritten(&self) -> FileId {
         let deleted = self.housekeeping.deleted.iter().find(|it| it.base == self.end.segment);
         let file = self.open_log(self.end.segment).or(deleted.and_then(|it| it.log));
         file.expect("a segment with unwritten bytes is open")

@@ -31,3 +31,20 @@ pub(crate) fn set_receive_low_water(socket: &OwnedFd, bytes: u16) -> io::Result<
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// Who is at the other end of a Unix socket. The process id is 0 if it is in another namespace,
+/// which the type that rustix returns cannot hold.
+///
+/// # Errors
+/// As getsockopt(2).
+pub(crate) fn peer_of(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
+    let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
+    let mut length = libc::socklen_t::try_from(size_of_val(&peer)).expect("it has 12 bytes");
+    let (socket, value, length) = (socket.as_raw_fd(), (&raw mut peer).cast(), &raw mut length);
+    // SAFETY: the kernel writes at most `length` bytes to `peer`, and both outlive the call; the
+    // socket is borrowed.
+    match unsafe { libc::getsockopt(socket, libc::SOL_SOCKET, libc::SO_PEERCRED, value, length) } {
+        0 => Ok(peer),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

@@ -61,6 +61,7 @@ pub mod affinity;
 pub mod limits;
 pub mod probe;
 
+pub(crate) use descriptor::peer_of;
 pub(crate) use descriptor::{duplicate, set_receive_low_water};
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};

@@ -50,6 +50,7 @@ const BROKER_MODULES: &[&str] = &[
     "transactions",
     "background",
     "control",
+    "backup",
     // The APIs.
     "api",
     "login",

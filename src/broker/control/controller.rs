@@ -142,6 +142,11 @@ impl Controller {
                 ControllerCommand::Checkpoint { answer } => {
                     drop(answer.send(self.checkpoint().await));
                 }
+                ControllerCommand::Hold { answer } => {
+                    let (hold, released) = oneshot::channel();
+                    drop(answer.send(hold));
+                    let _ = self.await_shards(released).await;
+                }
                 ControllerCommand::ProducerIds { answer } => {
                     drop(answer.send(self.producer_ids().await));
                 }

@@ -193,6 +193,16 @@ pub(super) fn lines(root: &Path, offset: fn(&OffsetCopy) -> Offset) -> Vec<Parti
     fs::read_dir(root).into_iter().flatten().flatten().filter_map(line).collect()
 }
 
+/// The offsets that a start would open a folder with. Changes nothing.
+pub(crate) fn confirmed(
+    folder: &Path,
+    topic: TopicId,
+    lines: Lines,
+    was_clean: bool,
+) -> Result<Confirmed, DirectoryError> {
+    Ok(compare(folder, topic, lines, was_clean)?.0)
+}
+
 /// Whether the folder may have another copy than the report calls for.
 fn is_due(written: &Written, report: &PartitionReport) -> bool {
     match (report.folder, written.get(&report.key)) {

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use crate::broker::background::threads::{self, BackgroundTasks};
+use crate::broker::backup;
 use crate::broker::clients::copies::Copies;
 use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::control::controller::ControllerError;
@@ -163,6 +164,8 @@ pub struct Server {
     addresses: Vec<(usize, SocketAddr)>,
     shards: Shards,
     background_tasks: BackgroundTasks,
+    /// `None` in a recovery, which serves nobody.
+    backups: Option<backup::Listener>,
     monitor: Monitor,
     lines: Vec<String>,
 }
@@ -198,7 +201,9 @@ impl Server {
             tracing::info!("durability: {}", journals.line);
             Ok(journals)
         };
-        Ok(Server { recovers, ..Server::open(options, chosen, (directory, replay), ports)? })
+        let server = Server::open(options, chosen, (directory, replay), ports)?;
+        let backups = backup::Listener::start(server.shared.root.path(), &server.shards.mailboxes);
+        Ok(Server { recovers, backups, ..server })
     }
 
     /// Waits until all partitions that need it are recovered, and says what was found; `None` when
@@ -296,6 +301,7 @@ impl Server {
             addresses,
             shards,
             background_tasks,
+            backups: None,
             lines,
         })
     }
@@ -333,6 +339,7 @@ impl Server {
     pub fn stop(mut self) -> Result<(), StopError> {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         drop(self.acceptor);
+        drop(self.backups);
         self.background_tasks.request_stop();
         self.shared.reserve.release();
         let mut all = Closed::default();

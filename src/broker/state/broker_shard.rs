@@ -292,6 +292,11 @@ impl BrokerShard {
         self.ask(|answer| ControllerCommand::Checkpoint { answer }).await?
     }
 
+    /// Has the controller change nothing until the result is dropped.
+    pub(crate) async fn hold_controller(&self) -> Result<oneshot::Sender<()>, Refusal> {
+        self.ask(|answer| ControllerCommand::Hold { answer }).await
+    }
+
     /// A producer id that nobody has had.
     ///
     /// # Errors

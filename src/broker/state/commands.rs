@@ -50,6 +50,11 @@ pub enum ControllerCommand {
         /// Hears when they are durable.
         answer: oneshot::Sender<Result<(), Refusal>>,
     },
+    /// Change nothing for a moment, so that the metadata log and the folders agree for a backup.
+    Hold {
+        /// Gets what ends the hold when it is dropped.
+        answer: oneshot::Sender<oneshot::Sender<()>>,
+    },
     /// Reserve a block of producer ids for a shard.
     ProducerIds {
         /// Where the block goes.

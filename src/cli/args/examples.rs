@@ -6,6 +6,8 @@ const EXAMPLES: &[&str] = &[
     "uringlog serve --listen 0.0.0.0:9092 --advertise kafka.example.org:9092",
     "uringlog serve --config uringlog.toml --http 127.0.0.1:9644",
     "uringlog recover /var/lib/uringlog/data",
+    "uringlog backup /var/lib/uringlog/data /mnt/backup/uringlog",
+    "uringlog backup data backup --rate 50MB --json",
     "uringlog topic create flights --partitions 3",
     "uringlog topic create users --config cleanup.policy=compact",
     "uringlog topic list",

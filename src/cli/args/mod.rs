@@ -7,6 +7,8 @@ pub mod acl;
 
 pub mod admin;
 
+pub mod backup;
+
 pub mod bench;
 
 pub mod clients;
@@ -35,6 +37,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::acl::Acl;
 pub use self::admin::{Cluster, Config, Health, Offsets};
+pub use self::backup::Backup;
 pub use self::bench::Bench;
 pub use self::clients::{Acks, Bootstrap, Consume, Input, Produce, Server, Topic};
 pub use self::group::Group;
@@ -101,6 +104,12 @@ pub enum Command {
     Serve(Serve),
     /// Bring a data directory in order after a crash, without serving anybody.
     Recover(Recover),
+    /// Copy a data directory as of one moment, whether its server runs or not.
+    ///
+    /// DEST becomes a cleanly stopped Kafka directory; `uringlog serve --dir DEST` restores it. Run
+    /// again, it copies only what is new, and DEST stays the previous backup until the next one is
+    /// complete. Run it on the server's host, as the server's user or as root.
+    Backup(Backup),
     /// List, create, describe, alter and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(Topic),

@@ -1,0 +1,274 @@
+//! Where the backup goes, and the work folder beside it.
+//!
+//! ```text
+//! DEST/                      the previous backup, whole at every moment
+//! DEST.uringlog-partial/     locked while a backup runs, and removed after it
+//!     pieces/                what was copied, kept for the next run after an interruption
+//!     scratch/               a killed server's newest files
+//!     next/                  the new backup, until it is exchanged with DEST
+//! ```
+
+use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
+use rustix::io::Errno;
+
+use super::error::{BackupError, failed};
+use super::files;
+use super::manifest::{self, Manifest};
+use super::source::ROOT_NAMES;
+use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
+use crate::format::checksums::COPY_NAME;
+use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
+use crate::format::names::PartitionDirectory;
+use crate::format::properties::{self, MetaProperties};
+use crate::format::{clean_shutdown, durable_points};
+
+const WORK_SUFFIX: &str = ".uringlog-partial";
+
+/// A server that has run on the directory leaves this, and a backup has none.
+const BOOT_ID: &str = "boot-id";
+
+/// How the names begin that a server or a backup gives to what it makes at the root.
+const OWN_NAMES: [&str; 17] = [
+    LOCK_FILE,
+    BOOT_ID,
+    KAFKA_GUARD_NAME,
+    manifest::FILE_NAME,
+    clean_shutdown::FILE_NAME,
+    durable_points::FILE_NAME,
+    journal_count::FILE_NAME,
+    "shard-",
+    "checkpoint-checksums",
+    "cleaner-offset-checkpoint",
+    "log-start-offset-checkpoint",
+    "recovery-point-offset-checkpoint",
+    "replication-offset-checkpoint",
+    "remote-log-index-cache",
+    "repair-report.txt",
+    "scrub-position",
+    "uringlog-reserve",
+];
+
+pub struct Destination {
+    /// Without links.
+    pub path: PathBuf,
+    work: PathBuf,
+    _work_lock: File,
+    /// Of the previous backup, whose files the new one shares: no server may write them meanwhile.
+    lock: Option<DirectoryLock>,
+    pub previous: Option<Manifest>,
+    was_served: bool,
+}
+
+impl Destination {
+    /// Makes the work folder, and keeps other backups out.
+    pub fn lock(path: &Path, source: &Path) -> Result<Destination, BackupError> {
+        let resolved = std::path::absolute(path).and_then(|it| resolve(&it));
+        let path = resolved.map_err(failed("find", path))?;
+        let source = source.canonicalize().map_err(failed("find", source))?;
+        let mut work = path.clone().into_os_string();
+        work.push(WORK_SUFFIX);
+        let work = PathBuf::from(work);
+        if path.starts_with(&source) || source.starts_with(&path) || source.starts_with(&work) {
+            return Err(BackupError::Nested(source, path));
+        }
+        if path.exists() && !path.is_dir() {
+            return Err(failed("back up to", &path)(ErrorKind::NotADirectory.into()));
+        }
+        if is_mount_point(&path) {
+            return Err(BackupError::MountPoint(path.display().to_string()));
+        }
+        let locked = lock_folder(&work);
+        let locked =
+            locked.map_err(|error| BackupError::NoWorkFolder { path: work.clone(), error });
+        let _work_lock = locked?.ok_or_else(|| BackupError::Busy(path.clone()))?;
+        Ok(Destination { path, work, _work_lock, lock: None, previous: None, was_served: false })
+    }
+
+    /// Refuses what is neither empty nor a backup of this cluster.
+    pub fn inspect(&mut self, source: &MetaProperties) -> Result<(), BackupError> {
+        if self.is_moved_aside() {
+            fs::rename(self.aside(), &self.path).map_err(failed("put back", &self.path))?;
+        }
+        if !self.path.exists() || files::names(&self.path)?.is_empty() {
+            return Ok(());
+        }
+        if !self.path.join(manifest::FILE_NAME).is_file() {
+            return Err(BackupError::Foreign(self.path.clone()));
+        }
+        self.lock = Some(DirectoryLock::acquire(&self.path).map_err(|error| match error {
+            LockError::Held { directory, pid } => BackupError::Served(directory, pid),
+            LockError::File { directory, error } => failed("lock", &directory)(error),
+        })?);
+        self.previous = Manifest::read(&self.path)?;
+        let written = fs::read(self.path.join(properties::FILE_NAME)).unwrap_or_default();
+        let found = properties::parse(&written).ok().map(|it| it.cluster_id);
+        let found = found.or_else(|| self.previous.as_ref().map(|it| it.cluster_id.clone()));
+        let (path, own) = (self.path.clone(), source.cluster_id.clone());
+        match found {
+            None => return Err(BackupError::Foreign(path)),
+            Some(found) if found != own => {
+                return Err(BackupError::OtherCluster { path, found, own });
+            }
+            Some(_) => {}
+        }
+        self.was_served = self.path.join(BOOT_ID).exists();
+        self.operators_files().map(drop)
+    }
+
+    /// What the operator should know of the backup that was replaced.
+    pub fn warning(&self) -> Option<String> {
+        let path = self.path.display();
+        self.was_served.then(|| format!("a server had run on {path}; what it wrote is replaced"))
+    }
+
+    /// A partition of the source may be a link into the backup, after a restore.
+    pub fn refuse_inside(&self, folder: &Path) -> Result<(), BackupError> {
+        match folder.canonicalize().is_ok_and(|it| it.starts_with(&self.path)) {
+            true => Err(BackupError::Nested(folder.to_owned(), self.path.clone())),
+            false => Ok(()),
+        }
+    }
+
+    pub fn pieces(&self) -> PathBuf {
+        self.work.join("pieces")
+    }
+
+    pub fn scratch(&self) -> PathBuf {
+        self.work.join("scratch")
+    }
+
+    pub fn stage(&self) -> PathBuf {
+        self.work.join("next")
+    }
+
+    /// Removes what an earlier attempt has left, but for its pieces.
+    pub fn clear(&self) -> Result<(), BackupError> {
+        [self.stage(), self.scratch(), self.aside()]
+            .iter()
+            .try_for_each(|it| files::remove_folder(it))?;
+        let folders = [self.stage(), self.scratch(), self.pieces()];
+        folders.iter().try_for_each(|it| fs::create_dir_all(it).map_err(failed("make", it)))
+    }
+
+    /// Puts the new backup in the place of the previous one, durably.
+    pub fn switch(&self, source: &Path) -> Result<(), BackupError> {
+        let (stage, original) = (self.stage(), source.metadata().map_err(failed("read", source))?);
+        give_away(&stage, &original)?;
+        let before = self.path.metadata().ok();
+        if before.is_some() {
+            for name in self.operators_files()? {
+                files::link(&self.path.join(&name), &stage.join(&name))?;
+            }
+        }
+        let folder = File::open(&stage).map_err(failed("read", &stage))?;
+        let mode = original.mode() & before.map_or(0o777, |it| it.mode());
+        files::set_access(&folder, &original, mode | 0o700);
+        folder.sync_all().map_err(failed("sync", &stage))?;
+        // An empty directory is replaced, and one that has been filled meanwhile is not.
+        let moved =
+            if self.lock.is_some() { self.exchange() } else { fs::rename(&stage, &self.path) };
+        let parent = self.path.parent().expect("the root is a mount point");
+        moved.and_then(|()| File::open(parent)?.sync_all()).map_err(failed("replace", &self.path))
+    }
+
+    /// A failure here leaves only files that the next run removes.
+    pub fn clean_up(self, keeps_pieces: bool) {
+        let has_pieces = files::names(&self.pieces()).is_ok_and(|it| 1 < it.len());
+        let kept = (keeps_pieces && has_pieces) || self.is_moved_aside();
+        let folders = if kept { vec![self.stage(), self.scratch()] } else { vec![self.work] };
+        folders.iter().for_each(|it| drop(files::remove_folder(it)));
+    }
+
+    /// Where two directories can't be exchanged, as on NFS, the previous one waits in the work
+    /// folder for a moment.
+    fn exchange(&self) -> io::Result<()> {
+        match renameat_with(CWD, self.stage(), CWD, &self.path, RenameFlags::EXCHANGE) {
+            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
+                fs::rename(&self.path, self.aside())?;
+                let moved = fs::rename(self.stage(), &self.path);
+                moved.inspect_err(|_| drop(fs::rename(self.aside(), &self.path)))
+            }
+            exchanged => Ok(exchanged?),
+        }
+    }
+
+    fn aside(&self) -> PathBuf {
+        self.work.join("previous")
+    }
+
+    fn is_moved_aside(&self) -> bool {
+        self.aside().exists() && !self.path.exists()
+    }
+
+    /// Files that somebody keeps with the backup, such as the server's configuration. They stay.
+    fn operators_files(&self) -> Result<Vec<String>, BackupError> {
+        let mut names = files::names(&self.path)?;
+        names.retain(|name| {
+            let is_partition = PartitionDirectory::parse(name).is_ok();
+            let is_own = OWN_NAMES.iter().chain(&ROOT_NAMES).any(|it| name.starts_with(it));
+            !(is_own || (is_partition && !self.path.join(name).is_file()))
+        });
+        match names.iter().map(|it| self.path.join(it)).find(|it| it.is_dir() && !it.is_symlink()) {
+            Some(folder) => Err(BackupError::Stranger(folder)),
+            None => Ok(names),
+        }
+    }
+}
+
+/// The path without links, also if its last parts don't exist yet.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    match (path.canonicalize(), path.parent().zip(path.file_name())) {
+        // A link to nowhere may stand for a disk that is not mounted.
+        (Err(error), Some((parent, name))) if error.kind() == ErrorKind::NotFound => {
+            if path.is_symlink() { Err(error) } else { Ok(resolve(parent)?.join(name)) }
+        }
+        (resolved, _) => resolved,
+    }
+}
+
+fn is_mount_point(path: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    let status = statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    status.is_ok_and(|it| it.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+        || (path.exists() && device(path) != path.parent().and_then(device))
+}
+
+/// `None` if another backup has it.
+fn lock_folder(path: &Path) -> io::Result<Option<File>> {
+    fs::create_dir_all(path.parent().expect("the root is a mount point"))?;
+    let is_new = match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
+        made => made.map(|()| true)?,
+    };
+    let folder = File::open(path)?;
+    match folder.try_lock() {
+        Err(TryLockError::WouldBlock) => return Ok(None),
+        Err(TryLockError::Error(error)) => return Err(error),
+        Ok(()) => {}
+    }
+    let (locked, Ok(named)) = (folder.metadata()?, path.symlink_metadata()) else {
+        return Ok(None);
+    };
+    let is_own = is_new || named.uid() == rustix::process::geteuid().as_raw();
+    if !(named.is_dir() && is_own) {
+        return Err(io::Error::other("it is there, and is no folder of this user"));
+    }
+    // The backup that had the lock may just have removed the folder.
+    Ok((locked.ino() == named.ino()).then_some(folder))
+}
+
+/// What root has written with the checkpoints gets the source's owner, so that the server's user
+/// can restore it. Nobody else may give files away.
+fn give_away(stage: &Path, original: &Metadata) -> Result<(), BackupError> {
+    for name in files::names(stage)?.iter().filter(|it| !ROOT_NAMES.contains(&it.as_str())) {
+        let path = stage.join(name);
+        let path = if path.is_dir() { path.join(COPY_NAME) } else { path };
+        let _ = lchown(path, Some(original.uid()), Some(original.gid()));
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! Why there is no new backup.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::broker::RecoverError;
+use crate::broker::files::directory::DirectoryError;
+use crate::log::OpenError;
+
+/// Why a backup ends early. The previous one is as it was.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// A file or folder.
+    #[error("cannot {what} {}: {error}", path.display())]
+    Io {
+        /// Read, write, ...
+        what: &'static str,
+        /// Which.
+        path: PathBuf,
+        /// As the system says.
+        error: io::Error,
+    },
+    /// The source is none that a broker has used.
+    #[error("{} is no data directory: it has no meta.properties", .0.display())]
+    NoData(PathBuf),
+    /// Source and backup share files.
+    #[error(
+        "{} and {} are the same, or one lies inside the other: name a place apart from the data",
+        .0.display(), .1.display()
+    )]
+    Nested(PathBuf, PathBuf),
+    /// The destination has somebody's files.
+    #[error(
+        "{} is not empty and is no backup, so it is left alone: name a new or empty directory",
+        .0.display()
+    )]
+    Foreign(PathBuf),
+    /// The previous backup has a folder that would be lost with it.
+    #[error("{} is no part of the backup, and would be removed: move it away", .0.display())]
+    Stranger(PathBuf),
+    /// The destination is another cluster's backup.
+    #[error(
+        "{} is a backup of cluster {found}, not of {own}: name another directory, or remove it",
+        path.display()
+    )]
+    OtherCluster {
+        /// The destination.
+        path: PathBuf,
+        /// Its cluster id.
+        found: String,
+        /// The source's.
+        own: String,
+    },
+    /// Its manifest has a later version.
+    #[error("a newer uringlog wrote {}: use that one, or another directory", .0.display())]
+    Newer(PathBuf),
+    /// The destination can't be exchanged.
+    #[error(
+        "{0} is a mount point, which cannot be replaced in one step: name a directory in it, such \
+         as {0}/uringlog"
+    )]
+    MountPoint(String),
+    /// Nothing can be made beside the destination.
+    #[error(
+        "cannot make {}: {error}; a backup is put together beside DEST, so name a directory \
+         inside one that this user may write to", path.display()
+    )]
+    NoWorkFolder {
+        /// The folder for the unfinished backup.
+        path: PathBuf,
+        /// As the system says.
+        error: io::Error,
+    },
+    /// Two at once.
+    #[error("another backup to {} is running: wait for it, or end it", .0.display())]
+    Busy(PathBuf),
+    /// A server runs on the destination.
+    #[error(
+        "a server (process {}) runs on {}: stop it, or name another directory", .1, .0.display()
+    )]
+    Served(PathBuf, u32),
+    /// Somebody holds the source, and doesn't answer.
+    #[error(
+        "{} is in use, but not by a server that answers a backup ({reason}). If it is still \
+         starting, try again; if it runs in a container, run the command in there; if it is Kafka \
+         or an earlier uringlog, stop it first", directory.display()
+    )]
+    Unreachable {
+        /// The source.
+        directory: PathBuf,
+        /// What connecting gave.
+        reason: String,
+    },
+    /// The server doesn't serve this user.
+    #[error("the server refuses: {0}")]
+    Refused(String),
+    /// The source has changed under each attempt.
+    #[error("{0}; gave up after several attempts")]
+    Changed(String),
+    /// The source is damaged.
+    #[error(
+        "{0}. No backup was made or replaced: repair the source, or add --allow-damage to back up \
+         what is sound"
+    )]
+    Damaged(String),
+    /// The copy of a killed server's newest files can't be recovered.
+    #[error("the server was killed, and a copy of its files cannot be recovered: {0}")]
+    Recover(#[from] Box<RecoverError>),
+    /// The indexes of a copied partition can't be made.
+    #[error("cannot finish the copy of {0}: {1}")]
+    Indexes(String, OpenError),
+    /// A file at the root of the copy.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+}
+
+impl BackupError {
+    /// Whether what was copied stays for the next run. It doesn't where space may have run out.
+    pub(super) fn is_worth_resuming(&self) -> bool {
+        matches!(
+            self,
+            BackupError::Stranger(_)
+                | BackupError::OtherCluster { .. }
+                | BackupError::Served(..)
+                | BackupError::Unreachable { .. }
+                | BackupError::Refused(_)
+                | BackupError::Changed(_)
+                | BackupError::Damaged(_)
+        )
+    }
+}
+
+/// For `map_err`.
+pub(super) fn failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> BackupError {
+    move |error| BackupError::Io { what, path: path.to_owned(), error }
+}

@@ -1,0 +1,263 @@
+//! A partition's folder in the new backup. Its segments are links to the pieces. Recovery makes the
+//! indexes and producer snapshots that the previous backup doesn't have, and a close leaves all as
+//! a clean stop does.
+//!
+//! A link shares its file with the previous backup, so what recovery may write in place is copied.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::copy::Copied;
+use super::error::{BackupError, failed};
+use super::manifest::{self, Entry, Piece};
+use super::source::{EPOCHS_NAME, Partition};
+use super::{Job, files};
+use crate::broker::config::{ServerConfig, TopicConfigs};
+use crate::broker::files::checkpoints::{Folder, PartitionReport};
+use crate::broker::metadata::image::Overrides;
+use crate::disk::Disk;
+use crate::disk::plain::PlainDisk;
+use crate::format::checksums::OffsetCopy;
+use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile};
+use crate::format::partition_metadata;
+use crate::log::recovery::{CoordinatorLog, Evidence, ReportDoubts};
+use crate::log::{LogConfig, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
+use crate::shard::losses::LossReport;
+use crate::shard::{coordinator_log, now};
+use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
+
+/// Files that the recovery of one partition has open, at most.
+const FILES_MAX: usize = 64;
+
+/// Of a topic's configs recovery takes only the density of the index, which no reader depends on.
+static CONFIG: LazyLock<LogConfig> = LazyLock::new(|| {
+    let mut config = TopicConfigs::new(&ServerConfig::defaults()).resolve(&Overrides::new());
+    // The copy has judged the gaps between segments.
+    config.cleanup_policy.compact = true;
+    config
+});
+
+/// A folder that has its segments.
+pub struct Assembled {
+    copied: Copied,
+    path: PathBuf,
+    /// Whether it has everything else too, because the partition has not changed.
+    is_complete: bool,
+}
+
+/// A finished folder.
+pub struct Closed {
+    pub name: String,
+    pub entry: Entry,
+    /// `None` for the metadata log, which the checkpoint files don't list.
+    pub report: Option<PartitionReport>,
+}
+
+pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupError> {
+    let (partition, name) = (&copied.partition, copied.partition.name());
+    let (path, before) = (job.destination.stage().join(&name), job.destination.path.join(&name));
+    fs::create_dir(&path).map_err(failed("make", &path))?;
+    for (number, stored) in copied.pieces.iter().enumerate() {
+        // A repair may append the markers that it has restored.
+        let is_written = !copied.damaged.is_empty() && number + 1 == copied.pieces.len();
+        let place = if is_written { files::copy } else { files::link };
+        place(&stored.path, &path.join(stored.piece.name(FileKind::Log)))?;
+    }
+    let previous = job.destination.previous.as_ref().and_then(|it| it.partitions.get(&name));
+    let previous = previous.filter(|it| {
+        let may_reuse = copied.damaged.is_empty() && !job.options.rechecks;
+        may_reuse && it.others.is_some() && it.others == manifest::stamp_of_others(&before)
+    });
+    let is_complete = previous.is_some_and(|it| {
+        (it.log_start, it.pieces.len()) == (partition.log_start.0, copied.pieces.len())
+            && copied.pieces.iter().all(|it| it.is_previous)
+    });
+    if previous.is_some() {
+        reuse_others(&copied, (&before, &path), is_complete)?;
+    }
+    if !is_complete {
+        partition.epochs.iter().try_for_each(|it| it.write_to(&path))?;
+    }
+    copy_txn_indexes(&copied, &path);
+    for extra in std::mem::take(&mut copied.partition.extras) {
+        let to = path.join(extra.path.file_name().expect("it was listed by its name"));
+        let (mut source, mut target) = (extra.open()?, files::create(&to)?);
+        let written = io::copy(&mut source, &mut target);
+        written
+            .and_then(|_| files::finish(&target, &extra.metadata))
+            .map_err(failed("write", &to))?;
+    }
+    Ok(Assembled { copied, path, is_complete })
+}
+
+/// Takes over what the previous backup has for the pieces that stay.
+fn reuse_others(
+    copied: &Copied,
+    (before, path): (&Path, &Path),
+    is_complete: bool,
+) -> Result<(), BackupError> {
+    let last = copied.pieces.last().map(|it| it.piece.base);
+    let stays = |base: u64| {
+        let found = copied.pieces.binary_search_by_key(&base, |it| it.piece.base);
+        found.is_ok_and(|number| copied.pieces[number].is_previous)
+    };
+    let ends_kept = |offset: u64| {
+        let earlier = copied.pieces.partition_point(|it| it.piece.base < offset);
+        copied.pieces[..earlier].last().is_some_and(|it| it.is_previous && it.piece.next == offset)
+    };
+    for name in files::names(before)? {
+        let is_written = match SegmentFile::parse(&name).map(|it| (it.kind, it.base.0)) {
+            Some((FileKind::Index | FileKind::TimeIndex, base)) if stays(base) => {
+                Some(base) == last
+            }
+            Some((FileKind::TxnIndex, base)) if stays(base) => true,
+            Some((FileKind::Snapshot, at)) if stays(at) || ends_kept(at) => false,
+            None if is_complete
+                && [EPOCHS_NAME, partition_metadata::FILE_NAME].contains(&&*name) =>
+            {
+                false
+            }
+            _ => continue,
+        };
+        let place = if is_written && !is_complete { files::copy } else { files::link };
+        place(&before.join(&name), &path.join(&name))?;
+    }
+    Ok(())
+}
+
+/// They tell how a transaction ended whose marker is damaged. Without them the coordinator's log
+/// may still know.
+fn copy_txn_indexes(copied: &Copied, path: &Path) {
+    let pieces = copied.pieces.iter().map(|it| &it.piece);
+    for piece in pieces.filter(|it| it.from == 0 && copied.damaged.contains(&it.base)) {
+        let name = piece.name(FileKind::TxnIndex);
+        let _ = files::copy(&copied.partition.folder.join(&name), &path.join(&name));
+    }
+}
+
+pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError> {
+    let Assembled { copied: Copied { partition, pieces, damaged }, path, is_complete } = assembled;
+    let name = partition.name();
+    let mut range = (partition.log_start, Offset(pieces.last().map_or(0, |it| it.piece.next)));
+    if !is_complete {
+        let report = recover(&partition, &path, !damaged.is_empty());
+        let report = report.map_err(|error| BackupError::Indexes(name.clone(), error))?;
+        if !damaged.is_empty() {
+            job.warn(format!("{name} is repaired in the backup: {report}"));
+        } else if report.is_lossy() {
+            job.damage(format!("{name}: {report}"))?;
+        }
+        range = (report.log_start, report.log_end);
+    }
+    let mut pieces = Vec::from_iter(pieces.into_iter().map(|it| it.piece));
+    pieces.retain(|it| !damaged.contains(&it.base) && restore_time(&path, it));
+    let segments = finish(&partition, &path)?;
+    let entry = Entry {
+        topic_id: partition.topic_id_text(),
+        log_start: range.0.0,
+        log_end: range.1.0,
+        others: manifest::stamp_of_others(&path).filter(|_| damaged.is_empty()),
+        pieces,
+    };
+    let is_listed = partition.key.0.as_str() != CLUSTER_METADATA;
+    Ok(Closed { name, entry, report: is_listed.then(|| report(partition, range, &segments)) })
+}
+
+/// As after a clean stop, recovery reads only the segments that lack an index, and the last one.
+/// With damage it reads all, as `repair` does.
+fn recover(
+    partition: &Partition,
+    path: &Path,
+    is_damaged: bool,
+) -> Result<RecoveryReport, OpenError> {
+    let spec = LogSpec {
+        number: 0,
+        directory: path.into(),
+        topic_id: partition.topic_id.unwrap_or_else(TopicId::random),
+        config: CONFIG.clone(),
+        leader_epoch: LeaderEpoch(0),
+        jitter_seed: 0,
+    };
+    let mut disk = PlainDisk::new(FILES_MAX, None);
+    let (mut log, mut report);
+    if is_damaged {
+        let history: &CoordinatorLog = &coordinator_log::beside(path);
+        let coordinator = Some::<(_, ReportDoubts)>((history, LossReport::report_doubts));
+        (log, report) = PartitionLog::salvage(&mut disk, spec, coordinator, now())?;
+        let evidence = Evidence { checkpoint: Some(partition.reached), ..Evidence::default() };
+        let epoch = log.epoch_of(report.log_end);
+        let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
+        let known = (report.end_loss(evidence), history);
+        losses.end_transactions((&mut log, &mut disk), &mut report, known)?;
+        report.log_start = report.log_start.max(partition.log_start).min(report.log_end);
+    } else {
+        let how = Opening { clean: true, log_start: Some(partition.log_start), ..Opening::UNKNOWN };
+        (log, report) = PartitionLog::open(&mut disk, spec, how, now())?;
+    }
+    let what = "close the log".to_owned();
+    let closed = disk.run(log.close(now())).result;
+    closed.map_err(|failure| OpenError::Disk { what, error: failure.error })?;
+    Ok(report)
+}
+
+/// Recovery sets the length of a file that it reads, and with it the time. Says whether the piece
+/// is as it was written.
+fn restore_time(folder: &Path, piece: &Piece) -> bool {
+    let path = folder.join(piece.name(FileKind::Log));
+    if !piece.is_untouched(&path) {
+        let time = UNIX_EPOCH + Duration::from_nanos(piece.modified_ns);
+        let _ = File::open(&path).and_then(|it| it.set_modified(time));
+    }
+    piece.is_untouched(&path)
+}
+
+/// Gives the folder, and what recovery has made in it, the owner of the source's. Returns base and
+/// length of each segment.
+fn finish(partition: &Partition, path: &Path) -> Result<Vec<(Offset, ByteCount)>, BackupError> {
+    let (access, id_path) = (&partition.access, path.join(partition_metadata::FILE_NAME));
+    if partition.topic_id.is_none() && id_path.exists() {
+        // With an id that was made up, the folder would be a stray to its own topic.
+        fs::remove_file(&id_path).map_err(failed("remove", &id_path))?;
+    }
+    let mut segments = Vec::new();
+    for name in files::names(path)? {
+        let (file, parsed) = (path.join(&name), SegmentFile::parse(&name));
+        if let Some(SegmentFile { base, kind: FileKind::Log, .. }) = parsed {
+            segments.push((base, ByteCount(file.metadata().map_err(failed("read", &file))?.len())));
+        } else if parsed.is_some() || [EPOCHS_NAME, partition_metadata::FILE_NAME].contains(&&*name)
+        {
+            let _ = lchown(file, Some(access.uid()), Some(access.gid()));
+        }
+    }
+    let folder = File::open(path).map_err(failed("read", path))?;
+    files::set_access(&folder, access, access.mode() | 0o700);
+    folder.sync_all().map_err(failed("sync", path))?;
+    Ok(segments)
+}
+
+/// The partition's lines in the checkpoint files.
+fn report(
+    partition: Partition,
+    (start, end): (Offset, Offset),
+    segments: &[(Offset, ByteCount)],
+) -> PartitionReport {
+    let first = segments.first().map_or(start, |it| it.0);
+    let log_start = Some(start).filter(|it| first < *it);
+    let first_dirty = partition.first_dirty.filter(|it| *it <= end);
+    let copy = match partition.topic_id {
+        Some(id) => OffsetCopy::new(id, (log_start, first_dirty), first, segments.iter().copied()),
+        None => OffsetCopy::none(TopicId([0; 16])),
+    };
+    PartitionReport {
+        key: partition.key,
+        recovery_point: end,
+        log_start,
+        first_dirty,
+        high_watermark: end,
+        folder: Folder::Open(copy),
+    }
+}

@@ -1,0 +1,232 @@
+//! `uringlog backup`: a data directory as of one instant, as a cleanly stopped Kafka directory.
+//!
+//! 1. `live` or `stopped` fixes where each log ends, and opens its segments.
+//! 2. `reuse` finds what the previous backup, or an interrupted run, has of them.
+//! 3. `copy` copies the rest and checks each batch.
+//! 4. `folder` links all of it into a new directory, where recovery makes the indexes.
+//! 5. `destination` exchanges that directory with the previous backup.
+//!
+//! No file of a finished backup is ever written again, and no file of the source at all.
+//!
+//! This module is not a stable interface.
+
+mod error;
+
+mod files;
+
+mod meter;
+
+mod manifest;
+
+mod source;
+
+mod live;
+
+mod stopped;
+
+mod destination;
+
+mod pool;
+
+mod reuse;
+
+mod copy;
+
+mod folder;
+
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, thread};
+
+use destination::Destination;
+pub use error::BackupError;
+use error::failed;
+use manifest::Manifest;
+use meter::Meter;
+use pool::Pool;
+use source::Source;
+pub use source::SourceState;
+
+use crate::broker::files::directory::DataDirectory;
+use crate::format::properties::{self, MetaProperties};
+use crate::shard::now;
+use crate::units::Timestamp;
+
+/// How often the backup begins anew because the source has changed under it.
+const ATTEMPTS_MAX: usize = 20;
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Partitions that are worked on at a time. Most of the time of a small one goes into syncs.
+const THREADS: usize = 4;
+
+/// What the command line says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupOptions {
+    /// The data directory.
+    pub directory: PathBuf,
+    /// Where the backup is.
+    pub destination: PathBuf,
+    /// How fast records may be read.
+    pub bytes_per_second: Option<NonZeroU64>,
+    /// Whether the previous backup's records are read before they are reused.
+    pub rechecks: bool,
+    /// Whether damage in the source is only a warning.
+    pub allows_damage: bool,
+    /// Whether progress goes to standard error.
+    pub shows_progress: bool,
+}
+
+/// A finished backup.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Summary {
+    /// How the source was found.
+    pub state: SourceState,
+    /// The instant that it shows.
+    pub time: Timestamp,
+    /// Those of internal topics and the metadata log included.
+    pub partitions: usize,
+    /// Of all segments.
+    pub bytes: u64,
+    /// How many of those an earlier run had copied.
+    pub reused_bytes: u64,
+    /// How many are new, and share their blocks with the source.
+    pub cloned_bytes: u64,
+    /// What is damaged, left out or replaced.
+    pub warnings: Vec<String>,
+}
+
+/// What all steps of one attempt share.
+struct Job<'a> {
+    options: &'a BackupOptions,
+    identity: &'a MetaProperties,
+    destination: &'a Destination,
+    meter: Meter,
+    warnings: Mutex<Vec<String>>,
+}
+
+/// Takes a backup.
+///
+/// # Errors
+/// [`BackupError`]; the previous backup is as it was.
+pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
+    let identity = identity(&options.directory)?;
+    let mut destination = Destination::lock(&options.destination, &options.directory)?;
+    let outcome = destination.inspect(&identity).and_then(|()| {
+        let mut attempts = 1;
+        loop {
+            let (meter, warnings) = (Meter::new(options), Mutex::default());
+            let (identity, destination) = (&identity, &destination);
+            match (Job { options, identity, destination, meter, warnings }).run() {
+                Err(BackupError::Changed(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+                outcome => return outcome,
+            }
+            thread::sleep(RETRY_AFTER);
+        }
+    });
+    destination.clean_up(outcome.as_ref().is_err_and(BackupError::is_worth_resuming));
+    outcome
+}
+
+fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
+    let path = directory.join(properties::FILE_NAME);
+    fs::read_dir(directory).map_err(failed("read", directory))?;
+    if !path.try_exists().map_err(failed("read", &path))? {
+        return Err(BackupError::NoData(directory.to_owned()));
+    }
+    let bytes = fs::read(&path).map_err(failed("read", &path))?;
+    properties::parse(&bytes).map_err(|it| failed("read", &path)(std::io::Error::other(it)))
+}
+
+impl Job<'_> {
+    fn run(self) -> Result<Summary, BackupError> {
+        self.destination.clear()?;
+        let pool = Pool::load(self.destination)?;
+        let Source { state, time, partitions, root_files } = match live::connect(&self)? {
+            Some(socket) => live::open(&self, &pool, &socket)?,
+            None => stopped::open(&self, &pool)?,
+        };
+        partitions.iter().try_for_each(|it| self.destination.refuse_inside(&it.folder))?;
+        let plans = in_parallel(partitions, |it| reuse::plan(&self, &pool, it))?;
+        pool.prune(plans.iter().flat_map(|it| &it.kept).flatten())?;
+        let bytes: u64 =
+            plans.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
+        let kept = plans.iter().flat_map(|it| &it.kept).flatten();
+        let reused_bytes: u64 = kept.map(|it| it.piece.bytes).sum();
+        self.meter.expect(bytes - reused_bytes);
+        let folders = in_parallel(plans, |it| {
+            let copied = copy::partition(&self, &pool, it)?;
+            folder::assemble(&self, copied)
+        })?;
+        // Only now: the repair of a damaged partition reads the transaction coordinator's log.
+        let closed = in_parallel(folders, |it| folder::close(&self, it))?;
+        let partitions = closed.len();
+        let _locked = self.finish_root(&root_files, closed, time)?;
+        self.destination.switch(&self.options.directory)?;
+        let mut warnings = self.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
+        warnings.sort();
+        warnings.extend(self.destination.warning());
+        let cloned_bytes = self.meter.cloned();
+        Ok(Summary { state, time, partitions, bytes, reused_bytes, cloned_bytes, warnings })
+    }
+
+    /// Writes what a clean stop leaves at the root, and the manifest.
+    fn finish_root(
+        &self,
+        root_files: &[source::SmallFile],
+        closed: Vec<folder::Closed>,
+        time: Timestamp,
+    ) -> Result<DataDirectory, BackupError> {
+        let (stage, mut reports) = (self.destination.stage(), Vec::new());
+        root_files.iter().try_for_each(|it| it.write_to(&stage))?;
+        let mut manifest = Manifest::new(&self.identity.cluster_id, time);
+        for folder::Closed { name, entry, report } in closed {
+            manifest.partitions.insert(name, entry);
+            reports.extend(report);
+        }
+        reports.sort_by(|one, other| one.key.cmp(&other.key));
+        let root = DataDirectory::open(&stage, self.identity.node_id, None, now())?;
+        root.write_checkpoints(&reports)?;
+        root.mark_clean()?;
+        manifest.write(&stage)?;
+        Ok(root)
+    }
+
+    fn warn(&self, text: String) {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+    }
+
+    /// Ends the backup, unless the operator has allowed damage.
+    fn damage(&self, text: String) -> Result<(), BackupError> {
+        if !self.options.allows_damage {
+            return Err(BackupError::Damaged(text));
+        }
+        self.warn(text);
+        Ok(())
+    }
+}
+
+/// The results come in any order. After a failure no further item is begun.
+fn in_parallel<T: Send, U: Send>(
+    items: Vec<T>,
+    work: impl Fn(T) -> Result<U, BackupError> + Sync,
+) -> Result<Vec<U>, BackupError> {
+    let queue = Mutex::new(items.into_iter());
+    let queue = || queue.lock().unwrap_or_else(PoisonError::into_inner);
+    let next = || queue().next();
+    let work_off = || {
+        let done = std::iter::from_fn(next).map(&work).collect::<Result<Vec<U>, BackupError>>();
+        done.inspect_err(|_| *queue() = Vec::new().into_iter())
+    };
+    thread::scope(|scope| {
+        // It also works with fewer threads.
+        let spawn = |_| thread::Builder::new().spawn_scoped(scope, work_off).ok();
+        let others = Vec::from_iter((1..THREADS).filter_map(spawn));
+        let mut all = work_off()?;
+        for other in others {
+            all.extend(other.join().expect("it doesn't panic")?);
+        }
+        Ok(all)
+    })
+}

@@ -1,0 +1,283 @@
+//! The source while no server runs. It is neither changed nor locked: if a server starts before
+//! the files are open, the backup begins anew.
+//!
+//! After a kill, the journals and the segments that recovery would read are copied to a scratch
+//! directory and recovered there. Those then stand in for the source's.
+
+use std::fs::{self, File, Metadata};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
+use rustix::io::Errno;
+
+use super::error::{BackupError, failed};
+use super::pool::Pool;
+use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
+use super::{Job, files, in_parallel, live};
+use crate::broker::config::ServerConfig;
+use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
+use crate::broker::files::directory::{DataDirectory, topic_id_in};
+use crate::broker::files::offset_copies;
+use crate::broker::{EngineChoice, ServerOptions, recover};
+use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
+use crate::format::checksums::CHECKSUMS_NAME;
+use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, Suffix};
+use crate::format::{clean_shutdown, durable_points, journal, journal_count, partition_metadata};
+use crate::shard::now;
+use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
+
+/// What a start reads at the root, beside [`ROOT_NAMES`] and the journals.
+const STATE_NAMES: [&str; 8] = [
+    clean_shutdown::FILE_NAME,
+    RECOVERY_POINTS,
+    LOG_STARTS,
+    "log-start-offset-checkpoint.tmp",
+    FIRST_DIRTY,
+    CHECKSUMS_NAME,
+    durable_points::FILE_NAME,
+    "boot-id",
+];
+
+/// Name, inode, length and time of change of each file.
+type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
+
+pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
+    let (root, time) = (&job.options.directory, now());
+    let before = listing(root)?;
+    let opened = read(job).and_then(|(state, mut partitions, root_files)| {
+        source::pin(&mut partitions, pool, || {})?;
+        Ok(Source { state, time, partitions, root_files })
+    });
+    // From here on a server only appends to the open files, or takes their names.
+    if live::holder(root)?.is_some() || listing(root)? != before {
+        return Err(BackupError::Changed(format!("{} has changed", root.display())));
+    }
+    opened
+}
+
+fn read(job: &Job<'_>) -> Result<(SourceState, Vec<Partition>, Vec<SmallFile>), BackupError> {
+    let (root, scratch) = (job.options.directory.as_path(), job.destination.scratch());
+    let state = SmallFile::read_all(root, &[&ROOT_NAMES[..], &STATE_NAMES[..]].concat())?;
+    state.iter().try_for_each(|it| it.write_to(&scratch))?;
+    let read_checkpoints = || {
+        DataDirectory::open(&scratch, job.identity.node_id, None, now()).map(|it| it.checkpoints())
+    };
+    let (checkpoints, keys) = (read_checkpoints()?, keys(root, |name| job.warn(left_out(name)))?);
+    let has = |name: &str| root.join(name).exists();
+    let mut partitions = Vec::new();
+    let state = if has(clean_shutdown::FILE_NAME) && !has(journal_count::FILE_NAME) {
+        for key in keys {
+            partitions.extend(partition(job, key, (root, &checkpoints), &[])?);
+        }
+        SourceState::Stopped
+    } else {
+        recover_copy(job, keys, &checkpoints)?;
+        let recovered = read_checkpoints()?;
+        for key in self::keys(&scratch, |_| {})? {
+            partitions.extend(recovered_partition(job, key, (&checkpoints, &recovered))?);
+        }
+        SourceState::Killed
+    };
+    // The marker has the epoch that Kafka stopped with.
+    let names = [&ROOT_NAMES[..], &[clean_shutdown::FILE_NAME]].concat();
+    Ok((state, partitions, SmallFile::read_all(&scratch, &names)?))
+}
+
+fn left_out(name: &str) -> String {
+    format!("{name} belongs to no topic of the server, and is left out")
+}
+
+/// The partitions that have a folder. `other` hears of strays.
+fn keys(root: &Path, other: impl Fn(&str)) -> Result<Vec<PartitionKey>, BackupError> {
+    let mut keys = Vec::new();
+    for name in files::names(root)?.iter().filter(|it| !root.join(it).is_file()) {
+        match PartitionDirectory::parse(name) {
+            Ok(it) if it.state == DirectoryState::Live => keys.push((it.topic, it.partition)),
+            Ok(it) if !matches!(it.state, DirectoryState::Deleted(_)) => other(name),
+            _ => {}
+        }
+    }
+    Ok(keys)
+}
+
+fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
+    root.join(format!("{topic}-{partition}"))
+}
+
+fn listing(root: &Path) -> Result<Listing, BackupError> {
+    let mut folders = Vec::from_iter(keys(root, |_| {})?.iter().map(|it| folder_in(root, it)));
+    folders.push(root.to_owned());
+    let mut listing = Vec::new();
+    for folder in folders {
+        // What is wrong with a folder comes up when it is read.
+        for name in files::names(&folder).unwrap_or_default() {
+            let path = folder.join(name);
+            let is_ours = path.file_name().is_some_and(|it| is_state(&folder, root, it));
+            let found = path.metadata().ok().filter(|it| is_ours && it.is_file());
+            let stamp = found.map(|it| (it.ino(), it.len(), it.mtime(), it.mtime_nsec()));
+            listing.push((path, stamp));
+        }
+    }
+    Ok(listing)
+}
+
+/// A log of this very command may lie at the root, and grow.
+fn is_state(folder: &Path, root: &Path, name: &std::ffi::OsStr) -> bool {
+    let name = name.to_string_lossy();
+    folder != root || STATE_NAMES.contains(&&*name) || is_journal(&name)
+}
+
+fn is_journal(name: &str) -> bool {
+    name == journal_count::FILE_NAME || journal::shard_of(name).is_some()
+}
+
+/// A partition of the clean directory `root`, with `earlier` segments from elsewhere. `None` if it
+/// has no segments.
+fn partition(
+    job: &Job<'_>,
+    key: PartitionKey,
+    (root, checkpoints): (&Path, &Checkpoints),
+    earlier: &[(Offset, PathBuf)],
+) -> Result<Option<Partition>, BackupError> {
+    let (folder, lines) = (folder_in(root, &key), checkpoints.lines(&key));
+    let mut partition = Partition::empty(key, &job.options.directory, Offset(0))?;
+    let names = files::names(&folder)?;
+    let logs = [earlier, &source::logs(&folder, &names)].concat();
+    // Such as a segment that somebody has compressed.
+    for name in names.iter().filter(|it| it.contains(".log.") && !it.contains("quarantine")) {
+        if SegmentFile::parse(name).is_none_or(|it| it.suffix == Suffix::Swap) {
+            job.warn(format!("{} is no segment, and is left out", folder.join(name).display()));
+        }
+    }
+    if logs.is_empty() {
+        if Some(Offset(0)) < lines.recovery_point {
+            job.damage(format!("{} has no segments; is its disk mounted?", folder.display()))?;
+        }
+        return Ok(None);
+    }
+    partition.topic_id = topic_id_in(&folder);
+    if partition.topic_id.is_none() && folder.join(partition_metadata::FILE_NAME).exists() {
+        let path = partition.folder.join(partition_metadata::FILE_NAME);
+        job.damage(format!("{} is damaged", path.display()))?;
+    }
+    let whole = if earlier.is_empty() { &folder } else { &partition.folder };
+    let topic = partition.topic_id.unwrap_or(TopicId([0; 16]));
+    let confirmed = offset_copies::confirmed(whole, topic, lines, earlier.is_empty())?;
+    partition.log_start = confirmed.log_start.unwrap_or_default().max(logs[0].0);
+    partition.first_dirty = confirmed.first_dirty;
+    partition.is_compacted = confirmed.first_dirty.is_some();
+    partition.reached = lines.recovery_point.unwrap_or_default();
+    partition.take_segments(&logs)?;
+    partition.take_others((&folder, &names), Offset::MAX)?;
+    Ok(Some(partition))
+}
+
+/// The recovered segments, after the source's that needed no recovery.
+fn recovered_partition(
+    job: &Job<'_>,
+    key: PartitionKey,
+    (killed, recovered): (&Checkpoints, &Checkpoints),
+) -> Result<Option<Partition>, BackupError> {
+    let (folder, scratch) = (folder_in(&job.options.directory, &key), job.destination.scratch());
+    let names = files::names(&folder).unwrap_or_default();
+    let first = first_to_recover(&key, &names, killed);
+    // A folder of another topic has made way for a new one.
+    let is_same = topic_id_in(&folder) == topic_id_in(&folder_in(&scratch, &key));
+    let mut earlier = source::logs(&folder, &names);
+    earlier.retain(|(base, _)| is_same && *base < first);
+    // The copy lacks the first segments, so its log start is not the source's.
+    let checkpoints = if earlier.is_empty() { recovered } else { killed };
+    partition(job, key, (&scratch, checkpoints), &earlier)
+}
+
+/// The base of the first segment that a start would not trust. Coordinators need their whole logs,
+/// and an interrupted compaction may be about any segment.
+fn first_to_recover(key: &PartitionKey, names: &[String], checkpoints: &Checkpoints) -> Offset {
+    let is_swapping = names.iter().any(|it| it.ends_with(Suffix::Swap.as_str()));
+    let has_id = names.iter().any(|it| it == partition_metadata::FILE_NAME);
+    let is_plain = has_id && !is_swapping && !key.0.is_internal();
+    let point = checkpoints.recovery_point(key).filter(|_| is_plain).unwrap_or_default();
+    let bases = source::logs(Path::new(""), names).into_iter().map(|(base, _)| base);
+    bases.filter(|base| *base < point).max().unwrap_or_default()
+}
+
+fn recover_copy(
+    job: &Job<'_>,
+    keys: Vec<PartitionKey>,
+    checkpoints: &Checkpoints,
+) -> Result<(), BackupError> {
+    let (root, scratch) = (&job.options.directory, job.destination.scratch());
+    job.meter.say("the server was killed: recovering a copy of its newest files");
+    let journals = files::names(root)?.into_iter().filter(|it| is_journal(it));
+    let mut pairs = Vec::from_iter(journals.map(|it| (root.join(&it), scratch.join(&it))));
+    for key in keys {
+        let (from, to) = (folder_in(root, &key), folder_in(&scratch, &key));
+        let names = files::names(&from)?;
+        let first = first_to_recover(&key, &names, checkpoints);
+        fs::create_dir(&to).map_err(failed("make", &to))?;
+        let is_needed = |name: &&String| {
+            let is_live = |it: SegmentFile| first <= it.base && it.suffix != Suffix::Deleted;
+            SegmentFile::parse(name).map_or_else(|| from.join(name).is_file(), is_live)
+        };
+        pairs.extend(names.iter().filter(is_needed).map(|it| (from.join(it), to.join(it))));
+    }
+    let mut files = Vec::new();
+    for (from, to) in pairs {
+        let metadata = from.metadata().map_err(failed("read", &from))?;
+        job.meter.expect(metadata.len());
+        files.push((from, to, metadata));
+    }
+    in_parallel(files, |(from, to, metadata)| copy_sparse(job, (&from, &metadata), &to))?;
+    let mut config = ServerConfig::defaults();
+    (config.node_id, config.reserve_bytes) = (job.identity.node_id, ByteCount(0));
+    let recovery = recover(ServerOptions {
+        config,
+        directory: scratch,
+        // Nobody listens.
+        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
+        advertise: None,
+        shards: 1,
+        engine: EngineChoice::PlainFile,
+        log_levels: None,
+        faults: None,
+    });
+    if recovery.map_err(Box::new)?.is_lossy() {
+        job.damage(format!("the recovery of {} loses records, as logged above", root.display()))?;
+    }
+    Ok(())
+}
+
+/// Most of a journal and of an active index is zeros, which are not written.
+fn copy_sparse(
+    job: &Job<'_>,
+    (from, metadata): (&Path, &Metadata),
+    to: &Path,
+) -> Result<(), BackupError> {
+    let (source, target) = (File::open(from).map_err(failed("read", from))?, files::create(to)?);
+    let (length, step) = (metadata.len(), job.meter.read_bytes());
+    let (mut at, mut counted) =
+        (if ioctl_ficlone(&target, &source).is_ok() { length } else { 0 }, 0);
+    let zeros = vec![0; usize_of(step.min(length))];
+    let mut buffer = zeros.clone();
+    while at < length {
+        at = match seek(&source, SeekFrom::Data(at)) {
+            Err(Errno::NXIO) => break,
+            found => found.unwrap_or(at).min(length),
+        };
+        let bytes = &mut buffer[..usize_of(step.min(length - at))];
+        source.read_exact_at(bytes, at).map_err(failed("read", from))?;
+        if *bytes != zeros[..bytes.len()] {
+            target.write_all_at(bytes, at).map_err(failed("write", to))?;
+            job.meter.count(bytes);
+            counted += u64_of(bytes.len());
+        }
+        at += u64_of(bytes.len());
+    }
+    job.meter.pass(length - counted);
+    target
+        .set_len(length)
+        .and_then(|()| files::finish(&target, metadata))
+        .map_err(failed("write", to))
+}

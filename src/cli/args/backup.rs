@@ -1,0 +1,76 @@
+//! `uringlog backup`'s arguments.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// `uringlog backup`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Backup {
+    /// Data directory of a server that runs, was stopped or was killed.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// The backup: a new or empty directory, or an earlier backup of the same cluster.
+    #[arg(value_name = "DEST")]
+    pub dest: PathBuf,
+    /// Read at most so many bytes a second: 500000, 50MB, 1.5GiB; 0 is no limit.
+    #[arg(
+        long,
+        value_name = "BYTES",
+        value_parser = parse_rate,
+        aliases = ["throttle", "rate-limit", "limit-rate", "max-rate", "bytes-per-second"]
+    )]
+    pub rate: Option<u64>,
+    /// Read what DEST has already, and copy again what is damaged there.
+    #[arg(long, aliases = ["checksum", "verify"])]
+    pub recheck: bool,
+    /// Go on when records are damaged or a partition is offline, and keep what is sound.
+    #[arg(long, alias = "keep-going")]
+    pub allow_damage: bool,
+    /// Show no progress.
+    #[arg(short, long, alias = "no-progress")]
+    pub quiet: bool,
+    /// Print the summary as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// A letter alone is a power of 1024, as for curl and dd.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    let wrong = || "write bytes a second, such as 500000, 50MB or 1.5GiB".to_owned();
+    let text = text.trim().to_ascii_lowercase();
+    let text = text.strip_suffix("/s").unwrap_or(&text);
+    let is_unit = |it: char| !it.is_ascii_digit() && it != '.';
+    let (number, unit) = text.split_at(text.find(is_unit).unwrap_or(text.len()));
+    let factor: u128 = match unit.trim() {
+        "" | "b" => 1,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        _ => return Err(wrong()),
+    };
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u64 = format!("{whole}{fraction}").parse().map_err(|_| wrong())?;
+    let scale = u32::try_from(fraction.len()).ok().and_then(|it| 10_u128.checked_pow(it));
+    let bytes = (u128::from(digits) * factor).div_ceil(scale.ok_or_else(wrong)?);
+    u64::try_from(bytes).map_err(|_| wrong())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_have_units() {
+        let rates = [("7", 7), ("50MB", 50_000_000), ("1.5 KiB/s", 1536), ("2m", 2 << 20)];
+        for (text, bytes) in rates {
+            assert_eq!(parse_rate(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "MB", "-1", "1.2.3", "5 Mbit", "99999999999999999G"] {
+            assert!(parse_rate(text).is_err(), "{text}");
+        }
+    }
+}

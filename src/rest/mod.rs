@@ -45,7 +45,7 @@ mod port;
 mod read;
 
 use axum::Router;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::routing::get;
 
 pub use budget::Reservation;
@@ -64,10 +64,14 @@ GET  /topics                the names of the topics
 GET  /openapi.json          all routes and parameters
 ";
 
+/// `tests/clients/over_http/contract.py` holds the routes to this file.
+const OPENAPI: &str = include_str!("openapi.json");
+
 /// The fallbacks apply to the routes above them.
 fn router(gateway: Gateway) -> Router {
     Router::new()
         .route("/", get(INDEX))
+        .route("/openapi.json", get(([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .merge(write::routes())
         .merge(listing::routes())
         .merge(read::routes())

@@ -13,12 +13,11 @@ import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
-
 import lib
 import server
 from browser import Browser
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 ODD = '<img src=x onerror="document.title=1"> & #1+出'
 KIP_848 = {"group.protocol": "consumer"}

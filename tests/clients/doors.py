@@ -13,7 +13,7 @@ from pathlib import Path
 import lib
 from security.world import World
 
-from security import commands, limits, listeners, oauth, sasl, stores, tls, trust
+from security import commands, limits, listeners, oauth, rest, sasl, stores, tls, trust
 
 
 def body(arguments):
@@ -21,7 +21,7 @@ def body(arguments):
     world = World(report, Path(tempfile.mkdtemp(dir=arguments.work)), arguments)
     try:
         world.start()
-        for module in (listeners, tls, stores, trust, sasl, oauth, limits, commands):
+        for module in (listeners, tls, stores, trust, sasl, oauth, limits, commands, rest):
             for name, check in list(vars(module).items()):
                 is_possible = not (arguments.stock and hasattr(check, "is_ours"))
                 if name.startswith("check_") and arguments.only in name and is_possible:

@@ -85,6 +85,7 @@ pub struct SyntaxError {
 /// Reads the text of a TOML file. Tables and dotted keys make dotted names; a quoted key with dots
 /// means the same. What can't be read is reported beside the rest.
 pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
+    let text = &with_bare_rest(text);
     let mut walk = Walk { path: path.into(), text, given: Vec::new(), errors: Vec::new() };
     match DeTable::parse(text) {
         Ok(table) => walk.table("", table.get_ref()),
@@ -94,6 +95,18 @@ pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
         }
     }
     (walk.given, walk.errors)
+}
+
+/// In TOML `uringlog.rest` can't be both a value and the start of `uringlog.rest.hosts`, so above
+/// the first table it is read by its bare name.
+fn with_bare_rest(text: &str) -> String {
+    let mut is_at_top = true;
+    let lines = text.split_inclusive('\n').map(|line| {
+        is_at_top &= !line.trim_start().starts_with('[');
+        let is_address = line.split_once('=').is_some_and(|it| it.0.trim() == "uringlog.rest");
+        if is_at_top && is_address { &line.trim_start()["uringlog.".len()..] } else { line }
+    });
+    lines.collect()
 }
 
 /// Reads an argument of `--set`.

@@ -1,4 +1,5 @@
 //! The REST port.
 
+mod gate;
 mod read;
 mod write;

@@ -55,7 +55,7 @@ pub async fn read(
     let progress = Progress {
         topic_id: topic.id.0,
         partition: Some(partition),
-        left: usize::MAX,
+        left: u64::MAX,
         cursors: vec![Cursor { partition, next, end: i64::MAX }],
         ..Progress::default()
     };

@@ -18,11 +18,11 @@ impl PartitionLog {
     }
 
     /// The segment and the position of the high watermark.
-    pub(crate) fn readable_end(&self) -> (Offset, Position) {
+    pub(crate) fn watermark_position(&self) -> (Offset, Position) {
         (self.readable.segment, self.readable.at)
     }
 
-    /// The bytes before an earlier [`PartitionLog::readable_end`] that only the write cache has.
+    /// The bytes before an earlier [`PartitionLog::watermark_position`] that only the write cache has.
     /// `None` if the log has gone offline with them.
     pub(crate) fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
         if at == Position(0) || (segment, at) <= self.written_end() {

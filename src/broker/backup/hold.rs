@@ -193,7 +193,7 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
     let mut marks = Vec::new();
     for cell in broker.engine.core.cells() {
         let log = cell.log();
-        let (cursors, (segment, position)) = (log.cursors(), log.readable_end());
+        let (cursors, (segment, position)) = (log.cursors(), log.watermark_position());
         let offline = match log.state() {
             LogState::Offline(cause) => Some(cause.to_string()),
             LogState::Serving | LogState::ReadOnly(_) => None,

@@ -387,3 +387,34 @@ fn a_kill_loses_no_decision_and_gives_no_producer_id_twice() {
         assert_eq!(cluster.init("open", 60_000), (open.0, open.1 + 1));
     }
 }
+
+/// An offline partition keeps the transaction from getting beyond its decision.
+#[test]
+fn the_abort_command_leaves_a_transaction_alone_that_is_being_committed() {
+    let cluster = started("topic", 2);
+    let producer = cluster.init("copier", 600_000);
+    for partition in 0..2 {
+        let batch = transactional(producer, 0, &["x"]);
+        assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", partition), batch), 0);
+    }
+    let stopped = cluster.broker.stop().1;
+    let segment = stopped.place().join("topic-1/00000000000000000000.log");
+    std::fs::remove_file(&segment).expect("it is there");
+    std::fs::create_dir(&segment).expect("it is ours");
+    let cluster = Cluster::new(stopped.start());
+    cluster.end(("copier", END_2), producer, true).expect("it is open");
+    let address = format!("127.0.0.1:{}", cluster.coordinator_port("copier"));
+    let run = |words: &[&str]| {
+        let mut command = launch("uring").command(&["transaction"]);
+        let done = command.args(words).args(["-b", &address]).output().expect("it starts");
+        (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).expect("text"))
+    };
+    let (code, said) = run(&["abort", "copier"]);
+    assert!(code == Some(1) && said.contains("has committed it"), "{said}");
+    for action in ["list", "describe"] {
+        let (code, said) = run(&[action]);
+        assert!(code == Some(0) && said.contains("PrepareCommit"), "{said}");
+    }
+    cluster.settled("topic", 0);
+    assert_eq!(cluster.committed("topic", 0), ["x"]);
+}

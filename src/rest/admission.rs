@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request, Response, StatusCode, header};
+use axum::http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -68,6 +68,9 @@ impl Peer {
         if let Some(response) = browser::preflight(&parts) {
             return Ok((response, None));
         }
+        if let Some(uri) = without_final_slash(&parts.uri) {
+            parts.uri = uri;
+        }
         let caller = self.admit(&parts).await?;
         parts.extensions.insert(caller.clone());
         let routes = TowerToHyperService::new(self.router.clone());
@@ -99,4 +102,11 @@ impl Peer {
         }
         Ok(caller)
     }
+}
+
+/// Confluent's proxy takes `/topics/` for `/topics`, and log shippers follow no redirect.
+fn without_final_slash(uri: &Uri) -> Option<Uri> {
+    let path = uri.path().strip_suffix('/').filter(|it| !it.is_empty())?;
+    let query = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
+    format!("{path}{query}").parse().ok()
 }

@@ -183,6 +183,7 @@ fn each_type_of_body_becomes_its_records() {
         ("", BINARY, "one\ntwo\0", &["one\ntwo\0"]),
         ("", BINARY, "", &[""]),
         ("?format=lines", FORM, "one\ntwo", &["one", "two"]),
+        ("/?format=lines", FORM, "slash", &["slash"]),
         ("?format=binary", "image/png", "png", &["png"]),
         ("", FORM, "{\"a\": 1}{\"a\":2}", &two),
         ("", "", "[{\"a\": 1},{\"a\":2}]", &two),

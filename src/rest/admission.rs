@@ -14,11 +14,11 @@ use hyper_util::service::TowerToHyperService;
 
 use super::activity::{Activity, Phase};
 use super::bodies::{AnswerBody, RequestBody};
-use super::browser;
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::{Gateway, Shared, Stage};
 use super::login::Login;
+use super::{browser, read};
 
 /// A connection, as its requests see it.
 pub(super) struct Peer {
@@ -71,7 +71,13 @@ impl Peer {
         if let Some(uri) = without_final_slash(&parts.uri) {
             parts.uri = uri;
         }
-        let caller = self.admit(&parts).await?;
+        let caller = match self.admit(&parts).await {
+            Ok(caller) => caller,
+            Err(error) => {
+                let event = read::put_off(&parts.headers, &error).filter(|_| fetches(&parts));
+                return event.map(|it| (it, None)).ok_or(error);
+            }
+        };
         parts.extensions.insert(caller.clone());
         let routes = TowerToHyperService::new(self.router.clone());
         let Ok(response) = routes.call(Request::from_parts(parts, body)).await;
@@ -94,10 +100,9 @@ impl Peer {
         if shared.logins.are_demanded() {
             login = shared.logins.prove(&request.headers, self.address).await?;
         }
-        let writes = !request.method.is_safe();
-        let fetches = !writes && request.uri.path().ends_with("/records");
+        let fetches = fetches(request);
         let caller = Caller { shared: shared.clone(), login, peer: self.address, fetches };
-        if writes {
+        if !request.method.is_safe() {
             caller.await_quota().await?;
         }
         Ok(caller)
@@ -109,4 +114,8 @@ fn without_final_slash(uri: &Uri) -> Option<Uri> {
     let path = uri.path().strip_suffix('/').filter(|it| !it.is_empty())?;
     let query = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
     format!("{path}{query}").parse().ok()
+}
+
+fn fetches(request: &Parts) -> bool {
+    request.method.is_safe() && request.uri.path().ends_with("/records")
 }

@@ -39,7 +39,7 @@ impl Caller {
     /// # Errors
     /// 401 if the login has ended meanwhile; 503 at a limit of connections.
     pub async fn client(&self) -> Result<Client, RestError> {
-        self.connect(CALL_TIMEOUT, false).await
+        self.connect(false).await
     }
 
     /// The same for which asking for a topic creates it, if the broker allows that.
@@ -47,21 +47,7 @@ impl Caller {
     /// # Errors
     /// As [`Caller::client`].
     pub async fn creating_client(&self) -> Result<Client, RestError> {
-        self.connect(CALL_TIMEOUT, true).await
-    }
-
-    /// The same whose calls may take so much longer, for long polls and throttled fetches.
-    ///
-    /// # Errors
-    /// As [`Caller::client`].
-    pub async fn waiting_client(&self, wait: Duration) -> Result<Client, RestError> {
-        self.connect(CALL_TIMEOUT.saturating_add(wait), false).await
-    }
-
-    /// Whether it may write to a topic, and what the topic accepts.
-    pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
-        let who = (self.login.principal.clone(), self.peer.ip());
-        self.shared.broker.write_rules(topic.clone(), who).await
+        self.connect(true).await
     }
 
     /// Waits until the producer's quota has paid for the writes so far. Muting a link, as the Kafka
@@ -82,13 +68,17 @@ impl Caller {
         }
     }
 
-    async fn connect(&self, timeout: Duration, auto_create: bool) -> Result<Client, RestError> {
+    async fn connect(&self, auto_create: bool) -> Result<Client, RestError> {
         let Shared { broker, links, .. } = &*self.shared;
         self.login.check(broker)?;
         let who = (self.login.principal.clone(), self.peer);
         let link = links.take(broker, who, self.fetches).await?;
-        let options =
-            ClientOptions { timeout, retry_pause: RETRY_PAUSE, auto_create, ..Default::default() };
+        let options = ClientOptions {
+            timeout: CALL_TIMEOUT,
+            retry_pause: RETRY_PAUSE,
+            auto_create,
+            ..Default::default()
+        };
         Ok(Client::over(link, options))
     }
 }

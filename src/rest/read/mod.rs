@@ -100,6 +100,14 @@ async fn streamed(
     }
 }
 
+/// The answer to a request for events that meets a passing fault before its route, as during a
+/// restart. EventSource would not come back after a 503.
+pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response> {
+    let wanted = request::shape(&Query::default(), headers, |_| true).ok().flatten();
+    (wanted == Some(Shape::Events) && refusal::may_pass(error))
+        .then(|| answer(Shape::Events, Body::from(shape::error_event(error))))
+}
+
 async fn open(context: Context, caller: &Caller, wanted: &Wanted) -> Result<Body, RestError> {
     let (gateway, shape) = (context.gateway.clone(), context.shape);
     let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;

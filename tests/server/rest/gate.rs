@@ -302,6 +302,8 @@ fn a_stop_ends_streams_and_answers_the_request_in_progress() {
     stream.rest();
     let late = get(port, "/");
     assert!(late.status == 503 && late.text().contains("stopping"), "{late:?}");
+    let events = call(port, "GET", FOLLOW, &[("Accept", "text/event-stream")], b"");
+    assert!(events.status == 200 && events.text().starts_with("event: error"), "{events:?}");
     writer.send(b"a");
     assert_eq!(writer.answer().status, 200);
     let (stopped, launch) = broker.stop();

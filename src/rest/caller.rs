@@ -50,6 +50,12 @@ impl Caller {
         self.connect(true).await
     }
 
+    /// Whether it may write to a topic, and what the topic accepts.
+    pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
+        let who = (self.login.principal.clone(), self.peer.ip());
+        self.shared.broker.write_rules(topic.clone(), who).await
+    }
+
     /// Waits until the producer's quota has paid for the writes so far. Muting a link, as the Kafka
     /// port does, would stop a request between two of its batches and leave other links free.
     pub(super) async fn await_quota(&self) -> Result<(), RestError> {

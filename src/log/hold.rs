@@ -22,8 +22,8 @@ impl PartitionLog {
         (self.readable.segment, self.readable.at)
     }
 
-    /// The bytes before an earlier [`PartitionLog::watermark_position`] that only the write cache has.
-    /// `None` if the log has gone offline with them.
+    /// The bytes before an earlier [`PartitionLog::watermark_position`] that only the write cache
+    /// has. `None` if the log has gone offline with them.
     pub(crate) fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
         if at == Position(0) || (segment, at) <= self.written_end() {
             return Some(Vec::new());

@@ -5,6 +5,7 @@
 mod acls;
 #[path = "../support/archives.rs"]
 mod archives;
+mod backup;
 mod configuration;
 mod consuming;
 mod container_variables;

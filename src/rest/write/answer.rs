@@ -16,7 +16,11 @@ const ENTRY_BYTES_MAX: usize = 88;
 /// The same for v3, without the names of cluster and topic.
 const V3_ENTRY_BYTES_MAX: usize = 320;
 /// What surrounds the entries, with the longest name of a topic.
-const FRAME_BYTES_MAX: usize = 320;
+const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len();
+
+/// Somebody who loads last year's events would otherwise find them gone, and not know why.
+const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
+                       within minutes; to keep them, set retention.ms=-1 on the topic";
 
 /// The form of the answer, with what it needs to know of each record.
 pub enum Form {
@@ -35,6 +39,8 @@ pub struct Answer {
     pub cluster_id: String,
     /// Whether the client is Fluent Bit.
     pub is_short: bool,
+    /// Whether some records are older than the topic keeps them.
+    pub has_expired: bool,
 }
 
 impl Answer {
@@ -89,7 +95,10 @@ impl Answer {
             write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
             write!(out, r#""records":{records}}}"#)?;
         }
-        writeln!(out, "]}}")
+        match self.has_expired {
+            true => writeln!(out, r#"],"warning":"{EXPIRED}"}}"#),
+            false => writeln!(out, "]}}"),
+        }
     }
 
     fn v3(&self, out: &mut String, records: &[Summary], mut offsets: Offsets) -> std::fmt::Result {

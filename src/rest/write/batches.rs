@@ -45,6 +45,7 @@ pub struct Record<'a> {
 pub struct Batch {
     pub partition: i32,
     pub records: i32,
+    pub max_timestamp: Timestamp,
     pub bytes: Vec<u8>,
 }
 
@@ -225,7 +226,7 @@ impl<'a> Batcher<'a> {
         };
         batch::encode_in_place(&header, &mut bytes);
         self.memory.charge(BATCH_OVERHEAD_BYTES)?;
-        self.finished.push(Batch { partition, records, bytes });
+        self.finished.push(Batch { partition, records, max_timestamp, bytes });
         Ok(())
     }
 }

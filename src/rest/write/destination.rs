@@ -9,10 +9,10 @@ use crate::broker::state::write_rules::{TopicRules, WriteRules};
 use crate::client::{Acks, Client, ClientError, Target, partition_of_key};
 use crate::format::batch::Codec;
 use crate::format::names::TopicName;
-use crate::log::LogConfig;
+use crate::log::{LogConfig, TimestampType};
 use crate::rest::caller::Caller;
 use crate::rest::error::RestError;
-use crate::units::usize_of;
+use crate::units::{Timestamp, usize_of};
 use crate::wire::error::ErrorCode;
 
 /// What a Produce request has beside its batch, with the longest name of a topic.
@@ -123,6 +123,15 @@ impl Destination {
     /// What the topic's `compression.type` demands.
     pub fn codec(&self) -> Codec {
         self.config.compression.unwrap_or(Codec::None)
+    }
+
+    /// Whether retention may delete a record with this time as soon as it is stored.
+    pub fn has_expired(&self, time: Timestamp, now: Timestamp) -> bool {
+        let LogConfig { retention_ms, cleanup_policy, timestamp_type, .. } = &self.config;
+        let is_older = |limit_ms: u64| time < now && limit_ms < now.0.abs_diff(time.0);
+        cleanup_policy.delete
+            && *timestamp_type == TimestampType::CreateTime
+            && retention_ms.is_some_and(is_older)
     }
 
     pub fn has(&self, partition: i32) -> bool {

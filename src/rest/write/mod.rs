@@ -116,12 +116,14 @@ async fn write(
         (conversion, converted) = conversion.run(gateway).await?;
         deadline = Instant::now() + PATIENCE;
     }
-    let (Conversion { body, mut memory, .. }, Converted { batches, form }) =
+    let (Conversion { body, mut memory, to, .. }, Converted { batches, form }) =
         (conversion, converted);
     memory.free(body);
+    let now = crate::shard::now();
+    let has_expired = batches.iter().any(|it| to.has_expired(it.max_timestamp, now));
 
     // Memory for the answer is taken first: once the records are stored, nothing may fail.
-    let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short };
+    let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short, has_expired };
     let answer_bytes = answer.bytes_max(batches.len());
     let share = memory.split_off(answer_bytes)?;
     let stored = send::store(&client, topic.as_str(), (batches, memory), deadline).await?;

@@ -78,7 +78,7 @@ pub fn timed_out() -> RestError {
 async fn send(
     client: &Client,
     topic: &str,
-    Batch { partition, records, bytes }: Batch,
+    Batch { partition, records, bytes, .. }: Batch,
     memory: Arc<Memory>,
 ) -> Result<Sent, ClientError> {
     let connection = client.leader(topic, partition).await?;

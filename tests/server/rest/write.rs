@@ -284,6 +284,19 @@ fn keys_times_and_headers_come_from_fields_and_parameters() {
 }
 
 #[test]
+fn the_answer_warns_of_records_that_retention_is_about_to_delete() {
+    let mut server = Server::start(&[]);
+    server.kafka.create("kept", 1, &[("retention.ms", "-1")]);
+    let warns = |path: &str| {
+        let answer = server.post(path, TEXT, "x");
+        assert_ok(&answer);
+        answer.json()["warning"].as_str().is_some_and(|it| it.contains("retention.ms=-1"))
+    };
+    let paths = ["/topics/t?time=2020-01-01", "/topics/t", "/topics/kept?time=2020-01-01"];
+    assert_eq!(paths.map(warns), [true, false, false]);
+}
+
+#[test]
 fn keys_choose_the_partition_and_keep_their_order_across_batches() {
     let mut server = Server::of(Launch::new("uring").shards(2));
     let sent = events(3000);

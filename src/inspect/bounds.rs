@@ -1,9 +1,13 @@
 //! Where a reader of records begins and where it stops.
 
 use std::collections::{BinaryHeap, VecDeque};
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use crate::inspect::time::When;
+use crate::inspect::time::{When, utc};
+
+/// The years 2001 to 2286 in seconds since 1970.
+const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
 
 /// Where to begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,6 +119,13 @@ pub(crate) fn in_range(
     Err(format!(
         "offset {offset} is out of range: partition {partition} has {earliest} to {latest}"
     ))
+}
+
+/// A hint for an offset beyond a partition's end that may have been meant as a time.
+pub(crate) fn offset_hint(offset: i64) -> Option<String> {
+    let in_ms = [offset.saturating_mul(1_000), offset];
+    let ms = in_ms.into_iter().find(|ms| SECONDS.contains(&(ms / 1_000)))?;
+    Some(format!("a bare number is an offset; for the time {} write @{ms}", utc(ms)))
 }
 
 #[cfg(test)]

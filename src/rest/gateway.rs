@@ -79,6 +79,12 @@ impl Gateway {
         reservation.grow(bytes).map(|()| reservation)
     }
 
+    /// Whether more than half of the bytes in flight are taken.
+    pub(super) fn is_short_of_memory(&self) -> bool {
+        let taken = self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed);
+        self.limits.in_flight_bytes_max / 2 < taken
+    }
+
     /// A place among the streams that follow a topic, free again when it is dropped.
     pub(super) fn admit_follower(&self) -> Result<OwnedSemaphorePermit, RestError> {
         self.shared.followers.clone().try_acquire_owned().map_err(|_| {

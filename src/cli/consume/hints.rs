@@ -1,14 +1,9 @@
 //! Hints for a `--from` or `--until` that is probably a mistake. They change nothing.
 
-use std::ops::RangeInclusive;
-
 use super::follower::Cursor;
 use super::{ConsumeOptions, From, Until};
 use crate::client::{Client, timestamp};
 use crate::inspect::time::{When, utc};
-
-/// The years 2001 to 2286 in seconds since 1970.
-const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
 
 /// What is odd about the two options themselves.
 pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<String> {
@@ -37,13 +32,6 @@ pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<St
         )),
         _ => None,
     }
-}
-
-/// For an offset beyond a partition's end that may have been meant as a time.
-pub(super) fn of_offset(offset: i64) -> Option<String> {
-    let in_ms = [offset.saturating_mul(1_000), offset];
-    let ms = in_ms.into_iter().find(|ms| SECONDS.contains(&(ms / 1_000)))?;
-    Some(format!("a bare number is an offset; for the time {} write @{ms}", utc(ms)))
 }
 
 /// For times that have selected nothing: which times there are.

@@ -26,8 +26,8 @@ use super::{output, time, topic};
 use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
-use crate::inspect::bounds::in_range;
 pub use crate::inspect::bounds::{From, Start, Until};
+use crate::inspect::bounds::{in_range, offset_hint};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
@@ -158,7 +158,7 @@ async fn start(
     if let Some(Until::Offset(offset)) = options.until
         && cursors.iter().all(|cursor| cursor.end < Some(offset))
     {
-        output::hint(hints::of_offset(offset));
+        output::hint(offset_hint(offset));
     }
     Ok(cursors)
 }
@@ -181,7 +181,7 @@ async fn start_one(
         From::Latest => latest,
         From::Offset(offset) => {
             let found = in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest));
-            found.map_err(|why| match hints::of_offset(offset) {
+            found.map_err(|why| match offset_hint(offset) {
                 Some(hint) => CommandError::Usage(format!("{why}; {hint}")),
                 None => CommandError::Usage(why),
             })?

@@ -97,6 +97,10 @@ impl Reader {
 
     /// Fetches once. The broker is asked even if nothing is left to read: it checks the rights.
     pub async fn fetch(&mut self, wait: Duration) -> Result<(), RestError> {
+        // Readers get on with small fetches too; a writer needs room for its whole body.
+        if self.context.gateway.is_short_of_memory() {
+            self.expected = 0;
+        }
         let reserved = self.context.gateway.reserve(self.expected)?;
         let fetched = self.ask(if self.expected == 0 { wait } else { Duration::ZERO }).await?;
         drop(reserved);

@@ -6,7 +6,7 @@ use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
 use crate::client::{Asker, Client, ClientError, Isolation, Topic, TopicPartition, timestamp};
-use crate::inspect::bounds::{From, Until, in_range};
+use crate::inspect::bounds::{From, Until, in_range, offset_hint};
 use crate::inspect::time::{self, When};
 use crate::rest::error::RestError;
 use crate::wire::error::ErrorCode;
@@ -55,6 +55,13 @@ pub async fn locate(
         }
     };
     let until = wanted.offset_end();
+    // Taken for an offset, a time would select everything without a word.
+    if let Some(hint) = offset_hint(until)
+        && !wanted.follows
+        && ends.iter().all(|end| *end < until)
+    {
+        return Err(refusal::bad(format!("until: no partition reaches {until}; {hint}")));
+    }
     let cursor = |((at, next), end): ((&TopicPartition, i64), i64)| Cursor {
         partition: at.partition,
         next,
@@ -72,6 +79,11 @@ pub async fn locate(
 
 /// The times that select records. `1h` stays the same time when a stream is resumed.
 fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
+    let begin = if let Begin::Each(From::Time(when)) = wanted.begin { Some(when) } else { None };
+    let end = if let Some(Until::Time(when)) = wanted.until { Some(when) } else { None };
+    if let Some(hint) = begin.into_iter().chain(end).find_map(When::unit_hint) {
+        return Err(refusal::bad(hint));
+    }
     let (since, earlier) = match &wanted.begin {
         Begin::Each(From::Time(when)) => (Some(when.ms(now).max(0)), None),
         Begin::Resumed(resumed, _) => (resumed.since, resumed.before),
@@ -135,6 +147,8 @@ impl Lookups<'_> {
             in_range(offset, at.partition, (start, end)).map_err(|why| {
                 if offset < start {
                     refusal::gone(format!("{why}; the records before were deleted"))
+                } else if let Some(hint) = offset_hint(offset) {
+                    refusal::bad(format!("{why}; {hint}"))
                 } else {
                     refusal::bad(why)
                 }

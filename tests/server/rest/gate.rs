@@ -261,11 +261,11 @@ fn acls_and_limits_see_the_address_of_the_http_client() {
         .with_resource_type(ResourceType::Topic.code())
         .with_resource_name(text("t"))
         .with_principal(text("User:ANONYMOUS"))
-        .with_host(text("127.0.0.2"))
         .with_operation(Operation::All.code())
         .with_permission_type(3);
-    let created = admin.call(&CreateAclsRequest::default().with_creations(vec![acl]), 3);
-    assert_eq!(created.results[0].error_code, 0);
+    let acls = ["127.0.0.2", "127.0.0.3"].map(|host| acl.clone().with_host(text(host)));
+    let created = admin.call(&CreateAclsRequest::default().with_creations(acls.into()), 3);
+    assert!(created.results.iter().all(|it| it.error_code == 0));
     let headers = [("Content-Type", "text/plain"), ("X-Forwarded-For", "127.0.0.2")];
     for (host, status) in [(2, 200), (1, 403), (3, 503)] {
         let mut http = open_from(Ipv4Addr::new(127, 0, 0, host), port);

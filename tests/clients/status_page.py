@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The status page in Chromium, and `top`, beside librdkafka consumers that lag for each cause.
 
-Nobody asks the server until the causes have had time to show, so the first look is served from its
-own history. Groups that keep up, catch up, or read past an open transaction get no cause.
+Groups that keep up, catch up, or read past an open transaction must get no cause. The page is
+opened when the causes have had time to show. Screenshots are left in the work directory.
 """
 
 import argparse
@@ -132,7 +132,7 @@ def check_page(report, browser, page, work):
     browser.press("Escape")
     report.check("Escape closes it", browser.evaluate("document.querySelector('#group').hidden"))
     browser.press("Enter")
-    report.equal("Enter opens it again", "in clicks-1;" in opened("paused-848"), True)
+    report.check("Enter opens it again", "in clicks-1;" in opened("paused-848"))
     browser.evaluate(f"location.hash = {json.dumps(link(ODD))}")
     report.check("a name stays text", "Likely cause: no members" in opened(ODD))
     report.equal("and is no markup", browser.evaluate("document.images.length"), 0)

@@ -60,6 +60,7 @@ pub(super) struct Reader {
     pub waiting: i64,
     /// Looks at which an offset had moved, since a member last came or went.
     moves: u32,
+    /// The last such look, and the last that found it busy.
     moved_ms: i64,
     busy_ms: Option<i64>,
     /// The longest recent time for which records waited for its commit.
@@ -255,7 +256,7 @@ impl Reader {
             self.marks.clear();
         }
         self.pause_ms = pause_ms.max(self.pause_ms * 7 / 8).min(PATIENCE_MAX_MS / 2);
-        (self.moves, self.moved_ms) = (self.moves.saturating_add(1), moved_ms);
+        (self.moves, self.moved_ms) = (self.moves.saturating_add(1), now_ms);
         let (read, arrived, waiting) = (self.read, self.arrived, self.waiting);
         self.marks.retain(|it| read - it.read < it.waiting);
         let oldest = self.marks.front().filter(|it| BEHIND_MS <= moved_ms - it.seen_ms);
@@ -266,7 +267,7 @@ impl Reader {
         if !change.is_busy {
             return;
         }
-        self.busy_ms = Some(moved_ms);
+        self.busy_ms = Some(now_ms);
         if self.marks.back().is_none_or(|it| BUSY_MS <= now_ms - it.seen_ms) {
             if self.marks.len() == MARKS_MAX {
                 self.marks.pop_front();

@@ -48,11 +48,14 @@ CLIENTS = {
     "bad-input": ["bad_input.py"],
     "topic-changes": ["topic_changes.py"],
     "doors": ["doors.py"],
+    "backups": ["backups.py"],
     "rest": ["rest.py"],
     "status-page": ["status_page.py"],
 }
 # These start their servers themselves.
-OWN_SERVER = ("takeover", "doors", "rest", "status-page")
+OWN_SERVER = ("takeover", "doors", "backups", "rest", "status-page")
+# These try what only uringlog has, with listeners and users of their own.
+OURS_ONLY = ("backups", "rest", "status-page")
 # Ten thousand groups, each of which would wait for more members, and none of which may expire while
 # the others join; transactions of the dead.
 SETTINGS = {
@@ -81,6 +84,7 @@ QUICK = (
     Cell("bad-input", "uring", "page-cache", 2),
     Cell("topic-changes", "uring", "device", 2),
     Cell("doors", "uring", "page-cache", 2),
+    Cell("backups", "uring", "device", 2),
     Cell("rest", "uring", "device", 2),
     Cell("status-page", "uring", "device", 2),
 )
@@ -225,11 +229,11 @@ def conclude(report, log, server_log):
 def choose(arguments):
     if arguments.stock:
         # Without replicas Kafka's tier promises nothing after a kill in the middle of a write.
-        others = [client for client in CLIENTS if client not in ("kills", "rest", "status-page")]
+        others = [client for client in CLIENTS if client not in ("kills", *OURS_ONLY)]
         return [Cell(client, "stock", "page-cache", 2) for client in arguments.clients or others]
     cells = full() if arguments.full else list(QUICK)
     if arguments.locked:
-        cells = [cell for cell in cells if cell.client not in ("doors", "rest", "status-page")]
+        cells = [cell for cell in cells if cell.client not in ("doors", *OURS_ONLY)]
         cells = [cell._replace(is_locked=True) for cell in cells]
     for field, wanted in (
         ("client", arguments.clients),

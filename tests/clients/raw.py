@@ -335,9 +335,10 @@ def delete_records(connection, topic, partition, offset):
     return last_code(connection.ask(DELETE_RECORDS, 1, asked + i32(60_000)))
 
 
-def batch(value, now_ms, producer=-1, epoch=-1, sequence=-1, is_transactional=False):
+def batch(value, now_ms, producer=-1, epoch=-1, sequence=-1, is_transactional=False, key=None):
     """A batch of one record, as it is stored."""
-    record = b"\0" + zigzag(0) + zigzag(0) + zigzag(-1) + zigzag(len(value)) + value + zigzag(0)
+    keyed = zigzag(-1) if key is None else zigzag(len(key)) + key
+    record = b"\0" + zigzag(0) + zigzag(0) + keyed + zigzag(len(value)) + value + zigzag(0)
     record = zigzag(len(record)) + record
     attributes = 1 << 4 if is_transactional else 0
     rest = i16(attributes) + i32(0) + i64(now_ms) + i64(now_ms)

@@ -179,7 +179,7 @@ fn an_open_transaction_is_shown_with_what_it_holds_back() {
         assert!(age <= began.elapsed().as_millis() + 1, "{age} is not by the server's clock");
     }
     assert!(server.fine("topic describe t").contains("LAST-STABLE  TRANSACTION-AGE\n"));
-    for line in ["transaction list --all", "transaction describe", "transaction abort -h"] {
+    for line in ["transaction list --state empty", "transaction describe", "transaction abort -h"] {
         check_fits(&server, line);
     }
 }

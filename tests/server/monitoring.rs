@@ -171,7 +171,8 @@ fn an_open_transaction_ages_by_the_servers_clock_and_across_a_restart() {
         let age: f64 = scrape.0[series].parse().expect("a number");
         assert!(possible.contains(&age), "{series} is {age}, not in {possible:?}");
     }
-    scrape.check(&[(stable, 2), (&own(1), 0)]);
+    let first = "partition_oldest_open_transaction_first_offset{topic='t',partition='0'}";
+    scrape.check(&[(stable, 2), (first, 2), (&own(1), 0)]);
 
     cluster.end(("copier", 5), producer, true).expect("it is open");
     wait::until("it is finished", || cluster.broker.gauge("open_transactions") == 0);

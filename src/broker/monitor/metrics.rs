@@ -165,6 +165,9 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
     out.family(family, &series, |row| row.figures.high_watermark);
     let family = ("uringlog_partition_last_stable_offset", "Where read_committed consumers stop.");
     out.family(family, &series, |row| row.figures.last_stable);
+    let help = "First offset of its oldest open transaction, while it has one.";
+    let name = "uringlog_partition_oldest_open_transaction_first_offset";
+    out.family((name, help), &series, |row| row.transaction.map(|it| it.first_offset));
     let help = "Age of its oldest open transaction; 0 without one.";
     out.family(("uringlog_partition_oldest_open_transaction_age_seconds", help), &series, |row| {
         let age = row.transaction.map_or(0.0, |it| it.age.as_secs_f64());

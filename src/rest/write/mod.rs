@@ -51,7 +51,7 @@ use self::encoding::Encoding;
 use self::media::Media;
 use self::memory::{Counted, Memory};
 use self::parameters::Parameters;
-use self::send::PATIENCE;
+use self::send::BROKER_WAIT_MAX;
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
@@ -106,7 +106,7 @@ async fn write(
     // Before a topic is created, so that a bad body leaves none behind.
     let (mut conversion, mut converted) = conversion.run(gateway).await?;
 
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + BROKER_WAIT_MAX;
     let opened = timeout_at(deadline, open(caller, &conversion.to)).await;
     let (client, cluster_id, created) = opened.map_err(|_| send::timed_out())??;
     // Somebody else may have created the topic first, with other settings.
@@ -114,7 +114,7 @@ async fn write(
         conversion.discard(converted);
         conversion.to = created;
         (conversion, converted) = conversion.run(gateway).await?;
-        deadline = Instant::now() + PATIENCE;
+        deadline = Instant::now() + BROKER_WAIT_MAX;
     }
     let (Conversion { body, mut memory, to, .. }, Converted { batches, form }) =
         (conversion, converted);
@@ -150,7 +150,8 @@ async fn receive(
         return Err(RestError::bad_request(message));
     }
     body::check_length(&body, &gateway.limits)?;
-    let found = timeout_at(Instant::now() + PATIENCE, Destination::find(caller, topic)).await;
+    let found =
+        timeout_at(Instant::now() + BROKER_WAIT_MAX, Destination::find(caller, topic)).await;
     let to = found.map_err(|_| send::timed_out())??;
     if let Some(partition) = head.parameters.partition.filter(|it| !to.has(*it)) {
         return Err(no_partition(to.lacks(partition)));

@@ -16,7 +16,7 @@ use crate::client::{Acks, Answering, Client, ClientError, decode_produced, encod
 use crate::rest::error::RestError;
 
 /// How long the broker may leave a request without progress. Telegraf waits 5 s for an answer.
-pub const PATIENCE: Duration = Duration::from_secs(4);
+pub const BROKER_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// The broker's own limit on a batch. It is longer, since many batches may be queued before one.
 const PRODUCE_TIMEOUT_MS: i32 = 60_000;
@@ -65,14 +65,17 @@ pub async fn store(
             Ok(Err(error)) => return Err(failure(error, count)),
             Err(_) => return Err(in_doubt(&timed_out().message)),
         }
-        deadline = Instant::now() + PATIENCE;
+        deadline = Instant::now() + BROKER_WAIT_MAX;
     }
     Ok(stored)
 }
 
 /// The broker has not answered in time.
 pub fn timed_out() -> RestError {
-    RestError::unavailable(format!("the broker has not answered within {} s", PATIENCE.as_secs()))
+    RestError::unavailable(format!(
+        "the broker has not answered within {} s",
+        BROKER_WAIT_MAX.as_secs()
+    ))
 }
 
 async fn send(

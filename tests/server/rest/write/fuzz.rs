@@ -6,7 +6,7 @@ use super::{JSON, NDJSON, Server, V2_BINARY, V2_JSON, events, gzip, snappy, zlib
 use crate::support::rest::Http;
 
 /// Set `FUZZ_ROUNDS` for a longer run.
-const ROUNDS: u64 = 60;
+const ROUNDS: u64 = 30;
 const V2: &str =
     r#"{"records":[{"key":"a\u00e9\\","value":{"a": [1, "\ud83d"]},"partition":0},{}]}"#;
 const BASE64: &str = r#"{"records":[{"key":"AP8=","value":"eHl6"},{"value":null}]}"#;

@@ -104,9 +104,9 @@ OPERATIONS = [
 
 
 def connect(server):
-    if not locked.is_on():
+    if not server.certificate:
         return http.client.HTTPConnection(server.address, timeout=lib.DEADLINE_S)
-    trust = ssl.create_default_context(cafile=locked.path("cert.pem"))
+    trust = ssl.create_default_context(cafile=server.certificate)
     return http.client.HTTPSConnection(server.address, timeout=lib.DEADLINE_S, context=trust)
 
 
@@ -246,12 +246,11 @@ def check_the_answers(world):
     settings = ["auto.create.topics.enable=false", f"uringlog.rest.body.bytes.max={BODY_BYTES_MAX}"]
     with world.serving("contract", settings) as contract.server:
         try_open_port(contract)
-    with world.serving_locked("locked") as contract.server:
-        contract.server.create("events")
-        login = base64.b64encode(f"{locked.USER}:{locked.PASSWORD}".encode()).decode()
-        for operation in OPERATIONS:
-            contract.expect(401, operation, {})
-            contract.expect(200, operation, {"Authorization": f"Basic {login}"})
+    contract.server = world.locked_server
+    login = base64.b64encode(f"{locked.USER}:{locked.PASSWORD}".encode()).decode()
+    for operation in OPERATIONS:
+        contract.expect(401, operation, {})
+        contract.expect(200, operation, {"Authorization": f"Basic {login}"})
     with world.serving("busy", ["uringlog.rest.connections.max=1"]) as contract.server:
         contract.server.create("events")
         with contextlib.closing(connect(contract.server)) as follower:

@@ -59,7 +59,6 @@ def check_the_commands_of_the_manual(world):
     for shown in "".join(examples("text", "")).encode().splitlines():
         is_printed = without_times(shown) in map(without_times, printed)
         report.check(f"a command prints {shown}", is_printed, printed)
-    with world.serving_locked("manual-locked") as server:
-        (folder / "cert.pem").symlink_to(locked.path("cert.pem"))
-        (command,) = commands(server, "https")
-        run(report, command, folder, environment)
+    (folder / "cert.pem").symlink_to(world.locked_server.certificate)
+    (command,) = commands(world.locked_server, "https")
+    run(report, command, folder, environment)

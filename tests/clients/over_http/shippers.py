@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import lib
+import locked
 import zstandard
 
 from over_http.world import examples, process
@@ -79,10 +80,12 @@ class Shipper:
             values = [json.loads(it.value) for it in server.stored(self.topic).values()]
             return set(range(self.count)) - set(map(self.number_of, values))
 
-        with contextlib.suppress(TimeoutError):
+        try:
             lib.wait_until(lambda: not missing(), self.topic, pause=0.5)
+            lost = []
+        except TimeoutError:
+            lost = sorted(missing())
         log = (self.folder / "log").read_text()[-1000:]
-        lost = sorted(missing())
         report.check(f"{self.topic}: no line is missing", not lost, f"{lib.shorten(lost)} {log}")
         report.moved += self.count
 
@@ -148,14 +151,17 @@ def feeding(writers):
 
 
 def await_progress(world, writers):
-    """Of every writer and of the EventSource."""
-    for topic in (writer.topic for writer in writers):
-        wanted = sum(world.server.ends(topic).values()) + PER_LIFE
-        lib.wait_until(
-            lambda topic=topic, wanted=wanted: sum(world.server.ends(topic).values()) >= wanted,
-            f"records of {topic}",
-        )
-    seen = world.browser.evaluate("seen.length")
+    """Of every writer, and of the EventSource, which connects anew after each kill."""
+
+    def counts():
+        return [sum(world.server.ends(it.topic).values()) for it in writers]
+
+    before, seen = counts(), world.browser.evaluate("seen.length")
+    lib.wait_until(
+        lambda: all(now >= then + PER_LIFE for now, then in zip(counts(), before, strict=True)),
+        "records of every writer",
+        pause=0.2,
+    )
     world.browser.wait_for(f"seen.length > {seen}")
 
 
@@ -170,9 +176,18 @@ def verify_events(world, topic):
             [(it["offset"], it["value"]) for it in seen if it["partition"] == partition],
             [(at[1], it.value.decode()) for at, it in sorted(stored.items()) if at[0] == partition],
         )
-    opened = world.browser.evaluate("opened")
-    world.report.check("EventSource: it has reconnected", opened > world.arguments.kills, opened)
     world.report.moved += len(seen)
+
+
+def check_syslog_ng_with_tls_and_a_password(world):
+    server, shipper = world.locked_server, syslog_shipper(world, "locked-syslog")
+    server.create(shipper.topic)
+    (configuration,) = examples("conf", server.address)
+    lock = f'user("{locked.USER}") password("{locked.PASSWORD}") ca-file("{server.certificate}")'
+    configuration = configuration.replace('url("http:', f'{lock} url("https:')
+    shipper.feed()
+    with syslog_ng(shipper.folder, configuration.replace("/syslog?", f"/{shipper.topic}?")):
+        shipper.verify(world.report, server)
 
 
 def check_kills(world):
@@ -188,9 +203,8 @@ def check_kills(world):
         server.create(writer.topic, PARTITIONS)
     world.browser.open(world.allowed_origin)
     world.browser.evaluate(f"""
-        var seen = [], opened = 0;
+        var seen = [];
         var events = new EventSource("{server.url}/topics/curl/records?from=earliest&follow=true");
-        events.onopen = () => opened++;
         events.onmessage = (event) => seen.push(JSON.parse(event.data));""")
     with contextlib.ExitStack() as running:
         for program in programs:
@@ -198,6 +212,7 @@ def check_kills(world):
         with feeding(writers):
             for _ in range(world.arguments.kills):
                 await_progress(world, writers)
+                world.report.step("kill")
                 server.kill()
                 server.start()
             await_progress(world, writers)

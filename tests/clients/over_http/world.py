@@ -41,7 +41,8 @@ class Server(server.Uringlog):
         super().__init__(work, *kind, SHARDS, settings)
         self.rest_port = lib.free_port(1)
         self.address = f"localhost:{self.rest_port}"
-        self.url = f"{'https' if locked.is_on() else 'http'}://{self.address}"
+        self.certificate = locked.path("cert.pem") if locked.is_on() else None
+        self.url = f"{'https' if self.certificate else 'http'}://{self.address}"
         self.command += ["--rest", f"127.0.0.1:{self.rest_port}"]
 
     def start(self):
@@ -83,6 +84,17 @@ class World(contextlib.ExitStack):
         return self.enter_context(self.serving("open", settings))
 
     @functools.cached_property
+    def locked_server(self):
+        """With TLS, users and ACLs, and the topic `events`."""
+        locked.turn_on(self.work / "lock")
+        try:
+            running = self.enter_context(self.serving("locked"))
+            running.create("events")
+            return running
+        finally:
+            locked.turn_off()
+
+    @functools.cached_property
     def browser(self):
         return self.enter_context(Browser())
 
@@ -94,17 +106,9 @@ class World(contextlib.ExitStack):
             yield running
             self.report.equal(f"{name}: the exit status after SIGTERM", running.stop()[0], 0)
         finally:
+            # Its clients would go on trying to connect.
+            running.kafka = None
             running.kill()
-
-    @contextlib.contextmanager
-    def serving_locked(self, name):
-        """With TLS, users and ACLs; see locked.py."""
-        locked.turn_on(self.work / f"{name}-lock")
-        try:
-            with self.serving(name) as running:
-                yield running
-        finally:
-            locked.turn_off()
 
     def serve_page(self):
         """Returns its origin."""

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::Mutex;
 
 use rustix::fs::ioctl_ficlone;
 
@@ -18,9 +19,11 @@ use crate::format::scan::{self, Scan, Window};
 use crate::shard::losses::LossReport;
 use crate::units::{Position, TopicId, u64_of, usize_of};
 
-/// A piece is synced after so many bytes. One large sync would hold up the server's own, if the
-/// backup shares its disk.
-const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+/// A piece is synced after so many bytes, so that it doesn't fill the memory with dirty pages.
+const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
+
+/// The same on the disk of a running server, whose acknowledgements wait behind these writes.
+const SHARED_UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A partition whose records are all in pieces.
 pub struct Copied {
@@ -93,6 +96,8 @@ fn write_piece(
     let reader = segment.reader()?;
     let (mut target, is_filled) = create(job, reader.as_ref().filter(|_| check.at == 0), path)?;
     let (mut at, mut synced, mut buffer) = (check.at, check.at, Vec::new());
+    let unsynced_max =
+        job.shared_disk.get().map_or(UNSYNCED_BYTES_MAX, |_| SHARED_UNSYNCED_BYTES_MAX);
     while let Some(reader) = reader.as_ref().filter(|_| at < segment.bytes) {
         buffer.resize(usize_of(job.meter.read_bytes().min(segment.bytes - at)), 0);
         reader.read(at, &mut buffer)?;
@@ -104,7 +109,8 @@ fn write_piece(
         if !is_filled {
             target.write_all(&buffer).map_err(failed("write", path))?;
         }
-        if !is_filled && UNSYNCED_BYTES_MAX <= at - synced {
+        if !is_filled && unsynced_max <= at - synced {
+            let _alone = job.shared_disk.get().map(Mutex::lock);
             target.sync_data().map_err(failed("write", path))?;
             synced = at;
         }

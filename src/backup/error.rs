@@ -23,6 +23,12 @@ pub enum BackupError {
     /// The source is none that a broker has used.
     #[error("{} is no data directory: it has no meta.properties", .0.display())]
     NoData(PathBuf),
+    /// Nothing says which partitions there are to recover.
+    #[error(
+        "{} was not stopped cleanly, and has no __cluster_metadata-0 to recover it by: `uringlog \
+         repair` with --to makes a usable copy", .0.display()
+    )]
+    NoMetadata(PathBuf),
     /// Source and backup share files.
     #[error(
         "{} and {} are the same, or one lies inside the other: name a place apart from the data",

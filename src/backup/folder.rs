@@ -197,6 +197,8 @@ fn recover(
     } else {
         let how = Opening { clean: true, log_start: Some(partition.log_start), ..Opening::UNKNOWN };
         (log, report) = PartitionLog::open(&mut disk, spec, how, now())?;
+        // The source's file may be from after a retention pass that the segments don't show yet.
+        log.confirm_epochs(&mut disk);
     }
     let what = "close the log".to_owned();
     let closed = disk.run(log.close(now())).result;

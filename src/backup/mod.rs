@@ -35,10 +35,13 @@ mod copy;
 mod folder;
 
 use std::num::NonZeroU64;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fs, thread};
+
+use indicatif::DecimalBytes;
 
 use destination::Destination;
 pub use error::BackupError;
@@ -104,6 +107,8 @@ struct Job<'a> {
     destination: &'a Destination,
     meter: Meter,
     warnings: Mutex<Vec<String>>,
+    /// Set if a server runs on the backup's file system. Held during a sync of records.
+    shared_disk: OnceLock<Mutex<()>>,
 }
 
 /// Takes a backup.
@@ -116,9 +121,15 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     let outcome = destination.inspect(&identity).and_then(|()| {
         let mut attempts = 1;
         loop {
-            let (meter, warnings) = (Meter::new(options), Mutex::default());
-            let (identity, destination) = (&identity, &destination);
-            match (Job { options, identity, destination, meter, warnings }).run() {
+            let job = Job {
+                options,
+                identity: &identity,
+                destination: &destination,
+                meter: Meter::new(options),
+                warnings: Mutex::default(),
+                shared_disk: OnceLock::new(),
+            };
+            match job.run() {
                 Err(BackupError::Changed(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
                 outcome => return outcome,
             }
@@ -148,6 +159,12 @@ impl Job<'_> {
             None => stopped::open(&self, &pool)?,
         };
         partitions.iter().try_for_each(|it| self.destination.refuse_inside(&it.folder))?;
+        let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+        if state == SourceState::Running
+            && device(&self.options.directory) == device(&self.destination.stage())
+        {
+            self.shared_disk.get_or_init(Mutex::default);
+        }
         let plans = in_parallel(partitions, |it| reuse::plan(&self, &pool, it))?;
         pool.prune(plans.iter().flat_map(|it| &it.kept).flatten())?;
         let bytes: u64 =
@@ -155,6 +172,11 @@ impl Job<'_> {
         let kept = plans.iter().flat_map(|it| &it.kept).flatten();
         let reused_bytes: u64 = kept.map(|it| it.piece.bytes).sum();
         self.meter.expect(bytes - reused_bytes);
+        self.meter.say(&format!(
+            "copying {} of {}",
+            DecimalBytes(bytes - reused_bytes),
+            DecimalBytes(bytes)
+        ));
         let folders = in_parallel(plans, |it| {
             let copied = copy::partition(&self, &pool, it)?;
             folder::assemble(&self, copied)

@@ -20,10 +20,12 @@ use crate::broker::config::ServerConfig;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, topic_id_in};
 use crate::broker::files::offset_copies;
-use crate::broker::{EngineChoice, ServerOptions, recover};
+use crate::broker::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
-use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, Suffix};
+use crate::format::names::{
+    CLUSTER_METADATA, DirectoryState, PartitionDirectory, SegmentFile, Suffix,
+};
 use crate::format::{clean_shutdown, durable_points, journal, journal_count, partition_metadata};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
@@ -209,6 +211,9 @@ fn recover_copy(
     checkpoints: &Checkpoints,
 ) -> Result<(), BackupError> {
     let (root, scratch) = (&job.options.directory, job.destination.scratch());
+    if !keys.iter().any(|(topic, _)| topic.as_str() == CLUSTER_METADATA) {
+        return Err(BackupError::NoMetadata(root.clone()));
+    }
     job.meter.say("the server was killed: recovering a copy of its newest files");
     let journals = files::names(root)?.into_iter().filter(|it| is_journal(it));
     let mut pairs = Vec::from_iter(journals.map(|it| (root.join(&it), scratch.join(&it))));
@@ -243,8 +248,16 @@ fn recover_copy(
         log_levels: None,
         faults: None,
     });
-    if recovery.map_err(Box::new)?.is_lossy() {
-        job.damage(format!("the recovery of {} loses records, as logged above", root.display()))?;
+    let recovery = recovery.map_err(Box::new)?;
+    if let (Recovery::Done { journals, partitions }, true) = (&recovery, recovery.is_lossy()) {
+        let lossy = partitions.iter().filter(|(_, report)| report.is_lossy());
+        let lossy = lossy.map(|((topic, number), report)| format!("{topic}-{number}: {report}"));
+        let all = Vec::from_iter(lossy.chain(journals.is_lossy().then(|| journals.to_string())));
+        job.damage(format!(
+            "the recovery of {} loses records: {}",
+            root.display(),
+            all.join("; ")
+        ))?;
     }
     Ok(())
 }

@@ -270,7 +270,11 @@ fn damage_in_the_source_is_named_and_replaces_no_backup_unasked() {
 fn damage_in_the_backup_is_copied_again() {
     let place = Place::new();
     let _server = place.filled(100);
+    // As retention leaves it before it has renamed its segments.
+    fs::write(place.path("data/t-0/leader-epoch-checkpoint"), "0\n1\n0 50\n").expect("ours");
     place.back_up("");
+    let epochs = fs::read_to_string(place.path("copy/t-0/leader-epoch-checkpoint"));
+    assert_eq!(epochs.expect("it is there"), "0\n1\n0 0\n");
     place.flip(&format!("copy/{FIRST_SEGMENT}"), 30_000);
     assert!(place.back_up("--recheck")["warnings"].to_string().contains("was damaged"));
     let segment = fs::File::options().write(true).open(place.path("copy").join(FIRST_SEGMENT));

@@ -4,6 +4,7 @@
 use crate::client::{Client, ConfigEntry};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::record::{self, NewRecord};
+use crate::ingest::{Cause, RECORD_BYTES_MAX};
 use crate::inspect::time::utc;
 use crate::units::Timestamp;
 
@@ -49,6 +50,10 @@ impl Rules {
     pub(super) fn check(&self, record: &NewRecord<'_>, now: Timestamp) -> Result<(), String> {
         if let Some(bytes_max) = self.bytes_max {
             let bytes = HEADER_BYTES + record::size(0, 0, record);
+            if bytes > RECORD_BYTES_MAX {
+                // Its real size isn't known, and no config would help.
+                return Err(Cause::TooLarge(RECORD_BYTES_MAX).to_string());
+            }
             if bytes > bytes_max {
                 let remedy = self.set("max.message.bytes", bytes.next_power_of_two());
                 return Err(format!(

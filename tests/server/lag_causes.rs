@@ -110,9 +110,8 @@ fn a_slow_member_is_not_taken_for_stalled_in_the_partitions_that_it_has_not_come
     check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100), uncommitted(ms, steady)]);
     check(slow, |ms| vec![partition(ms, |_| 10_000_000, steady)]);
     // As Kafka's protocol tells it.
-    check(slow, |ms| {
-        vec![Partition { commit_age_ms: None, ..partition(ms, steady, |ms| ms / 100) }]
-    });
+    let behind = |ms| partition(ms, |ms| 1_000 + steady(ms), |ms| ms / 100);
+    check(slow, |ms| vec![Partition { commit_age_ms: None, ..behind(ms) }]);
 }
 
 #[test]

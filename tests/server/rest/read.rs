@@ -335,7 +335,8 @@ fn a_follower_gets_new_partitions_and_is_told_of_a_stop() {
     both.sort();
     assert_eq!(both, ["new", "old"]);
     assert_eq!(events.news().data["value"], "old");
-    assert!(broker.stop().0.status.success());
+    let (stopped, _) = broker.stop();
+    assert!(stopped.status.success() && !stopped.output.contains("offline"), "{}", stopped.output);
     follower.assert_fails(50302);
     let last = events.news();
     assert_eq!((last.name.as_str(), last.id.as_str(), events.http.chunk()), ("error", "", None));

@@ -11,8 +11,8 @@ use super::gap;
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
-use crate::log::Cursors;
 use crate::log::producers::Ended;
+use crate::log::{self, Cause, Cursors};
 use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
@@ -212,7 +212,10 @@ fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) -> Err
         Ok(partition) => partition,
         Err(deleted) => return deleted,
     };
-    broker.complain(|| format!("{}: {error}", partition.directory().display()));
+    // A fetch that was waiting when the server stopped has found no fault.
+    if !matches!(error, ReadError::Log(log::ReadError::Offline(Cause::Closed))) {
+        broker.complain(|| format!("{}: {error}", partition.directory().display()));
+    }
     errors::of_read(&error)
 }
 

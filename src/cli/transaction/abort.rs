@@ -148,7 +148,7 @@ async fn check_hanging(
     place: &str,
 ) -> Result<(), CommandError> {
     let topics = client.metadata(Some(&[STATE_TOPIC])).await?.topics;
-    if topics.iter().flat_map(|it| &it.partitions).any(|it| it.leader < 0) {
+    if coordinated::lacks_coordinator(&topics) {
         let text = format!("a coordinator is offline, and may know the transaction at {place}");
         return Err(CommandError::Usage(text));
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::command::CommandError;
 use crate::cli::misspelt;
-use crate::client::{Client, ClientError, OpenTransaction, TransactionDescription};
+use crate::client::{Client, ClientError, OpenTransaction, Topic, TransactionDescription};
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::explain::time::span;
 use crate::inspect::time::now_ms;
@@ -70,6 +70,13 @@ async fn has_coordinators(client: &Client) -> Result<bool, ClientError> {
     let unknown = ErrorCode::UnknownTopicOrPartition.to_wire();
     let has_topic = topics.iter().any(|it| it.error_code != unknown);
     Ok(has_topic || !client.list_transactions(&[]).await?.is_empty())
+}
+
+/// Whether a coordinator has no leader. Kafka then lists the other transactions without an error,
+/// and those of this one would look as if they hung.
+pub fn lacks_coordinator(topics: &[Topic]) -> bool {
+    let own = topics.iter().filter(|it| it.name == STATE_TOPIC);
+    own.flat_map(|it| &it.partitions).any(|it| it.leader < 0)
 }
 
 /// For a shell; `None` for an id that no argument can carry.

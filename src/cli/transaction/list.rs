@@ -75,6 +75,10 @@ fn state_named(name: &str) -> Result<&'static str, CommandError> {
 /// Offsets come first, since they cost far less than a partition's list of producers.
 async fn scan(client: &Client) -> Result<Scan, ClientError> {
     let topics = client.metadata(None).await?.topics;
+    if coordinated::lacks_coordinator(&topics) {
+        output::say("warning: a coordinator is offline, so this list may be incomplete");
+        return Ok(Scan::default());
+    }
     let found = partitions::stability(client, &partitions::led(&topics)).await?;
     let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
     let mut scan = Scan { open: Vec::new(), silent: count.saturating_sub(found.len()) };

@@ -165,6 +165,19 @@ fn a_member_that_commits_rarely_is_suspected_only_once() {
 }
 
 #[test]
+fn a_watch_goes_on_until_a_commit_shows_whether_the_member_keeps_up() {
+    let reads: [(Offsets, bool); 2] = [(steady, false), (|ms| ms / 100, true)];
+    for (read, is_slow) in reads {
+        let mut history = History::default();
+        for (ms, is_undecided) in [(7_000, true), (13_000, true), (19_000, is_slow)] {
+            let one = Partition { commit_age_ms: None, ..partition(ms, steady, read) };
+            history.observe(&group(vec![one]), ms);
+            assert_eq!(history.is_undecided(), is_undecided, "at {ms}");
+        }
+    }
+}
+
+#[test]
 fn the_trend_ignores_the_rise_between_commits() {
     let reads: [(Offsets, &str); 3] =
         [(steady, "steady"), (|ms| ms / 20, "rising"), (|ms| ms / 5, "falling")];

@@ -15,8 +15,6 @@ use crate::client::Client;
 
 /// The client would try an offline partition for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);
-/// A commit before this time is too early to show whether its member keeps up.
-const SETTLING_MS: i64 = 5_500;
 const BEYOND_ENDS_MAX: usize = 10;
 
 pub struct Lags {
@@ -31,7 +29,7 @@ impl Lags {
 
     /// Whether further looks may show why the group lags.
     pub fn is_undecided(&self, group: &str) -> bool {
-        self.histories.get(group).is_some_and(|it| it.is_undecided(SETTLING_MS))
+        self.histories.get(group).is_some_and(History::is_undecided)
     }
 
     /// Looks at all groups, and adds them to the status and its problems.

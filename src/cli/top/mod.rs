@@ -35,7 +35,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(200);
 /// A view that takes longer is said to be old.
 const LATE_AFTER: Duration = Duration::from_secs(5);
 /// For so long one view of a group may watch it by Kafka's protocol, which tells no history.
-const WATCH_MAX: Duration = Duration::from_secs(25);
+const WATCH_MAX: Duration = Duration::from_secs(30);
 
 /// What a status is to hold.
 #[derive(Clone)]

@@ -43,6 +43,8 @@ pub(super) struct Track {
     last: LogOffsets,
     /// Two times at least `BUSY_MS` apart, the newer first, and how far the group could get then.
     reachable: [(i64, i64); 2],
+    /// Whether a commit has come late enough to be compared with one of those.
+    is_judged: bool,
     /// Since when records have been there for the group while its offset has not moved.
     pub waiting_since: Option<i64>,
     /// Since when it has stood at the same open transaction.
@@ -148,11 +150,12 @@ impl History {
         self.trend.add(now_ms, sum(group.partitions.iter().filter_map(Partition::lag)));
     }
 
-    /// Whether records have waited since this time, or a member is behind at an unknown speed.
-    /// Further looks may then show a cause.
-    pub fn is_undecided(&self, since_ms: i64) -> bool {
-        let waits =
-            |it: &Track| it.waiting_since.or(it.blocked_since).is_some_and(|at| at <= since_ms);
+    /// Whether further looks may show a cause: records wait where no commit has been judged yet, or
+    /// a member is behind at an unknown speed.
+    pub fn is_undecided(&self) -> bool {
+        let waits = |it: &Track| {
+            it.blocked_since.is_some() || (it.waiting_since.is_some() && !it.is_judged)
+        };
         let is_behind =
             |it: &Reader| 0 < it.waiting && it.speed.is_none() && it.is_busy(self.now_ms);
         self.tracks.iter().any(waits) || self.readers.values().any(is_behind)
@@ -177,6 +180,7 @@ impl Track {
             first: log,
             last: log,
             reachable: [(now_ms, partition.reachable(log)); 2],
+            is_judged: false,
             waiting_since: None,
             blocked_since: None,
         }
@@ -222,6 +226,7 @@ impl Track {
         all.moved_ms = all.moved_ms.max(Some(moved_ms));
         let pause_ms = self.waiting_since.take().map_or(0, |since| moved_ms - since);
         all.pause_ms = Some(all.pause_ms.map_or(pause_ms, |it| it.min(pause_ms)));
+        self.is_judged |= BUSY_MS <= moved_ms - self.reachable[1].0;
         all.is_busy |= self.reachable.iter().any(|&(at, end)| BUSY_MS <= moved_ms - at && to < end);
     }
 }

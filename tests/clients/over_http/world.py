@@ -38,7 +38,8 @@ class Server(server.Uringlog):
 
     def __init__(self, work, arguments, settings):
         kind = (arguments.binary.resolve(), arguments.engine, arguments.durability)
-        super().__init__(work, *kind, SHARDS, settings)
+        # Each start after a kill would recover fifty partitions that no check uses.
+        super().__init__(work, *kind, SHARDS, ["offsets.topic.num.partitions=1", *settings])
         self.rest_port = lib.free_port(1)
         self.address = f"localhost:{self.rest_port}"
         self.certificate = locked.path("cert.pem") if locked.is_on() else None

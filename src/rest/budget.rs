@@ -28,18 +28,27 @@ impl Reservation {
         self.bytes
     }
 
+    /// Fails if no request can ever hold so many bytes.
+    ///
+    /// # Errors
+    /// 413.
+    pub fn check(&self, bytes: usize) -> Result<(), RestError> {
+        let most = self.bytes_max;
+        if most < bytes {
+            return Err(RestError::too_large(format!(
+                "the request needs more than {most} bytes of memory ({SETTING}); send less at once"
+            )));
+        }
+        Ok(())
+    }
+
     /// Takes so many bytes more.
     ///
     /// # Errors
     /// 503 while others hold them; 413 if it alone would exceed the limit.
     pub fn grow(&mut self, bytes: usize) -> Result<(), RestError> {
-        let most = self.bytes_max;
-        if most < self.bytes.saturating_add(bytes) {
-            return Err(RestError::too_large(format!(
-                "the request needs more than {most} bytes of memory ({SETTING}); send less at once"
-            )));
-        }
-        let held = &self.traffic.in_flight_bytes;
+        self.check(self.bytes.saturating_add(bytes))?;
+        let (held, most) = (&self.traffic.in_flight_bytes, self.bytes_max);
         let mut before = held.load(Ordering::Relaxed);
         while before + bytes <= most {
             let after = before + bytes;

@@ -57,6 +57,8 @@ pub struct Batcher<'a> {
     fill_bytes_max: usize,
     /// A guess at the bytes that the unfinished batches will have together.
     expected_bytes: usize,
+    /// Of the finished batches before their compression.
+    unpacked_bytes: usize,
     records: u64,
     open: BTreeMap<i32, OpenBatch>,
     finished: Vec<Batch>,
@@ -84,6 +86,7 @@ impl<'a> Batcher<'a> {
             now: crate::shard::now(),
             fill_bytes_max: limit.saturating_sub(margin),
             expected_bytes: body_bytes + body_bytes / 4,
+            unpacked_bytes: 0,
             records: 0,
             open: BTreeMap::new(),
             finished: Vec::new(),
@@ -196,6 +199,10 @@ impl<'a> Batcher<'a> {
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes.len());
         let codec = self.to.codec();
         if codec != Codec::None {
+            // A key or a column's name is repeated in every record. Compressed, terabytes of that
+            // would fit in memory, and keep a thread busy for hours.
+            self.unpacked_bytes += bytes.len();
+            self.memory.check(self.unpacked_bytes)?;
             let levels =
                 Levels { gzip: self.to.config.gzip_level, zstd: self.to.config.zstd_level };
             let packed = codec::compress(codec, levels, &bytes[HEADER_BYTES..]);

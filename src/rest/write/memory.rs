@@ -19,6 +19,11 @@ impl Memory {
         self.reservation.grow(bytes)
     }
 
+    /// Fails if the request could never hold so many bytes.
+    pub fn check(&self, bytes: usize) -> Result<(), RestError> {
+        self.reservation.check(bytes)
+    }
+
     /// Takes bytes that outlive the others.
     pub fn split_off(&mut self, bytes: usize) -> Result<Reservation, RestError> {
         self.charge(bytes)?;

@@ -20,6 +20,9 @@ const KNOWN: &[&str] = &[
     "partition",
 ];
 
+/// Of a field's name and of `time_format`, which the parser goes through for every record.
+const NAME_BYTES_MAX: usize = 256;
+
 /// A record that has a key, time or partition of its own keeps it.
 #[derive(Default)]
 pub struct Parameters {
@@ -40,6 +43,12 @@ impl Parameters {
         let query = Query::parse_repeating(raw, KNOWN, &["header"])?;
         at_most_one(&query, &["key", "key_field"])?;
         at_most_one(&query, &["time", "timestamp", "time_field", "timestamp_field"])?;
+        for name in ["key_field", "time_field", "timestamp_field", "time_format"] {
+            if query.get(name).is_some_and(|it| NAME_BYTES_MAX < it.len()) {
+                let message = format!("{name} has more than {NAME_BYTES_MAX} bytes");
+                return Err(RestError::bad_request(message));
+            }
+        }
         let in_query = query.parsed::<i32>("partition")?;
         if in_path.zip(in_query).is_some_and(|(one, other)| one != other) {
             return Err(RestError::bad_request("the path and the query name different partitions"));

@@ -85,6 +85,18 @@ fn small_bodies_that_expand_are_refused_under_a_cap_on_memory() {
 }
 
 #[test]
+fn the_work_for_a_body_has_a_limit_where_its_memory_has_none() {
+    let mut server = Server::start(&[&format!("{IN_FLIGHT}={}", 4 * MIB)]);
+    server.kafka.create("t", 1, &[("compression.type", "zstd")]);
+    let long = format!("/topics/t?key={}", "x".repeat(30_000));
+    assert_refused(&server.post(&long, TEXT, "1\n".repeat(200)), 413, &[IN_FLIGHT]);
+    let padded = format!("/topics/t?key_field={}k", "+".repeat(256));
+    assert_refused(&server.post(&padded, NDJSON, r#"{"k":1}"#), 400, &["key_field", "256"]);
+    assert_ok(&server.post(&long, TEXT, "1\n".repeat(100)));
+    assert_eq!(server.kafka.end("t", 0), 100);
+}
+
+#[test]
 fn an_answer_that_would_not_fit_is_refused_before_the_records_are_stored() {
     let mut server = Server::start(&[&format!("{IN_FLIGHT}=400000")]);
     server.kafka.create("t", 1, &[]);

@@ -112,7 +112,7 @@ pub(super) fn preflight(request: &Parts) -> Option<Response> {
     let usual = "Authorization, Content-Type, Content-Encoding, Last-Event-ID";
     let headers = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS).and_then(|it| it.to_str().ok());
     let allowed = [
-        ("access-control-allow-methods", "GET, HEAD, POST, PUT, PATCH"),
+        ("access-control-allow-methods", "GET, HEAD, POST, PUT"),
         ("access-control-allow-headers", headers.unwrap_or(usual)),
         ("access-control-allow-private-network", "true"),
         ("access-control-max-age", "600"),

@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::client::ClientError;
-use crate::ingest::{Cause, ParseError};
+use crate::ingest::ParseError;
 use crate::wire::error::ErrorCode;
 
 /// A message may quote the request, and Fluent Bit takes no answer above 4,096 bytes.
@@ -93,10 +93,7 @@ impl IntoResponse for RestError {
 
 impl From<ParseError> for RestError {
     fn from(error: ParseError) -> RestError {
-        match error.cause {
-            Cause::TooLarge(_) => RestError::too_large(error.to_string()),
-            _ => RestError::bad_request(error.to_string()),
-        }
+        RestError::bad_request(error.to_string())
     }
 }
 

@@ -28,7 +28,7 @@ pub enum WriteRules {
     Creatable(TopicRules),
     /// The topic is not there, and `auto.create.topics.enable` is off.
     Missing,
-    /// The topic cannot be created, because its name collides with this one.
+    /// The topic cannot be created, because its name collides with this one, which it may describe.
     Collides(TopicName),
 }
 
@@ -48,11 +48,14 @@ impl BrokerShard {
             return WriteRules::Unavailable;
         }
         let (image, server) = (self.image(), &self.shared.config);
-        if let Some(config) = &server.authorizer {
-            let rights = Rights { config, acls: image.acls(), principal, address: peer };
-            if !rights.rule(Operation::Write, Resource::Topic(name.as_str())).allows() {
-                return WriteRules::Denied;
-            }
+        let may = |operation: Operation, topic: &TopicName| {
+            server.authorizer.as_ref().is_none_or(|config| {
+                let rights = Rights { config, acls: image.acls(), principal, address: peer };
+                rights.rule(operation, Resource::Topic(topic.as_str())).allows()
+            })
+        };
+        if !may(Operation::Write, name) {
+            return WriteRules::Denied;
         }
         if let Some(topic) = image.topic(name.as_str()).filter(|it| 0 < it.partition_count()) {
             let (partitions, config) = (topic.partition_count(), self.config_of(topic));
@@ -61,7 +64,7 @@ impl BrokerShard {
         if !server.creates_topics {
             return WriteRules::Missing;
         }
-        if let Some(other) = image.colliding(name) {
+        if let Some(other) = image.colliding(name).filter(|it| may(Operation::Describe, it)) {
             return WriteRules::Collides(other.clone());
         }
         let config = TopicConfigs::new(&self.config()).resolve(&Overrides::new());

@@ -59,7 +59,7 @@ impl Destination {
                 return Err(RestError::unavailable("the server is starting or stopping"));
             }
             WriteRules::Denied => return Err(denied(caller, name).await),
-            WriteRules::Missing => return Err(missing(name, "auto.create.topics.enable is off")),
+            WriteRules::Missing => return Err(missing(name)),
             WriteRules::Collides(other) => {
                 return Err(RestError::bad_request(format!(
                     "topic {name} cannot be created, because its name collides with {other}"
@@ -96,7 +96,9 @@ impl Destination {
             let code = cluster.topics.first().map_or(0, |it| it.error_code);
             match ErrorCode::from_wire(code) {
                 Some(ErrorCode::TopicAuthorizationFailed) if self.is_new => {
-                    return Err(missing(name, "this user may not create it"));
+                    return Err(RestError::forbidden(format!(
+                        "there is no topic {name}, and this user may not create it"
+                    )));
                 }
                 Some(ErrorCode::UnknownTopicOrPartition) if self.is_new => {
                     return Err(RestError::unavailable(format!(
@@ -158,9 +160,11 @@ pub fn no_partition(message: String) -> RestError {
     RestError::new(StatusCode::NOT_FOUND, 40402, message)
 }
 
-fn missing(name: &TopicName, why: &str) -> RestError {
-    let message =
-        format!("there is no topic {name}, and {why}; create it: uringlog topic create {name}");
+fn missing(name: &TopicName) -> RestError {
+    let message = format!(
+        "there is no topic {name}, and auto.create.topics.enable is off; create it: uringlog topic \
+         create {name}"
+    );
     RestError::new(StatusCode::NOT_FOUND, 40401, message)
 }
 

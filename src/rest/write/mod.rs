@@ -58,7 +58,7 @@ use super::gateway::Gateway;
 use super::place::Place;
 use super::query::Query;
 use crate::client::Client;
-use crate::format::names::TopicName;
+use crate::format::names::{CLUSTER_METADATA, TopicName};
 
 /// A longer answer is written on another thread.
 const INLINE_ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -145,7 +145,7 @@ async fn receive(
     (topic, head): (&TopicName, Head),
     body: Body,
 ) -> Result<Conversion, RestError> {
-    if topic.is_internal() {
+    if topic.is_internal() || topic.as_str() == CLUSTER_METADATA {
         let message = format!("topic {topic} is internal: only the broker writes to it");
         return Err(RestError::bad_request(message));
     }

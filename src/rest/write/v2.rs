@@ -42,7 +42,7 @@ pub fn parse(
 ) -> Result<Vec<i32>, RestError> {
     parameters.refuse_fields()?;
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
-    ingest::check_depth(body).map_err(|error| RestError::bad_request(error.to_string()))?;
+    ingest::check_depth(body)?;
     if body.trim_ascii().is_empty() {
         return Err(no_records());
     }

@@ -385,7 +385,7 @@ fn a_record_that_the_topic_would_refuse_keeps_the_whole_body_out() {
 fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
     let authorizer = format!("authorizer.class.name={}", AuthorizerConfig::CLASS);
     let mut server = Server::start(&[&authorizer, "allow.everyone.if.no.acl.found=true"]);
-    for topic in ["mine", "read", "secret"] {
+    for topic in ["mine", "read", "secret", "a.b"] {
         server.kafka.create(topic, 1, &[("max.message.bytes", "200")]);
     }
     let acl = |(principal, operation, kind, name): (&str, Operation, ResourceType, &str)| {
@@ -400,6 +400,7 @@ fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
     let acls = [
         ("User:ANONYMOUS", Operation::Write, ResourceType::Topic, "mine"),
         ("User:ANONYMOUS", Operation::Write, ResourceType::Topic, "new"),
+        ("User:ANONYMOUS", Operation::Write, ResourceType::Topic, "a_b"),
         ("User:ANONYMOUS", Operation::Read, ResourceType::Topic, "read"),
         ("User:other", Operation::All, ResourceType::Topic, "*"),
         ("User:other", Operation::All, ResourceType::Cluster, "kafka-cluster"),
@@ -417,7 +418,10 @@ fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
     }
     let denial = "is Denied operation = WRITE";
     crate::support::wait::until("it is logged", || server.broker.output().contains(denial));
-    assert_refused(&server.post("/topics/new", TEXT, "x"), 404, &["may not create"]);
+    for path in ["/topics/new", "/topics/a_b"] {
+        assert_refused(&server.post(path, TEXT, "x"), 403, &["may not create"]);
+    }
+    assert_refused(&server.post("/topics/__cluster_metadata", TEXT, "x"), 400, &["internal"]);
     assert_eq!(server.topics(), json!(["mine", "read"]));
     assert_eq!(rest::get(server.port, "/topics/mine").json()["configs"], json!({}));
     for path in ["secret", "absent", "secret/partitions/0/offsets"] {

@@ -23,7 +23,7 @@ use super::error::{ClientError, OTHER_PROTOCOLS};
 use super::login::Session;
 use super::security::{Credentials, Security};
 use crate::security::tls::{self, explain};
-use crate::units::ByteCount;
+use crate::units::{ByteCount, usize_of};
 use crate::wire::StrBytes;
 use crate::wire::control::{self, Answer, Ask};
 use crate::wire::error::WireError;
@@ -34,6 +34,29 @@ use crate::wire::versions::api;
 
 /// Highest version of Produce and Fetch that this client sends: the newer ones name topics by id.
 const BY_NAME_MAX: i16 = 12;
+
+/// An answer up to this size is read without a share of a [`ReceiveBudget`].
+const UNCOUNTED_BYTES_MAX: u32 = 64 << 10;
+
+/// Bytes of the answers that several connections receive at once. The others wait in their sockets.
+#[derive(Clone, Debug)]
+pub(crate) struct ReceiveBudget {
+    free: Arc<Semaphore>,
+    bytes: u32,
+}
+
+impl ReceiveBudget {
+    pub(crate) fn new(bytes: usize) -> ReceiveBudget {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        ReceiveBudget { free: Arc::new(Semaphore::new(usize_of(u64::from(bytes)))), bytes }
+    }
+
+    /// An answer that is larger than the budget takes all of it.
+    async fn take(&self, size: usize) -> Option<OwnedSemaphorePermit> {
+        let size = u32::try_from(size).ok().filter(|it| UNCOUNTED_BYTES_MAX < *it)?;
+        self.free.clone().acquire_many_owned(size.min(self.bytes)).await.ok()
+    }
+}
 
 /// How a connection is made.
 #[derive(Clone, Debug)]
@@ -169,11 +192,11 @@ impl Connection {
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let inner = match security.tls.clone() {
-            None => Inner::start(stream.into_split(), address, options),
+            None => Inner::start(stream.into_split(), address, options, None),
             Some(config) => {
                 let host = address.rsplit_once(':').map_or(address, |it| it.0);
                 let stream = tls::connect(stream, host, config).await.map_err(failed)?;
-                Inner::start(tokio::io::split(stream), address, options)
+                Inner::start(tokio::io::split(stream), address, options, None)
             }
         };
         let mut connection = Connection::greet(inner).await?;
@@ -187,11 +210,13 @@ impl Connection {
     pub(crate) async fn over(
         stream: std::os::unix::net::UnixStream,
         options: &ConnectionOptions,
+        budget: ReceiveBudget,
     ) -> Result<Connection, ClientError> {
         const ADDRESS: &str = "the broker";
         let stream = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream));
         let failed = |source| ClientError::Connect { address: ADDRESS.to_owned(), source };
-        let inner = Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options);
+        let inner =
+            Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options, Some(budget));
         let (what, after) = (format!("connecting to {ADDRESS}"), options.connect_timeout);
         let greeted = tokio::time::timeout(after, Connection::greet(inner)).await;
         greeted.map_err(|_| ClientError::Timeout { what, after, last: String::new() })?
@@ -372,6 +397,7 @@ impl Inner {
         ),
         address: &str,
         options: &ConnectionOptions,
+        budget: Option<ReceiveBudget>,
     ) -> Inner {
         // Just enough to notice an end while idle; frames go past the buffer.
         let read = BufReader::with_capacity(SIZE_BYTES, read);
@@ -382,7 +408,7 @@ impl Inner {
         let ending = Ending::default();
         tokio::spawn(write_requests(write, requests, (sent, Arc::clone(&ending))));
         let closing = (Arc::clone(&permits), Arc::clone(&ending));
-        tokio::spawn(read_answers(read, waiting, closing));
+        tokio::spawn(read_answers(read, waiting, budget, closing));
         Inner {
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),
@@ -434,11 +460,12 @@ async fn write_requests(
 async fn read_answers(
     mut stream: impl AsyncBufRead + Unpin,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
+    budget: Option<ReceiveBudget>,
     (permits, ending): (Arc<Semaphore>, Ending),
 ) {
     let why = loop {
         let step = match next_event(&mut stream, &mut waiting).await {
-            Event::Waiting(one) => read_answer(&mut stream, one).await,
+            Event::Waiting(one) => read_answer(&mut stream, one, budget.as_ref()).await,
             Event::Dropped => Err("it was closed".to_owned()),
             Event::Idle(Ok(0)) => Err("the broker closed it".to_owned()),
             // What is awaited is noted before it is sent.
@@ -483,8 +510,9 @@ async fn next_event(
 async fn read_answer(
     stream: &mut (impl AsyncRead + Unpin),
     waiting: Waiting,
+    budget: Option<&ReceiveBudget>,
 ) -> Result<(), String> {
-    let mut frame = read_frame(stream).await?;
+    let (mut frame, _share) = read_frame(stream, budget).await?;
     let correlation_id = frame.get_i32();
     if correlation_id != waiting.correlation_id {
         let expected = waiting.correlation_id;
@@ -495,7 +523,10 @@ async fn read_answer(
     Ok(())
 }
 
-async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<BytesMut, String> {
+async fn read_frame(
+    stream: &mut (impl AsyncRead + Unpin),
+    budget: Option<&ReceiveBudget>,
+) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), String> {
     let mut prefix = [0; SIZE_BYTES];
     let ended = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
@@ -506,6 +537,10 @@ async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<BytesMut, S
         return Err((*text).to_owned());
     }
     let size = frame_size(prefix, FRAME_BYTES_MAX).map_err(|error| error.to_string())?;
+    let share = match budget {
+        Some(budget) => budget.take(size).await,
+        None => None,
+    };
     let mut frame = BytesMut::with_capacity(size);
     while frame.len() < size {
         let left = size - frame.len();
@@ -514,7 +549,7 @@ async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<BytesMut, S
             return Err("the broker closed it in the middle of an answer".to_owned());
         }
     }
-    Ok(frame)
+    Ok((frame, share))
 }
 
 #[cfg(test)]
@@ -532,9 +567,9 @@ mod tests {
     fn answers_have_a_limit() {
         let read = |bytes: &'static [u8]| {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("plain");
-            runtime.block_on(async { read_frame(&mut &bytes[..]).await })
+            runtime.block_on(async { read_frame(&mut &bytes[..], None).await })
         };
-        assert_eq!(read(&[0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).expect("whole").len(), 8);
+        assert_eq!(read(&[0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).expect("whole").0.len(), 8);
         assert!(read(&[0x7f, 0xff, 0xff, 0xff]).expect_err("too large").contains("allowed"));
         assert!(read(&[0xff, 0xff, 0xff, 0xff]).expect_err("negative").contains("-1 bytes"));
         assert!(read(&[0, 0, 0, 8, 1]).expect_err("cut").contains("middle"));

@@ -54,6 +54,7 @@ pub(crate) use batches::Batches;
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;
+pub(crate) use connection::ReceiveBudget;
 pub use connection::{Answering, Connection, ConnectionOptions, Encoded};
 pub use error::ClientError;
 pub use fetch::{

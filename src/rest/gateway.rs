@@ -18,6 +18,13 @@ use crate::broker::start::in_process::InProcess;
 /// Threads that decompress, parse and encode; fewer on a host with fewer cores.
 pub(super) const COMPUTE_THREADS_MAX: usize = 4;
 
+/// Answers of the broker that are being received, and not counted yet, may have this part of the
+/// bytes in flight besides.
+const RECEIVING_PARTS: usize = 16;
+
+/// Readers leave this part of the bytes in flight to writers, however many of them stall.
+const WRITING_PARTS: usize = 4;
+
 /// Where the server is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
@@ -57,7 +64,7 @@ impl Gateway {
         let shared = Shared {
             browsers,
             logins: Logins::new(broker.clone()),
-            links: Links::default(),
+            links: Links::new(config.limits.in_flight_bytes_max / RECEIVING_PARTS),
             traffic: broker.traffic(),
             stage,
             threads: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
@@ -69,13 +76,18 @@ impl Gateway {
         Gateway { limits: config.limits, shared: Arc::new(shared) }
     }
 
-    /// A share of the bytes in flight.
+    /// A writer's share of the bytes in flight, still empty.
+    pub(super) fn reserve_for_writing(&self) -> Reservation {
+        Reservation::empty(self.shared.traffic.clone(), self.limits.in_flight_bytes_max)
+    }
+
+    /// A reader's share.
     ///
     /// # Errors
     /// As [`Reservation::grow`].
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, RestError> {
-        let traffic = self.shared.traffic.clone();
-        let mut reservation = Reservation::empty(traffic, self.limits.in_flight_bytes_max);
+        let (traffic, all) = (self.shared.traffic.clone(), self.limits.in_flight_bytes_max);
+        let mut reservation = Reservation::empty(traffic, all - all / WRITING_PARTS);
         reservation.grow(bytes).map(|()| reservation)
     }
 

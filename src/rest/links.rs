@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::error::RestError;
 use crate::broker::start::in_process::InProcess;
-use crate::client::{Connection, ConnectionOptions};
+use crate::client::{Connection, ConnectionOptions, ReceiveBudget};
 
 /// As quotas and logs know the port.
 pub(super) const CLIENT_ID: &str = "uringlog-rest";
@@ -38,10 +38,18 @@ struct Link {
 }
 
 /// The links that are kept, in use or not.
-#[derive(Default)]
-pub(super) struct Links(Mutex<HashMap<Owner, Vec<Link>>>);
+pub(super) struct Links {
+    kept: Mutex<HashMap<Owner, Vec<Link>>>,
+    /// A new batch answers all its followers at once, and none of them has reserved memory for it.
+    budget: ReceiveBudget,
+}
 
 impl Links {
+    /// With the bytes of large answers that may be on their way at once.
+    pub fn new(receiving_bytes_max: usize) -> Links {
+        Links { kept: Mutex::default(), budget: ReceiveBudget::new(receiving_bytes_max) }
+    }
+
     /// A link that nobody else gets until all its clones are dropped and its answers have come.
     pub async fn take(
         &self,
@@ -61,7 +69,7 @@ impl Links {
             connect_timeout: CONNECT_TIMEOUT,
             ..ConnectionOptions::default()
         };
-        let connection = Connection::over(stream, &options).await?;
+        let connection = Connection::over(stream, &options, self.budget.clone()).await?;
         self.keep(owner, connection.clone());
         Ok(connection)
     }
@@ -90,6 +98,6 @@ impl Links {
     }
 
     fn kept(&self) -> MutexGuard<'_, HashMap<Owner, Vec<Link>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

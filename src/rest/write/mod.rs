@@ -156,7 +156,7 @@ async fn receive(
     if let Some(partition) = head.parameters.partition.filter(|it| !to.has(*it)) {
         return Err(no_partition(to.lacks(partition)));
     }
-    let mut memory = Memory::new(gateway.reserve(0)?);
+    let mut memory = Memory::new(gateway.reserve_for_writing());
     let body = body::receive(body, &gateway.limits, &mut memory).await?;
     Ok(Conversion { head, body, to, memory })
 }

@@ -21,7 +21,7 @@ const KNOWN: &[&str] = &[
 ];
 
 /// Of a field's name and of `time_format`, which the parser goes through for every record.
-const NAME_BYTES_MAX: usize = 256;
+const FIELD_BYTES_MAX: usize = 256;
 
 /// A record that has a key, time or partition of its own keeps it.
 #[derive(Default)]
@@ -44,8 +44,8 @@ impl Parameters {
         at_most_one(&query, &["key", "key_field"])?;
         at_most_one(&query, &["time", "timestamp", "time_field", "timestamp_field"])?;
         for name in ["key_field", "time_field", "timestamp_field", "time_format"] {
-            if query.get(name).is_some_and(|it| NAME_BYTES_MAX < it.len()) {
-                let message = format!("{name} has more than {NAME_BYTES_MAX} bytes");
+            if query.get(name).is_some_and(|it| FIELD_BYTES_MAX < it.len()) {
+                let message = format!("{name} has more than {FIELD_BYTES_MAX} bytes");
                 return Err(RestError::bad_request(message));
             }
         }

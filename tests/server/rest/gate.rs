@@ -233,6 +233,31 @@ fn a_reader_that_takes_nothing_is_dropped_and_holds_no_memory() {
 }
 
 #[test]
+fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_room_to_write() {
+    let (broker, port) = start(&["uringlog.rest.in.flight.bytes.max=16000000"]);
+    let write = |path: &str, bytes: usize| {
+        let answer = post(port, path, "application/octet-stream", vec![b'x'; bytes]);
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    };
+    write("/topics/t", 1);
+    let open = |_| {
+        let mut follower = Http::open(port);
+        follower.request("GET", "/topics/t/records?from=1&follow=true&format=binary", &[], b"");
+        assert_eq!(follower.head().status, 200);
+        follower
+    };
+    let followers = Vec::from_iter((0..100).map(open));
+    let before_kib = broker.memory_kib("VmHWM");
+    write("/topics/t", 1_000_000);
+    for mut follower in followers {
+        write("/topics/other", 100_000);
+        assert_eq!(follower.chunk().expect("the record").len(), 1_000_000);
+    }
+    let grown_kib = broker.memory_kib("VmHWM") - before_kib;
+    assert!(grown_kib < 64 << 10, "{grown_kib} KiB");
+}
+
+#[test]
 fn links_need_no_advertised_address_are_reused_and_are_not_held_up_by_a_stream() {
     for (name, launch) in hosts() {
         let (broker, port) = rest::start(launch.shards(2).with(&["--advertise", "localhost:1"]));

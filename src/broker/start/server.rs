@@ -288,8 +288,7 @@ impl Server {
         })?;
         shared.listeners.limits.release();
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
-        let commands = shards.mailboxes.clone();
-        let mut background_tasks = threads::start(&shared, commands, unwritten_max);
+        let mut background_tasks = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
         unattended::start(&mut background_tasks, monitor.clone());
         Ok(Server {

@@ -23,17 +23,17 @@ use super::source::ROOT_NAMES;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::checksums::COPY_NAME;
 use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
-use crate::format::names::PartitionDirectory;
+use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile};
 use crate::format::properties::{self, MetaProperties};
-use crate::format::{clean_shutdown, durable_points};
+use crate::format::{clean_shutdown, durable_points, journal, partition_metadata};
 
 const WORK_SUFFIX: &str = ".uringlog-partial";
 
 /// A server that has run on the directory leaves this, and a backup has none.
 const BOOT_ID: &str = "boot-id";
 
-/// How the names begin that a server or a backup gives to what it makes at the root.
-const OWN_NAMES: [&str; 17] = [
+/// What a server or a backup makes at the root, beside [`ROOT_NAMES`] and the journals.
+const OWN_NAMES: [&str; 16] = [
     LOCK_FILE,
     BOOT_ID,
     KAFKA_GUARD_NAME,
@@ -41,7 +41,6 @@ const OWN_NAMES: [&str; 17] = [
     clean_shutdown::FILE_NAME,
     durable_points::FILE_NAME,
     journal_count::FILE_NAME,
-    "shard-",
     "checkpoint-checksums",
     "cleaner-offset-checkpoint",
     "log-start-offset-checkpoint",
@@ -118,6 +117,19 @@ impl Destination {
         }
         self.was_served = self.path.join(BOOT_ID).exists();
         self.operators_files().map(drop)
+    }
+
+    /// Refuses to replace a directory that a server has run on by what looks like its backup: one
+    /// that was never served, or a later one than the directory was restored from.
+    pub fn refuse_swapped(&self, source: &Path) -> Result<(), BackupError> {
+        let (true, Ok(Some(backup))) = (self.was_served, Manifest::read(source)) else {
+            return Ok(());
+        };
+        let is_later = self.previous.as_ref().is_some_and(|it| it.time_ms < backup.time_ms);
+        match is_later || !source.join(BOOT_ID).exists() {
+            true => Err(BackupError::Swapped(source.to_owned(), self.path.clone())),
+            false => Ok(()),
+        }
     }
 
     /// What the operator should know of the backup that was replaced.
@@ -208,16 +220,32 @@ impl Destination {
     /// Files that somebody keeps with the backup, such as the server's configuration. They stay.
     fn operators_files(&self) -> Result<Vec<String>, BackupError> {
         let mut names = files::names(&self.path)?;
-        names.retain(|name| {
-            let is_partition = PartitionDirectory::parse(name).is_ok();
-            let is_own = OWN_NAMES.iter().chain(&ROOT_NAMES).any(|it| name.starts_with(it));
-            !(is_own || (is_partition && !self.path.join(name).is_file()))
-        });
+        names.retain(|name| !(is_own(name) || self.is_partition(name)));
         match names.iter().map(|it| self.path.join(it)).find(|it| it.is_dir() && !it.is_symlink()) {
             Some(folder) => Err(BackupError::Stranger(folder)),
             None => Ok(names),
         }
     }
+
+    /// The name alone doesn't tell: `certs-2025` would be one.
+    fn is_partition(&self, name: &str) -> bool {
+        let (path, Ok(named)) = (self.path.join(name), PartitionDirectory::parse(name)) else {
+            return false;
+        };
+        let is_of_log =
+            |it: &String| it == partition_metadata::FILE_NAME || SegmentFile::parse(it).is_some();
+        !path.is_file()
+            && (named.state != DirectoryState::Live
+                || self.previous.as_ref().is_some_and(|it| it.partitions.contains_key(name))
+                || files::names(&path).is_ok_and(|it| it.is_empty() || it.iter().any(is_of_log)))
+    }
+}
+
+/// Whether a server or a backup gives this name to something at the root.
+fn is_own(name: &str) -> bool {
+    let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
+    let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
+    OWN_NAMES.contains(&name) || ROOT_NAMES.contains(&name) || journal::shard_of(journal).is_some()
 }
 
 /// The path without links, also if its last parts don't exist yet.

@@ -44,6 +44,13 @@ pub enum BackupError {
     /// The previous backup has a folder that would be lost with it.
     #[error("{} is no part of the backup, and would be removed: move it away", .0.display())]
     Stranger(PathBuf),
+    /// The destination seems to be the data directory, and the source its backup.
+    #[error(
+        "{} is a backup, and a server has run on {}, whose newer records would be lost: the data \
+         directory comes first, then the backup. If that is meant, remove the second directory",
+        .0.display(), .1.display()
+    )]
+    Swapped(PathBuf, PathBuf),
     /// The destination is another cluster's backup.
     #[error(
         "{} is a backup of cluster {found}, not of {own}: name another directory, or remove it",

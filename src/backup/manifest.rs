@@ -22,7 +22,7 @@ pub struct Manifest {
     version: u64,
     pub cluster_id: String,
     /// The instant that the backup shows.
-    time_ms: i64,
+    pub time_ms: i64,
     /// By the name of the folder.
     pub partitions: BTreeMap<String, Entry>,
 }

@@ -119,6 +119,7 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     let identity = identity(&options.directory)?;
     let mut destination = Destination::lock(&options.destination, &options.directory)?;
     let outcome = destination.inspect(&identity).and_then(|()| {
+        destination.refuse_swapped(&options.directory)?;
         let mut attempts = 1;
         loop {
             let job = Job {

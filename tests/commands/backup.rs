@@ -316,3 +316,35 @@ fn only_a_backup_of_the_same_cluster_is_replaced() {
     let _restored = place.serve("copy");
     assert!(refusal("backup data copy").contains("runs on"));
 }
+
+#[test]
+fn a_users_files_are_told_from_the_servers_by_more_than_their_look() {
+    let place = Place::new();
+    let _server = place.filled(1);
+    place.back_up("");
+    let kept = ["copy/meta.properties.bak", "copy/shard-notes.txt"].map(|it| place.path(it));
+    kept.iter().for_each(|it| fs::write(it, "keep").expect("ours"));
+    place.say("backup data copy").fine();
+    assert!(kept.iter().all(|it| it.exists()));
+    fs::create_dir(place.path("copy/certs-2025")).expect("ours");
+    fs::write(place.path("copy/certs-2025/ca.pem"), "keep").expect("ours");
+    assert!(place.say("backup data copy").failed().contains("certs-2025 is no part"));
+    assert!(place.path("copy/certs-2025/ca.pem").exists());
+}
+
+#[test]
+fn a_restored_directory_is_not_replaced_by_its_own_backup() {
+    let place = Place::new();
+    drop(place.filled(1));
+    place.say("backup data restored").fine();
+    let server = place.serve("restored");
+    place.say("backup restored copy").fine();
+    produce(&server, "t", "newer\n");
+    drop(server);
+    for _ in ["before the backup was served", "after"] {
+        assert!(place.say("backup copy restored").failed().contains("comes first"));
+        assert_eq!(place.restored(), lines("a", 1));
+    }
+    place.say("backup restored copy").fine();
+    assert_eq!(place.restored(), lines("a", 1) + "newer\n");
+}

@@ -2,25 +2,34 @@
 //! hold a part would wait for one another.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::error::RestError;
 use crate::broker::monitor::rest::RestTraffic;
 
 const SETTING: &str = "uringlog.rest.in.flight.bytes.max";
 
+/// Readers leave this part of the bytes in flight to writers, however many of them stall.
+const WRITING_PARTS: usize = 4;
+
 /// A share of the bytes in flight, free again when this is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     /// Its gauge is the count that the limit applies to.
     traffic: Arc<RestTraffic>,
+    /// Of a reader: what all readers hold.
+    readers: Option<Arc<AtomicUsize>>,
     bytes_max: usize,
     bytes: usize,
 }
 
 impl Reservation {
-    pub(super) fn empty(traffic: Arc<RestTraffic>, bytes_max: usize) -> Reservation {
-        Reservation { traffic, bytes_max, bytes: 0 }
+    pub(super) fn empty(
+        traffic: Arc<RestTraffic>,
+        readers: Option<Arc<AtomicUsize>>,
+        bytes_max: usize,
+    ) -> Reservation {
+        Reservation { traffic, readers, bytes_max, bytes: 0 }
     }
 
     /// What it holds.
@@ -33,7 +42,7 @@ impl Reservation {
     /// # Errors
     /// 413.
     pub fn check(&self, bytes: usize) -> Result<(), RestError> {
-        let most = self.bytes_max;
+        let most = self.own_bytes_max();
         if most < bytes {
             return Err(RestError::too_large(format!(
                 "the request needs more than {most} bytes of memory ({SETTING}); send less at once"
@@ -48,20 +57,16 @@ impl Reservation {
     /// 503 while others hold them; 413 if it alone would exceed the limit.
     pub fn grow(&mut self, bytes: usize) -> Result<(), RestError> {
         self.check(self.bytes.saturating_add(bytes))?;
-        let (held, most) = (&self.traffic.in_flight_bytes, self.bytes_max);
-        let mut before = held.load(Ordering::Relaxed);
-        while before + bytes <= most {
-            let after = before + bytes;
-            match held.compare_exchange(before, after, Ordering::Relaxed, Ordering::Relaxed) {
-                Ok(_) => {
-                    self.bytes += bytes;
-                    return Ok(());
-                }
-                Err(now) => before = now,
+        if self.readers.as_ref().is_none_or(|it| take(it, bytes, self.own_bytes_max())) {
+            if take(&self.traffic.in_flight_bytes, bytes, self.bytes_max) {
+                self.bytes += bytes;
+                return Ok(());
             }
+            self.uncount_as_reader(bytes);
         }
         Err(RestError::unavailable(format!(
-            "other requests hold the {most} bytes that may be in flight ({SETTING}); try again"
+            "other requests hold the {} bytes that may be in flight ({SETTING}); try again",
+            self.own_bytes_max()
         )))
     }
 
@@ -70,7 +75,8 @@ impl Reservation {
     pub fn split_off(&mut self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Reservation { traffic: self.traffic.clone(), bytes_max: self.bytes_max, bytes }
+        let (traffic, readers) = (self.traffic.clone(), self.readers.clone());
+        Reservation { traffic, readers, bytes_max: self.bytes_max, bytes }
     }
 
     /// Gives so many bytes back, or all that it has.
@@ -78,6 +84,18 @@ impl Reservation {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
         self.traffic.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.uncount_as_reader(bytes);
+    }
+
+    /// What requests of its kind may hold together.
+    fn own_bytes_max(&self) -> usize {
+        self.bytes_max - self.readers.as_ref().map_or(0, |_| self.bytes_max / WRITING_PARTS)
+    }
+
+    fn uncount_as_reader(&self, bytes: usize) {
+        if let Some(readers) = &self.readers {
+            readers.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 }
 
@@ -85,4 +103,16 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
     }
+}
+
+/// Adds to a count unless that would take it above `most`.
+fn take(count: &AtomicUsize, bytes: usize, most: usize) -> bool {
+    let mut before = count.load(Ordering::Relaxed);
+    while before + bytes <= most {
+        match count.compare_exchange(before, before + bytes, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) => return true,
+            Err(now) => before = now,
+        }
+    }
+    false
 }

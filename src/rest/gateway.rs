@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -21,9 +21,6 @@ pub(super) const COMPUTE_THREADS_MAX: usize = 4;
 /// Answers of the broker that are being received, and not counted yet, may have this part of the
 /// bytes in flight besides.
 const RECEIVING_PARTS: usize = 16;
-
-/// Readers leave this part of the bytes in flight to writers, however many of them stall.
-const WRITING_PARTS: usize = 4;
 
 /// Where the server is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +47,8 @@ pub(super) struct Shared {
     pub stage: watch::Receiver<Stage>,
     threads: Arc<Semaphore>,
     followers: Arc<Semaphore>,
+    /// The bytes in flight that readers hold.
+    readers_bytes: Arc<AtomicUsize>,
 }
 
 impl Gateway {
@@ -71,6 +70,7 @@ impl Gateway {
             followers: Arc::new(Semaphore::new(
                 config.limits.followers_max.min(Semaphore::MAX_PERMITS),
             )),
+            readers_bytes: Arc::default(),
             broker,
         };
         Gateway { limits: config.limits, shared: Arc::new(shared) }
@@ -78,7 +78,7 @@ impl Gateway {
 
     /// A writer's share of the bytes in flight, still empty.
     pub(super) fn reserve_for_writing(&self) -> Reservation {
-        Reservation::empty(self.shared.traffic.clone(), self.limits.in_flight_bytes_max)
+        Reservation::empty(self.shared.traffic.clone(), None, self.limits.in_flight_bytes_max)
     }
 
     /// A reader's share.
@@ -86,8 +86,9 @@ impl Gateway {
     /// # Errors
     /// As [`Reservation::grow`].
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, RestError> {
-        let (traffic, all) = (self.shared.traffic.clone(), self.limits.in_flight_bytes_max);
-        let mut reservation = Reservation::empty(traffic, all - all / WRITING_PARTS);
+        let (traffic, readers) = (self.shared.traffic.clone(), self.shared.readers_bytes.clone());
+        let mut reservation =
+            Reservation::empty(traffic, Some(readers), self.limits.in_flight_bytes_max);
         reservation.grow(bytes).map(|()| reservation)
     }
 

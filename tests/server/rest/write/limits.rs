@@ -121,6 +121,8 @@ fn senders_hold_memory_for_what_they_have_sent_and_store_nothing_if_they_leave()
     let answer = server.post("/topics/t", TEXT, &line);
     assert_refused(&answer, 503, &[IN_FLIGHT]);
     assert_eq!(answer.header("retry-after"), Some("1"));
+    server.kafka.create("empty", 1, &[]);
+    assert_eq!(crate::support::rest::get(server.port, "/topics/empty/records").status, 200);
 
     stream.shutdown(Shutdown::Write).expect("it is connected");
     assert_refused(&leaving.answer(), 400, &["broke off"]);

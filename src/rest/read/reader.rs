@@ -50,6 +50,8 @@ pub struct Reader {
     backlog: Backlog,
     /// Bytes to reserve before the next fetch; 0 at the end of the log.
     expected: usize,
+    /// The size of the batch that found no memory last time; no fetch can be smaller.
+    least: usize,
     /// The place of the partition that the next fetch names first, so that none is starved.
     first: usize,
 }
@@ -61,7 +63,7 @@ impl Reader {
         // An array is made of one fetch.
         let expected = if context.shape.is_array() { fetching.bytes_max } else { 0 };
         let backlog = Backlog::default();
-        Reader { context, client, fetching, progress, backlog, expected, first: 0 }
+        Reader { context, client, fetching, progress, backlog, expected, least: 0, first: 0 }
     }
 
     pub fn progress(&self) -> &Progress {
@@ -99,7 +101,7 @@ impl Reader {
     pub async fn fetch(&mut self, wait: Duration) -> Result<(), RestError> {
         // Readers get on with small fetches too; a writer needs room for its whole body.
         if self.context.gateway.is_short_of_memory() {
-            self.expected = 0;
+            self.expected = self.least;
         }
         let reserved = self.context.gateway.reserve(self.expected)?;
         let fetched = self.ask(if self.expected == 0 { wait } else { Duration::ZERO }).await?;
@@ -110,13 +112,17 @@ impl Reader {
         }
         let bytes: usize = fetched.iter().map(|one| one.records.len()).sum();
         let lags = 0 < bytes && fetched.iter().any(|one| self.lags_after(one));
-        self.expected = bytes;
-        let held = self.context.gateway.reserve(bytes)?;
+        let served = fetched.iter().find(|one| !one.records.is_empty());
+        let held = self.context.gateway.reserve(bytes).inspect_err(|_| {
+            let batch = served.and_then(|one| Batches::new(&one.records).next()?.ok());
+            self.least = batch.map_or(0, |(_, bytes)| bytes.len());
+            self.expected = self.least;
+        })?;
+        self.least = 0;
         self.expected = if lags { self.fetching.bytes_max } else { 0 };
         // Fetch names the topic, so only a look afterwards shows whose records these are.
         self.check_topic().await?;
         fetched.iter().try_for_each(|one| self.check_partition(one))?;
-        let served = fetched.iter().find(|one| !one.records.is_empty());
         if let Some(place) = served.and_then(|one| self.progress.place(one.partition)) {
             self.first = place + 1;
         }
@@ -126,8 +132,7 @@ impl Reader {
 
     async fn ask(&self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
         let Fetching { isolation, bytes_max, .. } = self.fetching;
-        let bytes_max =
-            if self.expected == 0 { bytes_max.min(WAITING_BYTES_MAX) } else { bytes_max };
+        let bytes_max = bytes_max.min(self.expected.max(WAITING_BYTES_MAX));
         let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
         let (front, back) = self.progress.cursors.split_at(self.first);
         let mut cursors: Vec<&Cursor> =

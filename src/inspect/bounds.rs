@@ -4,7 +4,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use crate::inspect::time::{When, utc};
+use crate::inspect::time::{Span, When, utc};
 
 /// The years 2001 to 2286 in seconds since 1970.
 const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
@@ -49,11 +49,11 @@ impl FromStr for Start {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Start, String> {
-        match text.strip_prefix('-').and_then(|count| count.parse().ok()) {
-            Some(count) => Ok(Start::Last(count)),
-            None => {
-                text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five")
-            }
+        let back = text.strip_prefix('-').unwrap_or_default();
+        match (back.parse(), back.parse()) {
+            (Ok(count), _) => Ok(Start::Last(count)),
+            (_, Ok(Span(ms))) => Ok(Start::At(From::Time(When::Ago(ms)))),
+            _ => text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five"),
         }
     }
 }

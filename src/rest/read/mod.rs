@@ -33,8 +33,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -43,6 +42,7 @@ use self::backlog::Context;
 use self::reader::{Fetching, Reader};
 use self::request::Wanted;
 use self::shape::Shape;
+use super::place::Place;
 use super::{Caller, Gateway, Query, RestError};
 
 pub(super) fn routes() -> Router<Gateway> {
@@ -53,11 +53,11 @@ pub(super) fn routes() -> Router<Gateway> {
 
 async fn of_topic(
     (State(gateway), caller): (State<Gateway>, Caller),
-    path: Result<Path<String>, PathRejection>,
+    place: Place,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, RestError> {
-    let Path(topic) = path.map_err(|why| RestError::bad_request(why.body_text()))?;
+    let topic = place.topic.to_string();
     let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
     let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
     let wanted = Wanted::of(query.parsed("partition")?, &query, &headers)?;
@@ -66,14 +66,17 @@ async fn of_topic(
 
 async fn of_partition(
     (State(gateway), caller): (State<Gateway>, Caller),
-    path: Result<Path<(String, i32)>, PathRejection>,
+    place: Place,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, RestError> {
-    let Path((topic, partition)) = path.map_err(|why| RestError::bad_request(why.body_text()))?;
+    let (topic, partition) = (place.topic.to_string(), place.partition.expect("the route has it"));
     let known = [request::PARAMETERS, stateless::PARAMETERS].concat();
     let query = Query::parse(raw.as_deref(), &known)?;
-    let shape = request::shape(&query, &headers, |_| true)?.ok_or_else(refusal::not_acceptable)?;
+    let is_stateless = stateless::PARAMETERS.iter().any(|it| query.get(it).is_some());
+    let usual = (!is_stateless && request::accepts_any(&headers)).then_some(Shape::Ndjson);
+    let shape = request::shape(&query, &headers, |_| true)?.or(usual);
+    let shape = shape.ok_or_else(refusal::not_acceptable)?;
     let context = Context { gateway, topic, shape };
     if shape.is_array() {
         return Ok(answer(shape, stateless::read(context, &caller, partition, &query).await?));

@@ -108,6 +108,11 @@ pub fn shape(
     }))
 }
 
+/// Whether `Accept` leaves the type to the server, as curl's does.
+pub fn accepts_any(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_none_or(|it| it.to_str().is_ok_and(|it| it.contains("*/*")))
+}
+
 fn accepted(headers: &HeaderMap, possible: impl Fn(Shape) -> bool) -> Option<Shape> {
     let lines = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let (mut best, mut best_weight) = (None, 0.0);

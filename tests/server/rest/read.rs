@@ -404,6 +404,15 @@ fn a_reader_over_its_quota_still_gets_every_record() {
     assert_eq!(get(port, "/topics/t/records?format=binary").body.len(), 1_100_000);
 }
 
+#[test]
+fn curl_reads_one_partition_without_naming_a_type_and_a_span_may_have_a_minus() {
+    let (_broker, port, mut client) = started(launch(), 2);
+    client.accepted("t", 1, timed(&[5]));
+    assert_eq!(rest::post(port, "/topics/t/partitions/1", "text/plain", "new").status, 200);
+    let records = lines(&stateless(port, "*/*", "1/records?from=-1h"));
+    assert_eq!(Vec::from_iter(records.iter().map(value_of)), ["new"]);
+}
+
 fn stateless(port: u16, accept: &str, path: &str) -> Answer {
     rest::call(port, "GET", &format!("/topics/t/partitions/{path}"), &[("Accept", accept)], b"")
 }

@@ -42,8 +42,8 @@ class Restored:
     def end_transactions(self):
         """Aborts what was open, as its timeout would, and returns how many there were."""
         # A Kafka that has just started lists nothing of a coordinator that it has yet to load.
-        for name in ("ledger", *(f"copier-{it}" for it in range(backup_load.COPIERS))):
-            self.run(f"transaction describe {name}")
+        copiers = " ".join(f"copier-{it}" for it in range(backup_load.COPIERS))
+        self.run(f"transaction describe ledger {copiers}")
         found = self.ask("transaction list")
         self.equal("hanging transactions", [it for it in found if it["hanging"]], [])
         for it in found:

@@ -30,7 +30,7 @@ TOPICS = {
         2,
         {"cleanup.policy": "compact", "segment.ms": "300", "min.cleanable.dirty.ratio": "0.01"},
     ),
-    "brief": (1, {"segment.ms": "300", "retention.bytes": "200000"}),
+    "brief": (1, {"segment.ms": "300", "retention.bytes": "50000"}),
 }
 PADDING = b" " * 10_000
 # A passing topic is deleted so many steps after its creation.
@@ -114,7 +114,7 @@ class Load:
     def __init__(self, binary, bootstrap):
         self.binary, self.bootstrap = binary, bootstrap
         self.done = dict.fromkeys(Progress._fields, 0)
-        # Between two steps of a writer.
+        # Between two steps of a writer; the one that starts processes waits longer.
         self.pause_s = 0
         self.stop, self.failures, self.threads, self.copiers = threading.Event(), [], [], {}
 
@@ -199,7 +199,7 @@ class Load:
             self.command(f"acl add --allow-principal User:user-{number} --producer -t {topic}")
             self.command(f"topic delete passing-{number - TOPIC_LIFE} --if-exists")
             yield
-            self.stop.wait(0.3)
+            self.stop.wait(0.3 + 20 * self.pause_s)
 
     def command(self, line, typed=None):
         deadline = time.monotonic() + lib.DEADLINE_S

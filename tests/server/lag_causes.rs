@@ -109,9 +109,29 @@ fn a_slow_member_is_not_taken_for_stalled_in_the_partitions_that_it_has_not_come
     check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100), partition(ms, steady, |_| 0)]);
     check(slow, |ms| vec![partition(ms, steady, |ms| ms / 100), uncommitted(ms, steady)]);
     check(slow, |ms| vec![partition(ms, |_| 10_000_000, steady)]);
+    // Half an hour of work, and nothing new.
+    check(slow, |ms| vec![partition(ms, |_| 18_000, |ms| ms / 100)]);
     // As Kafka's protocol tells it.
     let behind = |ms| partition(ms, |ms| 1_000 + steady(ms), |ms| ms / 100);
     check(slow, |ms| vec![Partition { commit_age_ms: None, ..behind(ms) }]);
+}
+
+#[test]
+fn a_long_time_between_two_looks_is_no_stall() {
+    let mut history = History::default();
+    for now_ms in (0..=30_000).step_by(2_000).chain([56_000]) {
+        let group = group(vec![partition(now_ms, steady, |ms| ms / 100)]);
+        history.observe(&group, now_ms);
+        let cause = Diagnosis::of(&group, Some(&history)).cause();
+        assert!(now_ms < 30_000 || cause == Some(Cause::SlowConsumer), "{cause:?} at {now_ms}");
+    }
+}
+
+#[test]
+fn the_trend_rises_with_a_partition_that_was_never_committed() {
+    let at = |ms| vec![partition(ms, steady, steady), uncommitted(ms, steady)];
+    let (group, (_, history)) = (group(at(END_MS)), watch(2_000, &at));
+    assert_eq!(Diagnosis::of(&group, Some(&history)).summary()["trend"], "rising");
 }
 
 #[test]

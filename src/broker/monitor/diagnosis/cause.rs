@@ -6,7 +6,7 @@ use super::{Group, History, Partition};
 /// A transaction that is open for less is ordinary work.
 const TRANSACTION_MS_MIN: i64 = 10_000;
 /// A member that needs longer to catch up is too slow.
-const CATCH_UP_SECONDS_MAX: f64 = 3_600.0;
+const CATCH_UP_SECONDS_MAX: f64 = 600.0;
 
 /// Why a group lags in a partition. The first that a group has stands for the group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

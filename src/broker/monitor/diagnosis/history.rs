@@ -100,6 +100,8 @@ struct Change {
     moved_ms: Option<i64>,
     /// The shortest wait that a commit has ended.
     pause_ms: Option<i64>,
+    /// How much of that wait may have had other commits, which no look has seen.
+    unseen_ms: i64,
     is_busy: bool,
 }
 
@@ -147,7 +149,11 @@ impl History {
             }
         }
         (self.epoch, self.had_members) = (group.epoch, has_members);
-        self.trend.add(now_ms, sum(group.partitions.iter().filter_map(Partition::lag)));
+        // Without a commit the lag is unknown, but it rises with each record that is left waiting.
+        let uncommitted = self.tracks.iter().filter(|it| it.committed.is_none());
+        let arrived = uncommitted.map(|it| (it.last.end - it.first.end).max(0));
+        let lags = group.partitions.iter().filter_map(Partition::lag);
+        self.trend.add(now_ms, sum(lags.chain(arrived)));
     }
 
     /// Whether further looks may show a cause: records wait where no commit has been judged yet, or
@@ -226,6 +232,7 @@ impl Track {
         all.moved_ms = all.moved_ms.max(Some(moved_ms));
         let pause_ms = self.waiting_since.take().map_or(0, |since| moved_ms - since);
         all.pause_ms = Some(all.pause_ms.map_or(pause_ms, |it| it.min(pause_ms)));
+        all.unseen_ms = all.unseen_ms.max(moved_ms - before_ms);
         self.is_judged |= BUSY_MS <= moved_ms - self.reachable[1].0;
         all.is_busy |= self.reachable.iter().any(|&(at, end)| BUSY_MS <= moved_ms - at && to < end);
     }
@@ -257,7 +264,7 @@ impl Reader {
         }
         let Some((moved_ms, pause_ms)) = change.moved_ms.zip(change.pause_ms) else { return };
         // A stall that is over says nothing about the speed.
-        if !change.is_busy || self.patience_ms() <= pause_ms {
+        if !change.is_busy || self.patience_ms() <= pause_ms - change.unseen_ms {
             self.marks.clear();
         }
         self.pause_ms = pause_ms.max(self.pause_ms * 7 / 8).min(PATIENCE_MAX_MS / 2);

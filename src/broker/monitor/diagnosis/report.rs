@@ -199,6 +199,9 @@ impl<'a> Diagnosis<'a> {
         let speed = reader.speed?;
         let who = worst.member.map_or("A consumer".into(), |id| format!("Member {}", bounded(id)));
         let outlook = match catch_up_seconds(reader) {
+            Some(seconds) if seconds < 7_200.0 => {
+                format!("needs {:.0} min to catch up", seconds / 60.0)
+            }
             Some(seconds) => format!("needs {:.1} hours to catch up", seconds / 3_600.0),
             None => "does not catch up".to_owned(),
         };

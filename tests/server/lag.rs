@@ -68,6 +68,16 @@ fn the_commands_name_the_cause_too() {
 }
 
 #[test]
+fn the_table_of_all_groups_is_followed_by_no_text_on_standard_output() {
+    let broker = lagging();
+    let address = format!("127.0.0.1:{}", broker.ports()[0]);
+    let output = launch().command(&["group", "describe", "-b", &address]).output().expect("built");
+    let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+    assert_eq!(out.lines().count(), 5, "{out}");
+    assert!(err.contains("lags: no members"), "{err}");
+}
+
+#[test]
 fn counts_disk_and_port_are_those_of_topic_list_df_and_the_listener() {
     let broker = lagging();
     let status = status(&broker, "");

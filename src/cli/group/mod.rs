@@ -242,6 +242,10 @@ async fn describe<W: Write>(
             Diagnosis::of(&cause::group(group, lags), None).sentence()
         })),
     };
+    if names.is_empty() {
+        // Scripts read this form as one table, and many groups have no members.
+        std::mem::take(&mut lines).iter().for_each(|it| output::say(&output::printable(it)));
+    }
     lines.extend(lag::warnings(&groups));
     output::print(out, &String::from_iter(lines.iter().map(|it| output::printable(it) + "\n")))
 }

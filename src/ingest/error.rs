@@ -104,6 +104,12 @@ pub enum Cause {
          us or ns since 1970, or as a layout such as '%Y%m%d%H%M'"
     )]
     AmbiguousNumber(String),
+    /// This number has lost the digits that tell the minute.
+    #[error(
+        "the time {0:?} is rounded, as a spreadsheet shows long numbers; format the column as a \
+         number without decimals, and save it again"
+    )]
+    RoundedNumber(String),
     /// The time doesn't fit the format that was given.
     #[error("the time {text:?} doesn't fit the format {format:?}: {why}")]
     TimeFormat {

@@ -240,7 +240,16 @@ impl Parser {
         };
         let is_well_formed = matches!(
             error.cause,
-            Cause::NoField { .. } | Cause::EmptyTime | Cause::NoTime(_) | Cause::Before1970(_)
+            Cause::NoField { .. }
+                | Cause::AmbiguousField(_)
+                | Cause::NoObject(_)
+                | Cause::EmptyTime
+                | Cause::NoTime(_)
+                | Cause::AmbiguousDate(_)
+                | Cause::AmbiguousNumber(_)
+                | Cause::RoundedNumber(_)
+                | Cause::TimeFormat { .. }
+                | Cause::Before1970(_)
         );
         if self.can_skip(if is_well_formed { &[] } else { bytes }) {
             return each(Err(error));

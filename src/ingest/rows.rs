@@ -106,7 +106,9 @@ impl Rows {
             self.separator = self.separator.or(Some(*named));
             return Ok(());
         }
-        if row.iter().all(|byte| SEPARATORS.contains(byte) || b" \"".contains(byte)) {
+        // Windows PowerShell's Export-Csv begins with the type of its objects.
+        let is_type = row.starts_with(b"#TYPE ");
+        if is_type || row.iter().all(|byte| SEPARATORS.contains(byte) || b" \"".contains(byte)) {
             return Ok(());
         }
         let separator = self.separator.unwrap_or_else(|| detect_separator(row));

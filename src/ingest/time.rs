@@ -34,9 +34,6 @@ const DATES: &[&str] = &[
     "%B %d %Y",
 ];
 const CLOCKS: &[&str] = &["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
-/// C's `asctime` and the `date` command put the year last.
-const YEAR_LAST: &[&str] =
-    &["%b %d %H:%M:%S%.f %Y", "%b %d %H:%M:%S UTC %Y", "%b %d %H:%M:%S %z %Y"];
 const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// Hours ahead of UTC. Names that several zones share, such as CST and IST, are left out.
 const ZONES: &[(&str, i32)] = &[
@@ -59,6 +56,10 @@ const ZONES: &[(&str, i32)] = &[
 /// [`Cause`].
 pub fn event_time(text: &str) -> Result<Timestamp, Cause> {
     let text = checked(text)?;
+    // As Windows PowerShell writes a time in JSON.
+    if let Some(ms) = text.strip_prefix("/Date(").and_then(|it| it.strip_suffix(")/")) {
+        return event_time_as(ms, "ms");
+    }
     let ms = match Decimal::parse(text.strip_prefix('@').unwrap_or(text)) {
         Some(number) if number.is_negative => Some(-1),
         Some(number) => {
@@ -95,8 +96,14 @@ fn checked(text: &str) -> Result<&str, Cause> {
     match text.trim() {
         "" => Err(Cause::EmptyTime),
         text if text.len() > TIME_BYTES_MAX => Err(Cause::NoTime(excerpt(text))),
+        text if is_rounded(text) => Err(Cause::RoundedNumber(excerpt(text))),
         text => Ok(text),
     }
+}
+
+/// A spreadsheet saves a long number as it shows it: 1.79605E+12 is off by up to 83 minutes.
+fn is_rounded(text: &str) -> bool {
+    text.contains("E+") && Decimal::parse(text).is_some_and(|it| it.digits().count() <= 6)
 }
 
 fn since_1970(text: &str, ms: i64) -> Result<Timestamp, Cause> {
@@ -199,9 +206,9 @@ fn spelled_out(text: &str) -> Option<i64> {
         true => text.trim_start_matches(char::is_alphabetic).trim_start_matches([',', ' ']),
         false => text,
     };
-    let Some((date, rest)) = DATES.iter().find_map(|layout| leading_date(text, layout)) else {
-        return YEAR_LAST.iter().find_map(|layout| by_layout(text, layout).ok());
-    };
+    let reordered = with_year_before_clock(text);
+    let text = reordered.as_deref().unwrap_or(text);
+    let (date, rest) = DATES.iter().find_map(|layout| leading_date(text, layout))?;
     let rest = rest.trim_start_matches(['T', 't', ' ', ':', ',', '_']).replace(',', ".");
     // Newer Java and browsers put a narrow space before AM and PM.
     let rest = rest.replace(['\u{202f}', '\u{a0}'], " ");
@@ -214,6 +221,14 @@ fn spelled_out(text: &str) -> Option<i64> {
         None if rest.is_empty() => ms(date.to_datetime(Time::midnight()), Offset::UTC),
         None => None,
     }
+}
+
+/// C's `asctime` and the `date` command put the year last, after the clock and the zone.
+fn with_year_before_clock(text: &str) -> Option<String> {
+    let words = Vec::from_iter(text.split_whitespace());
+    let [month, day, clock @ .., year] = words.as_slice() else { return None };
+    let is_year_last = clock.first()?.contains(':') && year.bytes().all(|it| it.is_ascii_digit());
+    is_year_last.then(|| format!("{month} {day} {year} {}", clock.join(" ")))
 }
 
 /// The date at the start of a text, and the rest.

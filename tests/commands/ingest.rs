@@ -137,6 +137,7 @@ fn csv_is_read_as_people_save_it() {
         ("id\tn\ra\t1\r", 2),
         ("id|n\r\r\na|1\r\r\n", 2),
         ("sep=:\nid:n\n\na:1\n", 4),
+        ("#TYPE Selected.System.Object\r\n\"id\",\"n\"\r\n\"a\",\"1\"\r\n", 3),
         ("\n,,\nid,n,\na,1,\n", 4),
         ("id, n\n\"a\" , 1\nid, n\n", 2),
         (" id ,n\na,1,,\n", 2),
@@ -175,6 +176,8 @@ fn the_usual_spellings_of_a_time_agree() {
         20261130140000|2026/11/30 14:00:00|30.11.2026 14:00|30.11.2026, 14:00:00|\
         Mon, 30 Nov 2026 14:00:00 GMT|30 Nov 2026 09:00 EST|Monday, 30-Nov-26 14:00:00 GMT|\
         [30/Nov/2026:15:00:00 +0100]|Mon Nov 30 14:00:00 2026|Mon Nov 30 14:00:00 UTC 2026|\
+        Mon Nov 30 02:00:00 PM UTC 2026|Mon Nov 30 15:00:00 CET 2026|/Date(1796047200000)/|\
+        Mon Nov 30 15:00:00 +0100 2026|Mon Nov 30 14:00:00.0 2026|\
         Nov 30, 2026 2:00 PM|November 30, 2026 2:00:00 pm|2026-11-30 2:00 PM|\
         Mon Nov 30 2026 15:00:00 GMT+0100 (Central European Time)| 1796047200 |1796047200000|\
         1796047200000000|1796047200000999999|1.7960472e9|1.7960472E+12";
@@ -204,6 +207,7 @@ fn doubtful_times_are_refused_with_the_cause() {
     for (texts, cause) in [
         ("03/04/2026|25/12/2026 10:00|3-4-26", "day or month may come first"),
         ("46356.58|2026|202611301400|99999999999999999999", "doesn't show a unit"),
+        ("1.79605E+12|1,79605E+12|1.8E+09", "is rounded"),
         ("1969-12-31T23:59:59Z|-5|1970-01-01T00:30+01:00", "before 1970"),
         ("2026-02-30|2026-11-30 25:00|Nov 30 14:00:00|03.04.26|soon|14:00", "not a valid time"),
         ("2026-11-30 14:00 IST|2026-11-30T14:00[Europe/Paris]|2026-11-30 14:00 x", "not a valid"),
@@ -217,6 +221,12 @@ fn doubtful_times_are_refused_with_the_cause() {
         let error = ingest::event_time_as(text, format).expect_err(text).to_string();
         assert!(error.contains("doesn't fit the format"), "{error}");
     }
+}
+
+#[test]
+fn a_row_on_several_lines_can_be_skipped_for_its_time() {
+    let options = Options { time_format: Some("s".into()), ..with_fields(Format::Csv, "", "t") };
+    check(&options, "t,n\nx,\"a\nb\"\n1,c", &["line 2: the time \"x\" doesn't fit", "4 - {"]);
 }
 
 fn runner() -> TestRunner {

@@ -35,6 +35,25 @@ fn every_format_gives_keys_and_times() {
 }
 
 #[test]
+fn a_file_is_not_taken_for_what_it_is_not() {
+    let (server, folder) = (server(""), tempfile::tempdir().expect("a folder"));
+    let send = |name: &str, bytes: &[u8], options: &str| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, bytes).expect("written");
+        server.say(&format!("produce t {} {options}", path.display()))
+    };
+    let error = send("a.gz", b"\x1f\x8b\x08\0\n", "").failed();
+    assert!(error.contains("compressed with gzip"), "{error}");
+    let cut = send("a.ndjson", b"{\"k\":1,\n{\"k\":2}\n", "--key-field k --skip-invalid");
+    assert!(cut.err.contains("line 1 is skipped"), "{cut:?}");
+    assert_eq!(server.fine("consume t"), "{\"k\":2}\n");
+    for (options, is_hinted) in [("-K ,", true), ("--format lines", false), ("--csv", false)] {
+        let sent = send("a.csv", b"k,v\n1,2\n", options);
+        assert_eq!((sent.code, sent.err.contains("its header too")), (Some(0), is_hinted));
+    }
+}
+
+#[test]
 fn times_select_records_that_are_out_of_order() {
     let server = server("");
     let line = "produce t --key-field t --time-field t --time-format ms";

@@ -20,6 +20,8 @@ pub(super) enum LineError {
          --whole"
     )]
     Utf16,
+    #[error("this is compressed with {0}; unpack it ({0} -dc), or send its bytes with --whole")]
+    Compressed(&'static str),
 }
 
 impl LineFormat {
@@ -43,6 +45,8 @@ impl LineFormat {
         let is_separator = |byte| self.key_separator.as_ref().is_some_and(|it| it.contains(&byte));
         match chunk {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(LineError::Utf16),
+            [0x1f, 0x8b, 0x08, ..] => Err(LineError::Compressed("gzip")),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Err(LineError::Compressed("zstd")),
             _ if has_zero && !is_separator(0) => {
                 Ok(Some("looks binary, and is cut at each newline; --whole sends it as one record"))
             }

@@ -48,6 +48,7 @@ const LULL: Duration = Duration::from_millis(20);
 pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let interrupt = Interrupt::install()?;
     check(options)?;
+    output::hint(csv_hint(options));
     let (window, rules) = open_window(options).await?;
     let is_typed = options.files == [Input::StandardInput] && io::stdin().is_terminal();
     if is_typed {
@@ -100,6 +101,23 @@ fn check(options: &Produce) -> Result<(), CommandError> {
         )));
     }
     options.files.iter().try_for_each(input::check)
+}
+
+/// Without an option that asks for CSV, a file of it is cut into lines like any other.
+fn csv_hint(options: &Produce) -> Option<String> {
+    let Produce { structure, format, files, .. } = options;
+    if structure.is_wanted() || structure.format().is_some() || format.raw || format.whole {
+        return None;
+    }
+    let is_csv = |input: &&Input| match input {
+        Input::File(path) => path.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv")),
+        Input::StandardInput => false,
+    };
+    Some(format!(
+        "{} is sent line by line, its header too; --input-format csv, --key-field or --time-field \
+         sends its rows",
+        files.iter().find(is_csv)?
+    ))
 }
 
 async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError> {

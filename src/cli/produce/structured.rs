@@ -163,7 +163,8 @@ fn guess(input: &Input, start: &[u8]) -> Format {
     let mut line = content(start).take_while(|byte| !is_line_end(*byte)).filter(|it| *it != b' ');
     match (extension.to_ascii_lowercase().as_str(), line.next(), line.last()) {
         ("csv" | "tsv", ..) => Format::Csv,
-        (_, Some(b'{'), Some(b'}')) => Format::Ndjson,
+        // The name counts where the first line is cut short, but not for a lone brace.
+        (_, Some(b'{'), Some(b'}')) | ("ndjson" | "jsonl", Some(b'{'), Some(_)) => Format::Ndjson,
         ("json", ..) | (_, Some(b'{' | b'['), _) => Format::Json,
         ("ndjson" | "jsonl", ..) => Format::Ndjson,
         _ => Format::Csv,

@@ -52,6 +52,12 @@ pub enum Cause {
     /// The first row of CSV names one of many columns.
     #[error("this looks like a title, not a header; remove the lines above the column names")]
     Title,
+    /// The first row of CSV has this time where a name should be.
+    #[error(
+        "this looks like data, not a header: it has the time {0:?}; put a line with the column \
+         names first"
+    )]
+    NoHeader(String),
     /// A row of CSV doesn't fit the header.
     #[error(
         "the row has {found} field(s), but the header on line {header_line} has {wanted} \

@@ -8,12 +8,15 @@ use std::collections::{HashSet, VecDeque};
 
 use csv::{ReaderBuilder, StringRecord, Terminator};
 
-use super::error::Names;
+use super::error::{Names, excerpt};
 use super::fields::{self, Found};
-use super::{Cause, Options, encoding};
+use super::{Cause, Options, encoding, event_time};
 
 /// Columns of a header: as many as a spreadsheet has.
 pub const CSV_COLUMNS_MAX: usize = 16_384;
+
+/// Names of a header that are tried as times.
+const NAMES_TRIED_MAX: usize = 32;
 
 /// The separators that a header can show. Of equally frequent ones the last counts.
 const SEPARATORS: [u8; 4] = *b"|,;\t";
@@ -218,6 +221,13 @@ impl Table {
         }
         if named == 1 && names.len() > 2 {
             return Err(Cause::Title);
+        }
+        // A field that is found shows that this is a header, whatever its other names are.
+        let is_time = |name: &&&str| event_time(name).is_ok_and(|time| time.0 > 0);
+        if !options.has_fields()
+            && let Some(time) = names.iter().take(NAMES_TRIED_MAX).find(is_time)
+        {
+            return Err(Cause::NoHeader(excerpt(time)));
         }
         let column = |field: &Option<String>| {
             field.as_deref().map(|field| fields::column(&names, field)).transpose()

@@ -82,6 +82,11 @@ pub fn event_time_as(text: &str, format: &str) -> Result<Timestamp, Cause> {
         Some(digits) => Decimal::parse(text)
             .and_then(|number| if number.is_negative { Some(-1) } else { number.ms(digits) })
             .ok_or_else(|| "it is no number, or one beyond the year 9999".to_owned()),
+        // In C and Python, %z also takes +01:00 and Z.
+        None if format.contains("%z") => by_layout(text, format).or_else(|why| {
+            let with = |zone: &str| by_layout(text, &format.replace("%z", zone)).ok();
+            with("%:z").or_else(|| with("Z")).ok_or(why)
+        }),
         None if format.contains('%') => by_layout(text, format),
         None if ["auto", "iso8601", "rfc3339"].contains(&&*format.to_ascii_lowercase()) => {
             return event_time(text);

@@ -163,6 +163,10 @@ fn csv_that_would_be_misread_is_refused() {
     check(&keyed, b"id,n\nK\xf6ln,1\n", &["line 2: the text is not UTF-8"]);
     check(&keyed, "a;b\n1;2", &["!line 1: no field \"id\"; there are: \"a\", \"b\""]);
     check(&keyed, "id,id\n1,2", &["!line 1: more than one field"]);
+    let plain = Options::new(Format::Csv);
+    check(&plain, "a|2026-11-30 14:00\nb|2026-11-30 15:00", &["!line 1: this looks like data"]);
+    check(&plain, "0,1,2026\na,b,c", &["2 - {"]);
+    check(&keyed, "id,2026-11-30\na,1", &["2 a {"]);
     check(&keyed, "Report,,\nid,a,b\n", &["!line 1: this looks like a title"]);
     check(&keyed, "id,".repeat(20_000), &["!line 1: the row has more than 16384 columns"]);
 }
@@ -195,6 +199,8 @@ fn the_usual_spellings_of_a_time_agree() {
         ("30/11/2026 14:00", "%d/%m/%Y %H:%M", TIME),
         ("11/30/26 3:00 PM +0100", "%m/%d/%y %I:%M %p %z", TIME),
         ("3/4/1970", "%m/%d/%Y", 62 * 86_400_000),
+        ("30/11/2026 15:00+01:00", "%d/%m/%Y %H:%M%z", TIME),
+        ("30/11/2026 14:00Z", "%d/%m/%Y %H:%M%z", TIME),
         ("1500", "ms", 1_500),
         ("1.5", "epoch_seconds", 1_500),
     ] {

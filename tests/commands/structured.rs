@@ -132,6 +132,16 @@ fn a_bad_line_ends_the_run_or_is_skipped() {
 }
 
 #[test]
+fn a_row_without_a_key_is_named_where_the_topic_is_compacted() {
+    let server = server("--config cleanup.policy=compact");
+    let run = |line: &str| said(server.command(line), b"k,v\na,1\n,2\nb,3\n");
+    let error = run("produce t --key-field k").failed();
+    assert!(error.contains("line 3: the record has no key"), "{error}");
+    run("produce t --key-field k --skip-invalid").fine();
+    assert_eq!(server.fine("consume t --format %k"), "aab");
+}
+
+#[test]
 fn a_stream_waits_for_its_server_at_the_start_and_after_a_kill() {
     let reserved = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = reserved.local_addr().expect("it is bound").to_string();

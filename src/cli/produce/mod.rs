@@ -157,6 +157,9 @@ async fn rules(client: &Client, options: &Produce) -> Rules {
         return Rules::default();
     }
     let mut rules = Rules::ask(client, options.topic.as_str()).await;
+    // Without either option no line is at fault, and the broker's refusal names them.
+    rules.needs_keys &=
+        options.structure.key_field.is_some() || options.format.key_separator.is_some();
     if options.skip_invalid {
         // Below the size to which a longer line is shortened, with room for what ends it.
         let bytes_max = rules.bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT);

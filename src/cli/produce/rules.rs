@@ -20,6 +20,8 @@ pub(super) struct Rules {
     topic: String,
     /// Of a batch, before compression.
     pub bytes_max: Option<usize>,
+    /// Whether the topic is compacted.
+    pub needs_keys: bool,
     future_ms_max: Option<i64>,
     past_ms_max: Option<i64>,
     /// Gone once it has been warned of.
@@ -39,6 +41,7 @@ impl Rules {
         Rules {
             topic: topic.to_owned(),
             bytes_max: text("max.message.bytes").parse().ok(),
+            needs_keys: text("cleanup.policy").contains("compact"),
             future_ms_max: time_limit(FUTURE),
             past_ms_max: time_limit(PAST),
             retention_ms: time_limit("retention.ms").filter(|_| deletes),
@@ -48,6 +51,9 @@ impl Rules {
 
     /// Fails for a record that the broker would refuse.
     pub(super) fn check(&self, record: &NewRecord<'_>, now: Timestamp) -> Result<(), String> {
+        if self.needs_keys && record.key.is_none() {
+            return Err("the record has no key, which a compacted topic needs".to_owned());
+        }
         if let Some(bytes_max) = self.bytes_max {
             let bytes = HEADER_BYTES + record::size(0, 0, record);
             if bytes > RECORD_BYTES_MAX {

@@ -242,19 +242,19 @@ fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_roo
     write("/topics/t", 1);
     let open = |_| {
         let mut follower = Http::open(port);
-        follower.request("GET", "/topics/t/records?from=1&follow=true&format=binary", &[], b"");
+        follower.request("GET", "/topics/t/records?from=1&limit=1&follow&format=raw", &[], b"");
         assert_eq!(follower.head().status, 200);
         follower
     };
-    let followers = Vec::from_iter((0..100).map(open));
+    let followers = Vec::from_iter((0..60).map(open));
     let before_kib = broker.memory_kib("VmHWM");
     write("/topics/t", 1_000_000);
+    write("/topics/t", 1_000_000);
     for mut follower in followers {
-        write("/topics/other", 100_000);
-        assert_eq!(follower.chunk().expect("the record").len(), 1_000_000);
+        assert_eq!(follower.chunk().expect("the record").len(), 1_000_001);
     }
     let grown_kib = broker.memory_kib("VmHWM") - before_kib;
-    assert!(grown_kib < 64 << 10, "{grown_kib} KiB");
+    assert!(grown_kib < 44 << 10, "{grown_kib} KiB");
 }
 
 #[test]

@@ -11,10 +11,10 @@ use serde_json::{Map, Value, json};
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
-use super::place::Place;
+use super::place::{Place, find_topic};
 use super::query::Query;
 use crate::broker::state::write_rules::WriteRules;
-use crate::client::{Client, ClientError, Partition, timestamp};
+use crate::client::{Client, Partition, timestamp};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -101,15 +101,7 @@ async fn client(caller: &Caller, uri: &Uri) -> Result<Client, RestError> {
 /// The partitions that a path names.
 async fn find(client: &Client, place: &Place) -> Result<Vec<Partition>, RestError> {
     let name = place.topic.as_str();
-    let mut found = Vec::new();
-    for topic in client.metadata(Some(&[name])).await?.topics {
-        if topic.error_code == ErrorCode::UnknownTopicOrPartition.to_wire() {
-            let message = format!("there is no topic {name}; GET /topics lists the topics");
-            return Err(RestError::new(StatusCode::NOT_FOUND, 40401, message));
-        }
-        ClientError::check(topic.error_code, || format!("looking for topic {name}"))?;
-        found = topic.partitions;
-    }
+    let mut found = find_topic(client, name).await?.partitions;
     let Some(wanted) = place.partition else { return Ok(found) };
     let last = found.len().saturating_sub(1);
     found.retain(|it| it.index == wanted);

@@ -3,12 +3,15 @@
 use std::collections::HashMap;
 
 use axum::extract::{FromRequestParts, Path};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
 
 use super::error::RestError;
 use super::gateway::Gateway;
+use crate::client::{Client, ClientError, Topic};
 use crate::format::names::TopicName;
 use crate::security::quoted;
+use crate::wire::error::ErrorCode;
 
 /// `{topic}` and, if the route has it, `{partition}`; an extractor.
 pub struct Place {
@@ -33,4 +36,16 @@ impl FromRequestParts<Gateway> for Place {
             partition: path.get("partition").map(number).transpose()?,
         })
     }
+}
+
+/// The topic, if it exists and the caller may know.
+pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError> {
+    let found = client.metadata(Some(&[name])).await?.topics.pop();
+    let unknown = ErrorCode::UnknownTopicOrPartition.to_wire();
+    let Some(topic) = found.filter(|it| it.error_code != unknown) else {
+        let message = format!("topic {name:?} does not exist; GET /topics lists the topics");
+        return Err(RestError::new(StatusCode::NOT_FOUND, 40401, message));
+    };
+    ClientError::check(topic.error_code, || format!("looking for topic {name:?}"))?;
+    Ok(topic)
 }

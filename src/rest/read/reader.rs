@@ -12,11 +12,11 @@ use super::backlog::{Backlog, Context};
 use super::progress::{Cursor, EVENT_PARTITIONS_MAX, Progress};
 use super::refusal;
 use super::shape::Shape;
-use super::start::find_topic;
 use crate::client::{
     Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
 };
 use crate::rest::error::RestError;
+use crate::rest::place::find_topic;
 use crate::wire::error::ErrorCode;
 
 /// Bytes that a fetch asks for without a reservation, but for a first batch that is larger.

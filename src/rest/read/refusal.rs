@@ -12,10 +12,6 @@ pub fn bad(message: impl Into<String>) -> RestError {
     RestError::new(StatusCode::BAD_REQUEST, 40002, message)
 }
 
-pub fn no_topic(topic: &str) -> RestError {
-    RestError::new(StatusCode::NOT_FOUND, 40401, format!("topic {topic:?} does not exist"))
-}
-
 pub fn no_partition(topic: &str, partition: i32) -> RestError {
     let message = format!("topic {topic:?} has no partition {partition}");
     RestError::new(StatusCode::NOT_FOUND, 40402, message)

@@ -5,22 +5,11 @@ use super::progress::{Cursor, Progress};
 use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
-use crate::client::{Asker, Client, ClientError, Isolation, Topic, TopicPartition, timestamp};
+use crate::client::{Asker, Client, Isolation, Topic, TopicPartition, timestamp};
 use crate::inspect::bounds::{From, Until, in_range, offset_hint};
 use crate::inspect::time::{self, When};
 use crate::rest::error::RestError;
-use crate::wire::error::ErrorCode;
-
-/// The topic, if it exists and the caller may know.
-pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError> {
-    let found = client.metadata(Some(&[name])).await?.topics.pop();
-    let topic = found.ok_or_else(|| refusal::no_topic(name))?;
-    if ErrorCode::from_wire(topic.error_code) == Some(ErrorCode::UnknownTopicOrPartition) {
-        return Err(refusal::no_topic(name));
-    }
-    ClientError::check(topic.error_code, || format!("looking for topic {name:?}"))?;
-    Ok(topic)
-}
+use crate::rest::place::find_topic;
 
 /// The progress before the first record.
 pub async fn locate(

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use super::backlog::Context;
 use super::progress::{Cursor, Progress};
 use super::reader::{Fetching, Reader, SHARES};
-use super::start::find_topic;
 use super::stream::WAIT;
 use super::{refusal, request};
 use crate::rest::Caller;
 use crate::rest::error::RestError;
+use crate::rest::place::find_topic;
 use crate::rest::query::Query;
 
 /// The parameters that a stream doesn't have.

@@ -461,15 +461,7 @@ impl ServerConfig {
             metadata_log: MetadataLogConfig::from_values(&values),
             cleaner: values.cleaner(),
             authorizer: AuthorizerConfig::from_values(&values),
-            journal: JournalOptions {
-                mode: match values.text("journal.enable") {
-                    "true" => JournalMode::Always,
-                    "false" => JournalMode::Never,
-                    _ => JournalMode::Auto,
-                },
-                bytes: ByteCount(values.bytes("journal.bytes").0.next_multiple_of(4096)),
-                plan_bytes_max: values.bytes("journal.plan.bytes.max"),
-            },
+            journal: values.journal(),
             write_cache_bytes_max: values.parsed("uringlog.write.cache.bytes.max").map(ByteCount),
             writes_plain_files_directly: values.text("uringlog.plain.writes") == "direct",
             sync: values.sync_policy(),
@@ -625,6 +617,18 @@ impl<'a> Values<'a> {
     fn bytes(&self, name: &str) -> ByteCount {
         let number = u64::try_from(self.number(name));
         ByteCount(number.expect("the value was checked against its range"))
+    }
+
+    fn journal(&self) -> JournalOptions {
+        JournalOptions {
+            mode: match self.text("journal.enable") {
+                "true" => JournalMode::Always,
+                "false" => JournalMode::Never,
+                _ => JournalMode::Auto,
+            },
+            bytes: ByteCount(self.bytes("journal.bytes").0.next_multiple_of(4096)),
+            plan_bytes_max: self.bytes("journal.plan.bytes.max"),
+        }
     }
 
     fn sync_policy(&self) -> Option<SyncPolicy> {

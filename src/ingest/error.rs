@@ -55,7 +55,7 @@ pub enum Cause {
     /// The first row of CSV has this time where a name should be.
     #[error(
         "this looks like data, not a header: it has the time {0:?}; put a line with the column \
-         names first"
+         names first, or, if these are the names, choose one as the key field"
     )]
     NoHeader(String),
     /// A row of CSV doesn't fit the header.

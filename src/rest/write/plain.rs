@@ -2,8 +2,10 @@
 
 use super::batches::{Batcher, Record};
 use super::parameters::Parameters;
-use crate::ingest::{self, Cause, Options, ParseError, Parsed};
+use crate::ingest::{self, Cause, Format, Options, ParseError, Parsed};
 use crate::rest::error::RestError;
+
+const JOINED: &str = "curl -d removes line breaks, so send a file with --data-binary";
 
 /// Adds the records of a body.
 pub fn parse(
@@ -13,8 +15,12 @@ pub fn parse(
     batcher: &mut Batcher<'_>,
 ) -> Result<(), RestError> {
     options.record_bytes_max = batcher.to.batch_bytes_max;
+    let is_one_line = !body.is_empty() && memchr::memchr2(b'\n', b'\r', body).is_none();
+    if is_one_line && options.format == Format::Csv {
+        return Err(RestError::bad_request(format!("line 1: no row follows the header; {JOINED}")));
+    }
     let headers = parameters.headers();
-    each_record(body, (&options, 0), batcher, |batcher, parsed| {
+    let added = each_record(body, (&options, 0), batcher, |batcher, parsed| {
         let record = Record {
             line: parsed.line,
             partition: parameters.partition,
@@ -24,6 +30,13 @@ pub fn parse(
             headers: &headers,
         };
         batcher.push(&record).map(drop)
+    });
+    added.map_err(|mut error| {
+        if is_one_line && options.format == Format::Ndjson && body.windows(2).any(|it| it == b"}{")
+        {
+            error.message += &format!("; {JOINED}");
+        }
+        error
     })
 }
 

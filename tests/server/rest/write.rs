@@ -203,6 +203,8 @@ fn a_body_that_could_be_misread_is_refused_with_the_remedy() {
     let server = Server::start(&[]);
     let cases: &[(&str, &str, &[u8], u16, &str)] = &[
         ("", FORM, b"onetwo", 415, "--data-binary"),
+        ("", "text/csv", b"id,namea,b", 400, "--data-binary"),
+        ("", NDJSON, b"{}{}", 400, "--data-binary"),
         ("", "", b"\xff\x00", 415, "?format="),
         ("", "", b"[{\"a\":1},", 400, "line 1"),
         ("", "application/msgpack", b"\x80", 415, "json_lines"),

@@ -163,11 +163,14 @@ fn begin(query: &Query, headers: &HeaderMap) -> Result<Begin, RestError> {
     Ok(Begin::Resumed(progress, was_last))
 }
 
-/// `0:17,1:40`, each partition once.
+/// `0:17,1:40`, each partition once. A leading zero, as in `12:00`, shows a time of day.
 fn offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
     let mut offsets = BTreeMap::new();
     for pair in text.split(',') {
         let (partition, offset) = pair.trim().split_once(':')?;
+        if [partition, offset].iter().any(|it| 1 < it.len() && it.starts_with('0')) {
+            return None;
+        }
         let offset = offset.parse::<i64>().ok().filter(|it| 0 <= *it)?;
         if offsets.insert(partition.parse().ok()?, offset).is_some() {
             return None;

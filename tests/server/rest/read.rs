@@ -204,6 +204,7 @@ fn offsets_and_times_select_records_also_when_times_are_out_of_order() {
         ("partition=1&from=3", (400, 40002), "partition 1 has 0 to 2"),
         ("partition=0&from=1", (410, 41001), "partition 0 has 2 to 5"),
         ("from=yesterday", (400, 40002), "no place to begin"),
+        ("from=1:00", (400, 40002), "no place to begin"),
         ("from=1m&until=1h", (400, 40002), "earlier than from"),
         ("from=@1700000000", (400, 40002), "@1700000000000"),
         ("from=1700000000", (400, 40002), "@1700000000000"),

@@ -59,7 +59,7 @@ impl ByHttp {
                 Err(failure(&format!("give its token by --http-token-file or {TOKEN_VARIABLE}")))
             }
             (Some("403" | "503"), _) => Err(failure(&format!("{:.200}", body.trim()))),
-            _ => Err(failure("it has no /status; --http takes what uringlog serve has as --http")),
+            _ => Err(failure("it has no /status; name the port of serve --http, not of --rest")),
         }
     }
 

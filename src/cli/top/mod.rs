@@ -223,7 +223,7 @@ impl Source {
         let client = options.server.server.connect().await?;
         let cluster = client.metadata(Some(&[])).await?;
         let why = match ByHttp::named_by(&client, &cluster, token, tls).await {
-            None => "they need a server with a monitoring port (serve --http 9644)".to_owned(),
+            None => "they need the port of serve --http 127.0.0.1:9644".to_owned(),
             Some(port) => match port.status(query).await {
                 Ok(status) if status["cluster_id"].as_str() == cluster.id.as_deref() => {
                     return Ok((Source::Http(port), status));

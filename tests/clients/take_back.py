@@ -57,7 +57,7 @@ PER_TOPIC = 4000
 SNAPSHOTS = ("metadata.log.max.record.bytes.between.snapshots=1000",)
 REPAIRS = re.compile(
     r"Recovering unflushed|[Rr]ebuil[dt](?!ing producer state from offset)|[Tt]runcat|[Cc]orrupt|"
-    r"[Ss]anity|[Ff]ound invalid|Could not find|\bstray\b|offline|unclean"
+    r"[Ss]anity|[Ff]ound invalid|Could not find|\bstray\b|offline|unclean(?!\.leader)"
 )
 # The last two: a busy machine, and a start of Kafka's that asks its controller before it is active.
 HARMLESS = re.compile(

@@ -170,7 +170,7 @@ impl Drop for Hold<'_> {
     }
 }
 
-fn send(
+pub fn send(
     shard: &Mailbox<ShardCommand>,
     look: impl FnOnce(&Rc<BrokerShard>) + Send + 'static,
 ) -> Result<(), HoldError> {

@@ -1,7 +1,7 @@
 //! The server's part of `uringlog backup`: it tells where all logs stood at one instant, and keeps
 //! the names of their files until the command has opened them. It reads and writes no file for it.
 //!
-//! One thread serves one command at a time, on an abstract Unix socket.
+//! The first shard accepts on an abstract Unix socket. One command at a time gets a thread.
 
 pub mod protocol;
 
@@ -11,66 +11,91 @@ mod hold;
 
 mod session;
 
-use std::io::{self, Read};
+use std::convert::Infallible;
+use std::io;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use tokio::sync::oneshot;
 
 use crate::broker::state::commands::ShardCommand;
-use crate::shard::Mailbox;
+use crate::shard::{Mailbox, runtime};
 
 /// How soon a socket that is taken, or a connection that finds no descriptor, is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The thread ends when this is dropped. Nobody waits for it: it has no part in the directory.
+/// The socket is closed when this is dropped. Nobody waits for a session that is under way: it has
+/// no part in the directory.
 pub struct Listener {
-    _stop: UnixStream,
+    _stop: oneshot::Sender<()>,
+}
+
+/// What each session needs.
+#[derive(Clone)]
+struct Sessions {
+    root: PathBuf,
+    shards: Vec<Mailbox<ShardCommand>>,
+    /// Of the process. A new thread would otherwise share the core of the shard that starts it.
+    cores: Option<CpuSet>,
 }
 
 impl Listener {
     /// A server can do without it, so a failure is only logged.
     pub fn start(root: &Path, shards: &[Mailbox<ShardCommand>]) -> Option<Listener> {
-        let (root, shards) = (root.to_owned(), shards.to_vec());
-        let started = UnixStream::pair().and_then(|(stop, stopped)| {
-            stopped.set_read_timeout(Some(RETRY_AFTER))?;
-            let builder = thread::Builder::new().name("backup".to_owned());
-            builder.spawn(move || run(&root, &shards, &stopped))?;
-            Ok(Listener { _stop: stop })
-        });
-        started.inspect_err(warn).ok()
+        let cores = sched_getaffinity(None).ok();
+        let sessions = Sessions { root: root.to_owned(), shards: shards.to_vec(), cores };
+        let (stop, stopped) = oneshot::channel();
+        let run = async move {
+            tokio::select! {
+                _ = stopped => {}
+                () = sessions.run() => {}
+            }
+        };
+        let started = hold::send(&shards[0], move |_| runtime::spawn(run));
+        started.map(|()| Listener { _stop: stop }).inspect_err(warn).ok()
     }
 }
 
-fn run(root: &Path, shards: &[Mailbox<ShardCommand>], mut stopped: &UnixStream) {
-    let mut has_warned = false;
-    while let Err(error) = listen(root, shards, stopped) {
-        if !std::mem::replace(&mut has_warned, true) {
-            warn(&error);
-        }
-        if matches!(stopped.read(&mut [0]), Ok(0)) {
-            return;
+impl Sessions {
+    async fn run(&self) {
+        let Err(error) = self.listen().await;
+        warn(&error);
+        loop {
+            tokio::time::sleep(RETRY_AFTER).await;
+            let Err(_) = self.listen().await;
         }
     }
-}
 
-/// Until the server stops.
-fn listen(root: &Path, shards: &[Mailbox<ShardCommand>], stopped: &UnixStream) -> io::Result<()> {
-    let listener = UnixListener::bind_addr(&protocol::address(root)?)?;
-    loop {
-        let mut both = [PollFd::new(stopped, PollFlags::IN), PollFd::new(&listener, PollFlags::IN)];
-        rustix::io::retry_on_intr(|| poll(&mut both, None))?;
-        if !both[0].revents().is_empty() {
-            return Ok(());
+    async fn listen(&self) -> io::Result<Infallible> {
+        let listener = UnixListener::bind_addr(&protocol::address(&self.root)?)?;
+        listener.set_nonblocking(true)?;
+        let listener = tokio::net::UnixListener::from_std(listener)?;
+        loop {
+            let socket = listener.accept().await?.0.into_std()?;
+            socket.set_nonblocking(false)?;
+            let ((done, is_done), sessions) = (oneshot::channel::<()>(), self.clone());
+            thread::Builder::new().name("backup".to_owned()).spawn(move || {
+                sessions.serve(&socket);
+                drop(done);
+            })?;
+            let _ = is_done.await;
         }
-        if let Err(error) = session::run(&listener.accept()?.0, root, shards) {
+    }
+
+    fn serve(&self, socket: &UnixStream) {
+        if let Some(cores) = &self.cores {
+            // It works on the shard's core too.
+            let _ = sched_setaffinity(None, cores);
+        }
+        if let Err(error) = session::run(socket, &self.root, &self.shards) {
             tracing::info!("a backup has given up: {error}");
         }
     }
 }
 
-fn warn(error: &io::Error) {
+fn warn(error: &impl std::fmt::Display) {
     tracing::warn!("`uringlog backup` cannot reach this server for now: {error}");
 }

@@ -14,12 +14,22 @@ pub enum EngineName {
     PlainFile,
     /// The same with syncs on a pool of threads; only as a server.
     PlainPool,
+    /// The same, and segments are written with `O_DIRECT` on other threads.
+    PlainDirect,
     /// Apache Kafka, started by `scripts/kafka`.
     Kafka,
 }
 
 impl EngineName {
-    /// Every one that a client can reach.
+    /// Every one that there is.
+    pub const KNOWN: &'static [EngineName] = &[
+        EngineName::Uring,
+        EngineName::PlainFile,
+        EngineName::PlainPool,
+        EngineName::PlainDirect,
+        EngineName::Kafka,
+    ];
+    /// Those that most experiments over the wire compare.
     pub const SERVERS: &'static [EngineName] =
         &[EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool, EngineName::Kafka];
     /// Every one that keeps its files in a way of its own.
@@ -34,6 +44,7 @@ impl EngineName {
             EngineName::Uring => "uring",
             EngineName::PlainFile => "plain-file",
             EngineName::PlainPool => "plain-pool",
+            EngineName::PlainDirect => "plain-direct",
             EngineName::Kafka => "kafka",
         }
     }
@@ -43,7 +54,7 @@ impl EngineName {
         match self {
             EngineName::Uring => Some((EngineKind::Ring, RuntimeKind::Uring)),
             EngineName::PlainFile => Some((EngineKind::PlainFile, RuntimeKind::Tokio)),
-            EngineName::PlainPool | EngineName::Kafka => None,
+            EngineName::PlainPool | EngineName::PlainDirect | EngineName::Kafka => None,
         }
     }
 }
@@ -58,9 +69,9 @@ impl FromStr for EngineName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<EngineName, String> {
-        let found = EngineName::SERVERS.iter().find(|it| it.name() == text);
+        let found = EngineName::KNOWN.iter().find(|it| it.name() == text);
         found.copied().ok_or_else(|| {
-            let known: Vec<_> = EngineName::SERVERS.iter().map(|it| it.name()).collect();
+            let known: Vec<_> = EngineName::KNOWN.iter().map(|it| it.name()).collect();
             format!("unknown engine {text}; there are: {}", known.join(", "))
         })
     }

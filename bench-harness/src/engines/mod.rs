@@ -3,6 +3,7 @@
 pub mod batches;
 pub mod files;
 pub mod library;
+pub mod librdkafka;
 pub mod reach;
 pub mod server;
 pub mod sink;

@@ -113,8 +113,10 @@ impl Server {
         let place = Place { engine, tier, folder, log, endings: &context.endings };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
-            EngineName::PlainPool => {
-                let settings = [settings, &[("uringlog.plain.syncs", "pool")]].concat();
+            EngineName::PlainPool | EngineName::PlainDirect => {
+                let writes = if engine == EngineName::PlainDirect { "direct" } else { "buffered" };
+                let own = [("uringlog.plain.syncs", "pool"), ("uringlog.plain.writes", writes)];
+                let settings = [&own, settings].concat();
                 let place = Place { engine: EngineName::PlainFile, ..place };
                 start_uringlog(&place, address, &settings)
             }
@@ -357,9 +359,7 @@ fn start_uringlog(
 
 fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, Failure> {
     let Place { tier, folder, log, .. } = place;
-    let script = kafka_script().ok_or_else(|| {
-        Failure::Skipped(format!("{KAFKA_SCRIPT} is not found; run in the project's folder"))
-    })?;
+    let script = script(KAFKA_SCRIPT)?;
     // A folder that was used before has its port in it.
     let used = fs::read_to_string(folder.join("server.properties")).ok();
     let port = match used.as_deref().and_then(port_of) {
@@ -398,8 +398,12 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, F
     })
 }
 
-/// In the folder that it is run in or one above it, or above the program, or where it was built.
-pub fn kafka_script() -> Option<PathBuf> {
+/// A script of the project, by its path there: in the folder that the harness is run in or one
+/// above it, or above the program, or where it was built.
+///
+/// # Errors
+/// [`Failure::Skipped`] when it is in none of them.
+pub fn script(path: &str) -> Result<PathBuf, Failure> {
     let here = std::env::current_dir().ok();
     let program = std::env::current_exe().ok();
     let built = Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")));
@@ -407,7 +411,10 @@ pub fn kafka_script() -> Option<PathBuf> {
     starts
         .into_iter()
         .flatten()
-        .find_map(|start| start.ancestors().map(|it| it.join(KAFKA_SCRIPT)).find(|it| it.is_file()))
+        .find_map(|start| start.ancestors().map(|it| it.join(path)).find(|it| it.is_file()))
+        .ok_or_else(|| {
+            Failure::Skipped(format!("{path} is not found; run in the project's folder"))
+        })
 }
 
 /// Where a broker with these properties listens.
@@ -481,7 +488,7 @@ mod tests {
 
     #[test]
     fn the_script_is_found_and_a_process_knows_whether_it_lives() {
-        assert!(kafka_script().is_some_and(|it| it.is_file()));
+        assert!(script(KAFKA_SCRIPT).is_ok_and(|it| it.is_file()));
         assert!(is_alive(rustix::process::getpid()));
         let mut child = Command::new("true").spawn().expect("it starts");
         let pid = Pid::from_child(&child);

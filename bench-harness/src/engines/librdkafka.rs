@@ -1,0 +1,161 @@
+//! librdkafka's performance example, the outside client, run by `scripts/rdkafka-performance`.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use tempfile::NamedTempFile;
+
+use super::server::script;
+use crate::cell::Context;
+use crate::failure::{Doing, Failure};
+use crate::parameters::Scale;
+
+const SCRIPT: &str = "scripts/rdkafka-performance";
+const RUN_MAX: Duration = Duration::from_secs(180);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// The example, built and able to run.
+pub struct Librdkafka(PathBuf);
+
+/// A producer or consumer on the cores of the thread that started it; killed when it is dropped.
+pub struct Running {
+    child: Child,
+    said: NamedTempFile,
+    records: u64,
+    started: Instant,
+}
+
+/// What a producer or consumer took for all its records.
+#[derive(Clone, Copy, Debug)]
+pub struct Finished {
+    /// By its own clock: a producer's from its start to the last acknowledgement, a consumer's from
+    /// the first record to the last.
+    pub time: Duration,
+    /// Of all its threads.
+    pub cpu: Duration,
+}
+
+impl Librdkafka {
+    /// Builds it the first time, which takes minutes, and so not in a quick run.
+    ///
+    /// # Errors
+    /// [`Failure::Skipped`] when it can't be had, with the reason.
+    pub fn find(context: &Context) -> Result<Librdkafka, Failure> {
+        let path = script(SCRIPT)?;
+        let mut command = Command::new(&path);
+        if context.scale == Scale::Quick {
+            command.env("RDKAFKA_BUILD", "no");
+        }
+        let output = command.args(["-t", "none", "-X", "dump"]).output().doing("run librdkafka")?;
+        if output.status.success() {
+            return Ok(Librdkafka(path));
+        }
+        let said = String::from_utf8_lossy(&output.stderr);
+        let said = Vec::from_iter(said.split_whitespace()).join(" ");
+        Err(Failure::Skipped(format!("{SCRIPT} does not run ({}): {said}", output.status)))
+    }
+
+    /// Starts a producer with `acks=all`. `options` are the example's, separated by spaces, as in
+    /// `-s 1000 -X linger.ms=5`.
+    ///
+    /// # Errors
+    /// When it doesn't start.
+    pub fn produce(
+        &self,
+        (address, topic): (&str, &str),
+        records: u64,
+        options: &str,
+    ) -> Result<Running, Failure> {
+        self.start(&format!("-P -a -1 -b {address} -t {topic} {options}"), records)
+    }
+
+    /// Starts a consumer of partition 0 at an offset.
+    ///
+    /// # Errors
+    /// When it doesn't start.
+    pub fn consume(
+        &self,
+        (address, topic): (&str, &str),
+        (offset, records): (u64, u64),
+        options: &str,
+    ) -> Result<Running, Failure> {
+        // By default it rests for a second whenever its queue is full.
+        let waits = "-X fetch.wait.max.ms=100 -X fetch.queue.backoff.ms=1";
+        let place = format!("-b {address} -t {topic} -p 0 -o {offset}");
+        self.start(&format!("-C {place} {waits} {options}"), records)
+    }
+
+    fn start(&self, options: &str, records: u64) -> Result<Running, Failure> {
+        let said = NamedTempFile::new().doing("make a file for librdkafka's output")?;
+        let file = || said.as_file().try_clone().doing("open librdkafka's output");
+        let mut command = Command::new(&self.0);
+        command.args(["-q", "-c", &records.to_string()]).args(options.split_whitespace());
+        command.stdin(Stdio::null()).stdout(file()?).stderr(file()?).process_group(0);
+        let child = command.spawn().doing("start librdkafka")?;
+        Ok(Running { child, said, records, started: Instant::now() })
+    }
+}
+
+impl Running {
+    /// Whether it has ended, or has had all the time that it gets.
+    pub fn is_over(&self) -> bool {
+        // It is not reaped here, because its CPU clock goes with it.
+        let how = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let runs = matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), how), Ok(None));
+        !runs || RUN_MAX < self.started.elapsed()
+    }
+
+    /// Waits for its end.
+    ///
+    /// # Errors
+    /// When it has not delivered, or received, all its records.
+    pub fn finish(self, context: &Context) -> Result<Finished, Failure> {
+        while !self.is_over() {
+            context.check()?;
+            std::thread::sleep(LOOK_EVERY);
+        }
+        let cpu = crate::sys::cpu::time_of(Pid::from_child(&self.child)).unwrap_or_default();
+        let said = fs::read_to_string(self.said.path()).doing("read librdkafka's output")?;
+        match said.lines().rev().find_map(summary) {
+            Some((records, time)) if self.records <= records => Ok(Finished { time, cpu }),
+            _ => {
+                let last = Vec::from_iter(said.lines().rev().take(3)).join(" / ");
+                let wanted = self.records;
+                Err(Failure::Wrong(format!("librdkafka did not move {wanted} records: {last}")))
+            }
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It has ended already, or nothing more can be done about it.
+        drop(self.child.kill().and_then(|()| self.child.wait()));
+    }
+}
+
+/// Records that were acknowledged or consumed, and the time for them, if the line tells them.
+fn summary(line: &str) -> Option<(u64, Duration)> {
+    let before = |word: &str| line.split_once(word)?.0.rsplit(' ').next()?.parse::<u64>().ok();
+    let records = before(" delivered (").or_else(|| before(" messages ("))?;
+    Some((records, Duration::from_millis(before("ms: ")?.max(1))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_acknowledged_and_consumed_records_count() {
+        let produced = "% 90 messages produced (900 bytes), 70 delivered (offset 69, 20 failed) in \
+                        12ms: 5833 msgs/s and 0.06 MB/s, 0 produce failures, 0 in queue";
+        assert_eq!(summary(produced), Some((70, Duration::from_millis(12))));
+        let consumed = "% 80 messages (800 bytes) consumed in 5ms: 16000 msgs/s (0.16 MB/s)";
+        assert_eq!(summary(consumed), Some((80, Duration::from_millis(5))));
+        assert_eq!(summary("% Sending 90 messages of size 10 bytes"), None);
+    }
+}

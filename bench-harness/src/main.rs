@@ -54,12 +54,13 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// The server under test is this program, too: of the same build, in a process of its own.
-const SERVE: &str = "serve";
+/// The server under test and its backup are this program, too: of the same build, each in a
+/// process of its own.
+const OF_URINGLOG: [&str; 2] = ["serve", "backup"];
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|it| it == SERVE) {
-        return serve();
+    if std::env::args_os().nth(1).is_some_and(|word| OF_URINGLOG.iter().any(|it| word == *it)) {
+        return as_uringlog();
     }
     match cli::execute(cli::Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -70,8 +71,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// As `uringlog serve`; ends with the thread that started it.
-fn serve() -> ExitCode {
+/// Ends with the thread that started it.
+fn as_uringlog() -> ExitCode {
     let signal = Some(rustix::process::Signal::TERM);
     if let Err(error) = rustix::process::set_parent_process_death_signal(signal) {
         eprintln!("bench-harness: the server outlives its starter: {error}");

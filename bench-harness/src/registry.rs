@@ -73,6 +73,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::end_to_end::EXPERIMENT,
     &experiments::grid::EXPERIMENT,
     &experiments::scale::EXPERIMENT,
+    &experiments::costs::EXPERIMENT,
     &experiments::soak::EXPERIMENT,
     &experiments::self_test::EXPERIMENT,
 ];

@@ -1,6 +1,7 @@
 //! Each experiment answers one question of the design with figures.
 
 pub mod batch_on_disk;
+pub mod costs;
 pub mod end_to_end;
 pub mod grid;
 pub mod journal;

@@ -1,5 +1,6 @@
 //! The harness as its user runs it.
 
+mod costs;
 mod layers;
 mod loads;
 mod phenomena;

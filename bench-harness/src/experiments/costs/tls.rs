@@ -1,0 +1,99 @@
+//! The server's CPU for producing and fetching, in plain text and over TLS.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use uringlog::client::{Client, ClientOptions, FetchFrom, FetchLimits, Security};
+
+use super::clients::{Load, TOPIC, free_address, leave_first_core, ns};
+use super::{MB, Part, Rows, in_turn, warm, with_server};
+use crate::cell::{Context, Tier};
+use crate::engines::server::block_on;
+use crate::engines::sink::Sink;
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
+use crate::record::unit;
+
+pub const PART: Part = Part {
+    name: "tls",
+    title: "TLS",
+    method: "One client writes batches of 250 KB to one partition, five in flight, and then \
+             fetches them from the page cache, four at a time. CPU is the server's.",
+    tiers: &[Tier::PageCache],
+    columns: &[
+        ("produce_cpu_per_gb", unit::CPU_SECONDS_PER_GB, "produce, CPU s/GB", 1.0),
+        ("fetch_cpu_per_gb", unit::CPU_SECONDS_PER_GB, "fetch, CPU s/GB", 1.0),
+    ],
+    run,
+};
+
+fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
+    let [key, certificate] = certificate(context)?;
+    let bytes = context.parameters.number("case_mb") * MB;
+    let batches = bytes / 250_000;
+    let load = Load { partitions: &[0], record_bytes: 250_000, in_flight: 5, batches };
+    for (case, protocol) in in_turn(context, &[("plain text", "PLAINTEXT"), ("TLS 1.3", "SSL")]) {
+        let address = free_address()?;
+        let listeners = format!("SETUP://127.0.0.1:0,LOAD://{address}");
+        let protocols = format!("SETUP:PLAINTEXT,LOAD:{protocol}");
+        let settings = [
+            ("listeners", listeners.as_str()),
+            ("listener.security.protocol.map", protocols.as_str()),
+            ("ssl.enabled.protocols", "TLSv1.3"),
+            ("ssl.keystore.location", certificate.as_str()),
+            ("ssl.key.location", key.as_str()),
+        ];
+        let properties =
+            [("security.protocol", protocol), ("ssl.ca.location", certificate.as_str())];
+        let properties = BTreeMap::from(properties.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        let security = Security::from_properties(&properties)?;
+        with_server(context, &settings, |server| {
+            block_on(async {
+                Sink::wire(server, (TOPIC, 1), &[]).await?;
+                let options = ClientOptions::default();
+                let client = Client::connect_secured(&address, options, security).await?;
+                let connection = client.leader(TOPIC, 0).await?;
+                leave_first_core()?;
+                warm::touch_and_free(bytes);
+                let produce_cpu = load.produce(context, server, &connection).await?.server_cpu;
+                let before = server.cpu();
+                let fetched = fetch_all(context, &client, load).await?;
+                let cpu = [produce_cpu, ns(server.cpu() - before)];
+                rows.add(case, &cpu.map(|it| it / f64_of(bytes)));
+                rows.expect("batches_fetched", fetched, batches);
+                rows.expect("is_on_its_listener", connection.address() == address, true);
+                Ok(())
+            })
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns how many of the load's batches came back.
+async fn fetch_all(context: &Context, client: &Client, load: Load<'_>) -> Result<u64, Failure> {
+    let (length, mut batches) = (load.batch().len(), 0);
+    let bytes_max = i32::try_from(4 * length).expect("a megabyte");
+    while batches < load.batches {
+        context.check()?;
+        let offset = batches.cast_signed();
+        let from = FetchFrom { topic: TOPIC.to_owned(), partition: 0, offset, bytes_max };
+        match client.fetch(&from, FetchLimits::default()).await?.records.len() / length {
+            0 => break,
+            more => batches += u64_of(more),
+        }
+    }
+    Ok(batches)
+}
+
+/// The paths of a new key and its self-signed certificate.
+fn certificate(context: &Context) -> Result<[String; 2], Failure> {
+    let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=costs \
+                     -days 365 -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out cert.pem";
+    let mut command = Command::new("openssl");
+    let made = command.args(arguments.split(' ')).current_dir(&context.folder).output();
+    let made = made.map_err(|error| Failure::Skipped(format!("openssl does not run: {error}")))?;
+    if !made.status.success() {
+        return Err(Failure::Wrong(format!("openssl: {}", String::from_utf8_lossy(&made.stderr))));
+    }
+    Ok(["key.pem", "cert.pem"].map(|it| context.folder.join(it).display().to_string()))
+}

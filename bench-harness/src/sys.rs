@@ -78,7 +78,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// A ring with `SINGLE_ISSUER | COOP_TASKRUN`, the flags of the design.
+    /// A ring with `SINGLE_ISSUER | COOP_TASKRUN`, the flags of the ring engine.
     pub fn new(entries: u32) -> io::Result<Self> {
         let ring = IoUring::builder()
             .setup_single_issuer()

@@ -62,6 +62,7 @@ impl Endings {
 }
 
 /// A cell, and the means to carry it out.
+#[derive(Clone)]
 pub struct Context {
     /// What can be set, with its values.
     pub parameters: Parameters,
@@ -97,6 +98,11 @@ impl Context {
     /// The cell's tier; `None` for experiments without cells for tiers.
     pub fn tier(&self) -> Option<Tier> {
         self.tier
+    }
+
+    /// The same cell in this tier, for an experiment without cells for tiers.
+    pub fn in_tier(&self, tier: Tier) -> Context {
+        Context { tier: Some(tier), ..self.clone() }
     }
 
     /// The cell as a part of files' names.

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_have_the_lengths_that_the_documents_show() {
+    fn batches_have_the_lengths_that_the_format_gives() {
         // 15 x 1,024 B in 15,556 B; single ones of 38 and 48 B in 106 and 116 B.
         for (records, value, expected) in [(15, 1024, 15_556), (1, 38, 106), (1, 48, 116)] {
             assert_eq!(length(records, value), expected);

@@ -5,7 +5,7 @@ use uringlog::{ByteCount, Engine, LogConfig};
 use super::library;
 use super::server::{self, Server};
 use super::sink::Sink;
-use crate::cell::{Context, EngineName};
+use crate::cell::Context;
 use crate::failure::Failure;
 use crate::record::Recorder;
 
@@ -43,14 +43,20 @@ impl Reach<'_> {
         }
     }
 
-    /// Whether costs and series are to be measured this way: ours by the library, Kafka's by the
-    /// wire.
+    /// Whether costs and series are to be measured this way: see [`shown_way`].
     pub fn is_measured(&self, context: &Context) -> bool {
-        matches!(self, Reach::Library(..)) || context.engine() == Some(EngineName::Kafka)
+        matches!(self, Reach::Library(..)) == (shown_way(context) == "library")
     }
 }
 
-fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
+/// The one way that pictures show. It is the same for all engines, so that a call of the library
+/// never stands beside a request to Kafka.
+pub fn shown_way(context: &Context) -> &'static str {
+    if context.parameters.choice("through") == "library" { "library" } else { "wire" }
+}
+
+/// Changes one of the library's settings, given by Kafka's name.
+pub(super) fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
     match name {
         "segment.bytes" => config.segment_bytes = ByteCount(value),
         "segment.ms" => config.segment_ms = value,
@@ -59,6 +65,8 @@ fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
         "index.interval.bytes" => config.index_interval_bytes = ByteCount(value),
         "max.message.bytes" => config.batch_bytes_max = ByteCount(value),
         "retention.ms" => config.retention_ms = (value != NO_LIMIT).then_some(value),
+        "retention.bytes" => config.retention_bytes = Some(ByteCount(value)),
+        "file.delete.delay.ms" => config.file_delete_delay_ms = value,
         other => panic!("{other} is not in the table of settings"),
     }
 }

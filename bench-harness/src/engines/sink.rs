@@ -4,11 +4,13 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use uringlog::client::{Acks, Client, FetchFrom, FetchLimits, NewTopic, Target, timestamp};
+use uringlog::client::{
+    Acks, Alteration, Client, FetchFrom, FetchLimits, NewTopic, Resource, Target, timestamp,
+};
 use uringlog::{ByteCount, Engine, LogConfig, Offset, Partition, RecordBatch, Timestamp};
 
-use super::library;
 use super::server::Server;
+use super::{library, reach};
 use crate::cell::Context;
 use crate::failure::Failure;
 
@@ -99,6 +101,23 @@ impl Sink {
             Sink::Library(partitions) => partitions,
             Sink::Wire(_) => &[],
         }
+    }
+
+    /// Changes a setting of the topic, given by Kafka's name.
+    ///
+    /// # Errors
+    /// When the server refuses it.
+    pub async fn set(&self, (name, value): (&str, u64)) -> Result<(), Failure> {
+        if let Sink::Wire(Remote { client, topic, .. }) = self {
+            let set = Alteration::Set(name.to_owned(), value.to_string());
+            client.alter_settings(&Resource::Topic(topic.clone()), &[set], false).await?;
+        }
+        for partition in self.of_library() {
+            let mut config = partition.config();
+            reach::configure(&mut config, (name, value));
+            partition.reconfigure(config);
+        }
+        Ok(())
     }
 
     /// Appends a batch and awaits its acknowledgement.

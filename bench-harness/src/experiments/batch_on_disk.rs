@@ -152,8 +152,3 @@ fn check(context: &Context) -> Result<(), Failure> {
     }
     Ok(())
 }
-
-/// Ways of which a picture shows one: the same bytes come of both.
-fn shown_way(context: &Context) -> &'static str {
-    if context.parameters.choice("through") == "library" { "library" } else { "wire" }
-}

@@ -51,8 +51,8 @@
 
 mod pictures;
 mod point;
-mod programme;
 mod record;
+mod sweep;
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ use crate::measure::u64_of;
 use crate::parameters::{Kind, Parameter, Scaled, number, same};
 use crate::record::Recorder;
 
-pub use programme::{ACKS, scheduled};
+pub use sweep::{ACKS, scheduled};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -200,8 +200,8 @@ const SETTINGS: &[(&str, &str)] =
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     pictures::declare(context, recorder);
-    let sweeps = programme::sweeps(context);
-    let time = programme::estimate(&context.parameters, programme::warm_up_of(context), &sweeps);
+    let sweeps = sweep::sweeps(context);
+    let time = sweep::estimate(&context.parameters, sweep::warm_up_of(context), &sweeps);
     let points: usize = sweeps.iter().map(|it| it.points()).sum();
     if Duration::from_secs(10) < time {
         context.tell(&format!(

@@ -1,4 +1,4 @@
-//! Each experiment answers one question of the design with figures.
+//! Each experiment answers one question with figures.
 
 pub mod batch_on_disk;
 pub mod costs;

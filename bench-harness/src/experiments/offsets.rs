@@ -110,24 +110,24 @@ const PARAMETERS: &[Parameter] = &[
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let programme = Programme::asked(&context.parameters)?;
+    let workload = Workload::asked(&context.parameters)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
     if is_library && through != "wire" {
         recorder.vary("through", "library");
-        moments::run(context, &programme, recorder)?;
+        moments::run(context, &workload, recorder)?;
         flow::run(context, recorder)?;
     }
     if !is_library || through != "library" {
         recorder.vary("through", "wire");
-        wire::run(context, &programme, recorder)?;
+        wire::run(context, &workload, recorder)?;
     }
     notes(recorder);
     Ok(())
 }
 
 /// What happens to the log that is stopped.
-struct Programme {
+struct Workload {
     records: u64,
     batch_records: u64,
     record_size: u64,
@@ -136,12 +136,12 @@ struct Programme {
     deleted: u64,
 }
 
-impl Programme {
+impl Workload {
     /// The one that is set; what isn't set is made smaller where the log is too short for it.
     ///
     /// # Errors
     /// Numbers that contradict each other.
-    fn asked(parameters: &Parameters) -> Result<Programme, Failure> {
+    fn asked(parameters: &Parameters) -> Result<Workload, Failure> {
         let within = |name: &str, most: u64| {
             let value = parameters.number(name);
             if parameters.is_any_set(&[name]) { value } else { value.min(most) }
@@ -149,7 +149,7 @@ impl Programme {
         let records = parameters.number("records");
         let unsynced = within("unsynced_records", records);
         let consumed = within("consumed_records", records.saturating_sub(unsynced));
-        let programme = Programme {
+        let workload = Workload {
             records,
             batch_records: parameters.number("batch_records"),
             record_size: parameters.number("record_size"),
@@ -157,13 +157,13 @@ impl Programme {
             consumed,
             deleted: within("deleted_records", consumed),
         };
-        programme.check()?;
-        Ok(programme)
+        workload.check()?;
+        Ok(workload)
     }
 
     fn check(&self) -> Result<(), Failure> {
         const BATCH_BYTES_MAX: u64 = 1 << 20;
-        let Programme { records, unsynced, consumed, deleted, .. } = *self;
+        let Workload { records, unsynced, consumed, deleted, .. } = *self;
         if records < unsynced || records - unsynced < consumed || consumed < deleted {
             return Err(Failure::Usage(format!(
                 "records={records}, unsynced_records={unsynced}, consumed_records={consumed}, \
@@ -203,9 +203,8 @@ fn fit(records: u64, batch: u64) -> usize {
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "The document's picture of offsets has a high watermark behind the log end because \
-         followers lag. Here a partition has one replica: what the high watermark waits for is the \
-         sync that the device tier promises, and in the page-cache tier nothing.",
+        "A partition has one replica, so the high watermark waits for no follower. In device mode \
+         it waits for the sync, and in page-cache mode for nothing.",
     );
     recorder.note(
         "The committed offset is a group's, so a server is asked for it: the consumer has \
@@ -222,7 +221,7 @@ fn notes(recorder: &mut Recorder) {
 mod tests {
     use super::*;
 
-    const DOCUMENT: Programme = Programme {
+    const DEFAULT: Workload = Workload {
         records: 10,
         batch_records: 1,
         record_size: 1000,
@@ -233,8 +232,8 @@ mod tests {
 
     #[test]
     fn records_are_cut_into_batches() {
-        assert_eq!(DOCUMENT.batches(3), [1, 1, 1]);
-        let by_four = Programme { batch_records: 4, ..DOCUMENT };
+        assert_eq!(DEFAULT.batches(3), [1, 1, 1]);
+        let by_four = Workload { batch_records: 4, ..DEFAULT };
         assert_eq!(by_four.batches(8), [4, 4]);
         assert_eq!(by_four.batches(10), [4, 4, 2]);
         assert!(by_four.batches(0).is_empty());
@@ -242,16 +241,16 @@ mod tests {
 
     #[test]
     fn contradictions_are_refused() {
-        DOCUMENT.check().expect("the default");
+        DEFAULT.check().expect("the default");
         for wrong in [
-            Programme { unsynced: 11, ..DOCUMENT },
-            Programme { consumed: 9, ..DOCUMENT },
-            Programme { deleted: 6, ..DOCUMENT },
+            Workload { unsynced: 11, ..DEFAULT },
+            Workload { consumed: 9, ..DEFAULT },
+            Workload { deleted: 6, ..DEFAULT },
         ] {
             let text = wrong.check().expect_err("a contradiction").to_string();
             assert!(text.contains("only acknowledged records can be consumed"), "{text}");
         }
-        let large = Programme { batch_records: 1000, record_size: 1 << 16, ..DOCUMENT };
+        let large = Workload { batch_records: 1000, record_size: 1 << 16, ..DEFAULT };
         let text = large.check().expect_err("too large").to_string();
         assert!(text.contains("lower one of the two"), "{text}");
     }

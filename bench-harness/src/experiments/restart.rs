@@ -52,7 +52,7 @@ mod segments;
 mod startup;
 mod syncs;
 
-use super::roll_by_size::programme::{KIB_RECORDS_ONLY, Programme};
+use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
@@ -171,8 +171,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         "segments" => return segments::run(context, recorder),
         _ => return startup::run(context, recorder),
     }
-    let programme = asked(context)?;
-    cases::run(context, &programme, recorder)?;
+    let workload = asked(context)?;
+    cases::run(context, &workload, recorder)?;
     outage::run(context, recorder)?;
     if context.parameters.flag("cost") {
         cost::run(context, recorder)?;
@@ -181,9 +181,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     Ok(())
 }
 
-fn asked(context: &Context) -> Result<Programme, Failure> {
+fn asked(context: &Context) -> Result<Workload, Failure> {
     let parameters = &context.parameters;
-    let asked = Programme {
+    let asked = Workload {
         title: "as set",
         record_size: parameters.number("record_size"),
         records: parameters.number("records"),

@@ -8,7 +8,7 @@
 //! # Figures
 //!
 //! Of the two stages, with the parameters `through` (`library`, `wire`), `rule` (`time`, `size`)
-//! and those of the programme; all read back from names and sizes of files and from the log:
+//! and those of the workload; all read back from names and sizes of files and from the log:
 //!
 //! - `base_offsets`, `log_bytes`: of all segments before any went (lists).
 //! - `deleted_base_offsets`, `deleted_log_bytes`: of those renamed to `.deleted` (lists).
@@ -43,12 +43,14 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::roll_by_size::programme::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Programme};
+use super::roll_by_size::DETAILS;
+use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
+use crate::engines::reach::{Reach, shown_way};
 use crate::engines::server::{self, Server};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scale, Scaled, flag, number};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number};
 use crate::record::{Better, Recorder, Unit};
 
 use stages::{Rule, Stages};
@@ -68,11 +70,11 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 /// Times by the wall clock.
 const MS: Unit = Unit { name: "ms", better: Better::None };
-/// How often retention looks; the shard's chores come every 200 ms anyway.
+/// How often retention looks; a shard looks every 200 ms at most.
 const CHECK_MS: u64 = 100;
 
-/// Setting one of these asks for that programme only, and for no other document's.
-const OF_THE_PROGRAMME: &[&str] =
+/// Setting one of these asks for that workload only.
+const OF_THE_WORKLOAD: &[&str] =
     &["record_size", "records", "batch_records", "numbered", "segment_bytes"];
 
 const PARAMETERS: &[Parameter] = &[
@@ -101,8 +103,7 @@ const PARAMETERS: &[Parameter] = &[
         name: "through",
         kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
         unit: "",
-        help: "by what the log is reached; Kafka and the pool by the wire only, the others in \
-               quick runs by the library only unless this is set",
+        help: "by what the log is reached; Kafka and the pool by the wire only",
     },
     number(
         "lifetime_retention_ms",
@@ -134,7 +135,8 @@ const PARAMETERS: &[Parameter] = &[
         "how far ahead of the clock the record from the future is",
     ),
     number("future_record", Scaled::same(3), (0, 7), "", "its offset; each segment has two of 8"),
-    flag("cost", true, "measure what a pass costs, too; over the wire only with through=wire"),
+    DETAILS,
+    flag("cost", true, "measure what a pass costs, too; through the server unless through=library"),
     Parameter {
         name: "cost_segments",
         kind: Kind::Numbers {
@@ -168,6 +170,9 @@ const PARAMETERS: &[Parameter] = &[
     ),
 ];
 
+/// [`CHECK_MS`] for a server.
+const CHECKS: [(&str, &str); 2] =
+    [("log.retention.check.interval.ms", "100"), ("log.initial.task.delay.ms", "100")];
 const INT_MAX: u64 = (1 << 31) - 1;
 const HOUR_MS: u64 = 3_600_000;
 
@@ -176,29 +181,34 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let parameters = &context.parameters;
     let through = parameters.choice("through");
-    let is_asked = context.scale != Scale::Quick || parameters.is_any_set(&["through"]);
-    if is_library && through != "wire" {
+    if is_library && (through == "library" || (through == "both" && parameters.flag("details"))) {
         recorder.vary("through", "library");
         by_library(context, &runs, recorder)?;
-        if parameters.flag("cost") {
-            cost::run(context, None, recorder)?;
-        }
     }
-    if !is_library || (through != "library" && is_asked) {
+    if !is_library || through != "library" {
         recorder.vary("through", "wire");
-        by_wire(context, &runs, recorder)?;
+        let server = Server::start_writing_through(context, "server", &CHECKS)?;
+        let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
+        server.stop()?;
+        record(context, (&seen, &runs), recorder);
     }
-    let is_directly = is_library && through != "wire";
-    stages::pictures(recorder, if is_directly { "library" } else { "wire" }, &runs);
+    // The same way for all engines: the library's figures lack the network.
+    if parameters.flag("cost") && through != "library" {
+        let server = Server::start(context, "default-server", &CHECKS)?;
+        cost::run(context, Some(&server), recorder)?;
+        server.stop()?;
+    } else if parameters.flag("cost") && is_library {
+        cost::run(context, None, recorder)?;
+    }
+    stages::pictures(recorder, shown_way(context), parameters.flag("numbered"));
     notes(recorder);
     Ok(())
 }
 
-/// What is shown: by time the programme that is set, by size that one, too, and unless one is set
-/// the one of the document on `retention.bytes`.
-fn planned(context: &Context) -> Result<Vec<(Rule, Programme)>, Failure> {
+/// The workload that is set, by size and by time; unless one is set, a second one by size.
+fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, Failure> {
     let parameters = &context.parameters;
-    let asked = Programme {
+    let asked = Workload {
         record_size: parameters.number("record_size"),
         records: parameters.number("records"),
         batch_records: parameters.number("batch_records"),
@@ -207,10 +217,13 @@ fn planned(context: &Context) -> Result<Vec<(Rule, Programme)>, Failure> {
         ..KIB_RECORDS_ONLY
     };
     let title = if asked == KIB_RECORDS_ONLY { asked.title } else { "as set" };
-    let asked = Programme { title, ..asked };
+    let asked = Workload { title, ..asked };
     asked.check()?;
+    if !parameters.flag("details") {
+        return Ok(vec![(Rule::Size, asked)]);
+    }
     let mut runs = vec![(Rule::Time, asked.clone()), (Rule::Size, asked)];
-    if !parameters.is_any_set(OF_THE_PROGRAMME) {
+    if !parameters.is_any_set(OF_THE_WORKLOAD) {
         runs.push((Rule::Size, NUMBERED_RECORDS));
     }
     Ok(runs)
@@ -219,82 +232,51 @@ fn planned(context: &Context) -> Result<Vec<(Rule, Programme)>, Failure> {
 /// All at once on one engine: each of them mostly waits.
 fn by_library(
     context: &Context,
-    runs: &[(Rule, Programme)],
+    runs: &[(Rule, Workload)],
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let mut options = library::options(context)?;
     options.retention_check_ms = CHECK_MS;
     options.first_retention_ms = CHECK_MS;
-    let seen = library::with_engine(context, options, async |engine| {
-        let stages = async |from: usize, to: usize| {
-            let mut seen = Vec::new();
-            for (number, (rule, programme)) in runs.iter().enumerate().take(to).skip(from) {
-                let topic = format!("stages-{number}");
-                seen.push(stages::by_library(context, engine, (&topic, *rule, programme)).await?);
-            }
-            Ok::<Vec<Stages>, Failure>(seen)
-        };
-        let lifetimes = lifetime::run(context, engine);
-        let held = held::run(context, engine);
-        tokio::try_join!(stages(0, 1), stages(1, 2), stages(2, runs.len()), lifetimes, held)
+    let (seen, lifetimes, held) = library::with_engine(context, options, async |engine| {
+        let reach = Reach::Library(context, engine);
+        let (lifetimes, held) = (lifetime::run(context, engine), held::run(context, engine));
+        tokio::try_join!(all_stages(context, &reach, runs), lifetimes, held)
     })?;
-    let (by_time, by_size, of_document, lifetimes, held) = seen;
-    for (stages, planned) in by_time.iter().chain(&by_size).chain(&of_document).zip(runs) {
-        stages.record(context, (planned.0, &planned.1), recorder);
-    }
-    runs[0].1.declare(recorder);
+    record(context, (&seen, runs), recorder);
     lifetime::record(context, &lifetimes, recorder);
     held.record(context, recorder);
     Ok(())
 }
 
-fn by_wire(
+/// Up to three runs side by side.
+async fn all_stages(
     context: &Context,
-    runs: &[(Rule, Programme)],
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
-    let check = CHECK_MS.to_string();
-    let settings = [
-        ("log.retention.check.interval.ms", check.as_str()),
-        ("log.initial.task.delay.ms", check.as_str()),
-    ];
-    let server = Server::start_writing_through(context, "server", &settings)?;
-    let (by_time, by_size, of_document) = server::block_on(async {
-        let stages = async |from: usize, to: usize| {
-            let mut seen = Vec::new();
-            for (number, (rule, programme)) in runs.iter().enumerate().take(to).skip(from) {
-                let topic = format!("stages-{number}");
-                seen.push(stages::by_wire(context, &server, (&topic, *rule, programme)).await?);
-            }
-            Ok::<Vec<Stages>, Failure>(seen)
-        };
-        tokio::try_join!(stages(0, 1), stages(1, 2), stages(2, runs.len()))
-    })?;
-    for (stages, planned) in by_time.iter().chain(&by_size).chain(&of_document).zip(runs) {
-        stages.record(context, (planned.0, &planned.1), recorder);
+    reach: &Reach<'_>,
+    runs: &[(Rule, Workload)],
+) -> Result<Vec<Stages>, Failure> {
+    let one = async |number: usize| -> Result<Option<Stages>, Failure> {
+        let Some((rule, workload)) = runs.get(number) else { return Ok(None) };
+        let topic = format!("stages-{number}");
+        stages::run(context, reach, (&topic, *rule, workload)).await.map(Some)
+    };
+    let (first, second, third) = tokio::try_join!(one(0), one(1), one(2))?;
+    Ok([first, second, third].into_iter().flatten().collect())
+}
+
+fn record(context: &Context, (seen, runs): (&[Stages], &[(Rule, Workload)]), to: &mut Recorder) {
+    for (stages, (rule, workload)) in seen.iter().zip(runs) {
+        stages.record(context, (*rule, workload), to);
     }
-    runs[0].1.declare(recorder);
-    // Only where all engines are reached so: the library's figures lack the network.
-    if context.parameters.flag("cost") && context.parameters.choice("through") == "wire" {
-        cost::run(context, Some(&server), recorder)?;
-    }
-    server.stop()
+    runs[0].1.declare(to);
 }
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "The document shows a `.snapshot` of 56 bytes beside the new segment: that of one \
-         idempotent producer. The records here come from none, so theirs has 10 bytes.",
-    );
-    recorder.note(
-        "uringlog looks for segments to delete in its chores, every 200 ms, and carries out one \
-         renaming or unlinking of each partition at a time, the next one as soon as that is over: \
-         a listing may show some of a pass's segments with `.deleted` and others without. Kafka \
-         renames all of them while it holds the log.",
-    );
-    recorder.note(
-        "Lifetimes count from a record's time until it can't be read any more. A pass of retention \
-         comes every 200 ms, so they are up to that much longer than the rule says.",
+        "uringlog looks for segments to delete every 200 ms here, and renames or unlinks one \
+         segment of a partition at a time: a listing may show some of a pass's segments with \
+         `.deleted` and others without. Lifetimes count from a record's time until it can't be \
+         read any more, so they include the wait for the next pass.",
     );
 }
 

@@ -1,24 +1,20 @@
 //! When does a segment roll by size, what do its files look like, and what does a roll cost?
 //!
-//! [`programme`] says what is appended, [`phenomenon`] reads the files back, [`cost`] times the
+//! [`workload`] says what is appended, [`phenomenon`] reads the files back, [`cost`] times the
 //! appends that roll against those that don't, [`prepared`] what prepared next segments would save.
 
 pub(super) mod cost;
 pub(super) mod phenomenon;
 mod prepared;
-pub mod programme;
-
-use uringlog::LogConfig;
+pub mod workload;
 
 use crate::cell::{Context, EngineName, Experiment, Tier};
-use crate::engines::library;
-use crate::engines::server::{self, Server};
-use crate::engines::sink::Sink;
+use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number, same};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number, same};
 use crate::record::Recorder;
 
-use programme::{Programme, TOPIC};
+use workload::{TOPIC, Workload};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -26,15 +22,15 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Where does segment.bytes cut a log, what is left of each file, and what does the \
                append that rolls cost?",
     parameters: PARAMETERS,
-    engines: EngineName::ALL,
+    engines: EngineName::SERVERS,
     tiers: Tier::ALL,
     file_systems: true,
     seconds: Scaled { quick: 4, normal: 10, full: 600 },
     run,
 };
 
-/// Setting one of these asks for that programme only, and for no other document's.
-const OF_THE_PROGRAMME: &[&str] = &[
+/// Setting one of these asks for that workload only.
+const OF_THE_WORKLOAD: &[&str] = &[
     "record_size",
     "records",
     "batch_records",
@@ -45,37 +41,31 @@ const OF_THE_PROGRAMME: &[&str] = &[
     "partitions",
 ];
 
+/// Of the three experiments that the report has in front.
+pub const DETAILS: Parameter =
+    flag("details", true, "false: only the main picture and the default server's latencies");
+
 const PARAMETERS: &[Parameter] = &[
     number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
     number("records", same(4000), (1, 10_000_000), "", "records, without the small ones"),
     number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
-    Parameter {
-        name: "small_records",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "begin with 23 small records in batches of one: 22 of 106 bytes, one of 116",
-    },
-    Parameter {
-        name: "numbered",
-        kind: Kind::Flag { default: false },
-        unit: "",
-        help: "a value ends with a hyphen and the record's number",
-    },
+    flag(
+        "small_records",
+        true,
+        "begin with 23 small records in batches of one: 22 of 106 bytes, one of 116",
+    ),
+    flag("numbered", false, "a value ends with a hyphen and the record's number"),
     number("segment_bytes", same(1 << 20), (1 << 20, (1 << 31) - 1), "bytes", "segment.bytes"),
     number("index_interval_bytes", same(4096), (0, (1 << 31) - 1), "bytes", "index.interval.bytes"),
-    number("partitions", same(1), (1, 1000), "", "partitions that take the batches by turns"),
+    number("partitions", same(1), (1, 1000), "", "partitions that take the batches in rotation"),
     Parameter {
         name: "through",
         kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
         unit: "",
         help: "by what the log is reached; Kafka by the wire only",
     },
-    Parameter {
-        name: "cost",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "time the appends that roll, too",
-    },
+    DETAILS,
+    flag("cost", true, "time the appends that roll, too"),
     Parameter {
         name: "cost_partitions",
         kind: Kind::Numbers {
@@ -103,87 +93,47 @@ const PARAMETERS: &[Parameter] = &[
         "",
         "batches that fit a segment where rolls are timed",
     ),
-    Parameter {
-        name: "prepared",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "time plans that roll to prepared next segments, too",
-    },
-    Parameter {
-        name: "preallocate",
-        kind: Kind::Flag { default: false },
-        unit: "",
-        help: "Kafka's preallocate, where rolls are timed",
-    },
+    flag("prepared", true, "time rolls to prepared next segments, too"),
+    flag("preallocate", false, "Kafka's preallocate, where rolls are timed"),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let asked = Programme::asked(&context.parameters)?;
-    let mut programmes = vec![asked.clone()];
-    if !context.parameters.is_any_set(OF_THE_PROGRAMME) {
-        programmes.extend(programme::others());
+    let parameters = &context.parameters;
+    let asked = Workload::asked(parameters)?;
+    let mut workloads = vec![asked.clone()];
+    if parameters.flag("details") && !parameters.is_any_set(OF_THE_WORKLOAD) {
+        workloads.extend(workload::others());
     }
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
-    let through = context.parameters.choice("through");
-    let (directly, by_wire) =
-        (is_library && through != "wire", !is_library || through != "library");
-    if directly {
-        recorder.vary("through", "library");
-        for (number, programme) in programmes.iter().enumerate() {
-            by_library(context, (number, programme), recorder)?;
+    reach::by_each(context, recorder, async |reach, recorder| {
+        for (number, workload) in workloads.iter().enumerate() {
+            let topic = format!("{TOPIC}-{number}");
+            let settings = workload.settings();
+            let sink = reach.topic((&topic, workload.partition_count()), &settings).await?;
+            workload.declare(recorder);
+            if number == 0 && reach.is_measured(context) {
+                phenomenon::growth(context, (&sink, workload), recorder).await?;
+            } else {
+                workload.play(context, &sink).await?;
+            }
+            // Before the engine is closed: that would cut the active indexes to their length.
+            phenomenon::record(&sink, workload, recorder).await?;
         }
-    }
-    if by_wire {
-        // The rules are the log's, whoever it is reached by: ours show one programme this way.
-        let count = if directly { 1 } else { programmes.len() };
-        recorder.vary("through", "wire");
-        through_the_wire(context, &programmes[..count], recorder)?;
-    }
+        Ok(())
+    })?;
     phenomenon::notes(recorder);
     asked.declare(recorder);
-    recorder.vary("through", "library");
-    if !directly || !context.parameters.flag("cost") {
+    if !parameters.flag("cost") {
         return Ok(());
     }
+    let through = parameters.choice("through");
+    if through != "library" {
+        cost::through_the_wire(context, recorder)?;
+    }
+    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
+    if !is_library || through == "wire" || !parameters.flag("details") {
+        return Ok(());
+    }
+    recorder.vary("through", "library");
     cost::run(context, recorder)?;
-    if context.parameters.flag("prepared") { prepared::run(context, recorder) } else { Ok(()) }
-}
-
-fn by_library(
-    context: &Context,
-    (number, programme): (usize, &Programme),
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
-    let mut options = library::options(context)?;
-    options.directory = context.folder.join(format!("programme-{number}"));
-    library::with_engine(context, options, async |engine| {
-        let topic = (TOPIC, programme.partition_count());
-        let configure = |config: &mut LogConfig| programme.configure(config);
-        let sink = Sink::library(context, engine, topic, configure).await?;
-        programme.play(context, &sink).await?;
-        // Before the engine is closed: that would cut the active indexes to their length.
-        phenomenon::record(&sink, programme, recorder).await
-    })
-}
-
-fn through_the_wire(
-    context: &Context,
-    programmes: &[Programme],
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
-    let server = Server::start_writing_through(context, "server", &[])?;
-    server::block_on(async {
-        for (number, programme) in programmes.iter().enumerate() {
-            let topic = format!("{TOPIC}-{number}");
-            let topic = (topic.as_str(), programme.partition_count());
-            let sink = Sink::wire(&server, topic, &programme.settings()).await?;
-            programme.play(context, &sink).await?;
-            phenomenon::record(&sink, programme, recorder).await?;
-        }
-        match context.parameters.flag("cost") {
-            true => cost::through_the_wire(context, &server, recorder).await,
-            false => Ok(()),
-        }
-    })?;
-    server.stop()
+    if parameters.flag("prepared") { prepared::run(context, recorder) } else { Ok(()) }
 }

@@ -1,12 +1,12 @@
 //! When does a segment roll by its age, whose clock counts, and what do many rolls at once cost?
 //!
-//! [`programme`]: records some time apart, by their timestamps; nothing waits. [`full_index`]: the
+//! [`workload`]: records some time apart, by their timestamps; nothing waits. [`full_index`]: the
 //! roll that a full index asks for. [`idle`]: two logs under a real clock, of which one gets
 //! nothing. [`jitter`]: many partitions whose segments began together, timed.
 //!
 //! # Figures
 //!
-//! Programme:
+//! Workload:
 //!
 //! - `base_offsets`, `log_end_offset`, `log_bytes`, `closed_log_bytes`, `closed_index_bytes`,
 //!   `closed_time_index_bytes`, `active_index_bytes`, ...: as in roll-by-size, of the log of
@@ -39,7 +39,7 @@
 mod full_index;
 mod idle;
 mod jitter;
-mod programme;
+mod workload;
 
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
@@ -62,8 +62,8 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 /// A week.
 const MS_MAX: u64 = 7 * 86_400_000;
-/// Setting one of these asks for that programme only.
-const OF_THE_PROGRAMME: &[&str] =
+/// Setting one of these asks for that workload only.
+const OF_THE_WORKLOAD: &[&str] =
     &["segment_ms", "records", "record_gap_ms", "record_size", "first_record_size", "timestamps"];
 
 const PARAMETERS: &[Parameter] = &[
@@ -145,14 +145,14 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let asked = programme::Programme::asked(parameters);
-    let mut programmes = vec![asked.clone()];
-    if !parameters.is_any_set(OF_THE_PROGRAMME) {
-        programmes.extend(programme::others());
+    let asked = workload::Workload::asked(parameters);
+    let mut workloads = vec![asked.clone()];
+    if !parameters.is_any_set(OF_THE_WORKLOAD) {
+        workloads.extend(workload::others());
     }
     reach::by_each(context, recorder, async |reach, recorder| {
-        for (number, programme) in programmes.iter().enumerate() {
-            programme.run(reach, number, recorder).await?;
+        for (number, workload) in workloads.iter().enumerate() {
+            workload.run(reach, number, recorder).await?;
         }
         asked.declare(recorder);
         full_index::run(context, reach, recorder).await?;
@@ -163,6 +163,6 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         recorder.vary("through", "library");
         jitter::run(context, recorder)?;
     }
-    programme::notes(recorder);
+    workload::notes(recorder);
     Ok(())
 }

@@ -154,7 +154,7 @@ fn check(
     let slices = parse_log(&latency.log("append"));
     let slices = slices.ok_or_else(|| Failure::Wrong("the log can't be read back".to_owned()))?;
     let histogram = total(slices.iter().map(|it| &it.histogram));
-    recorder.expect("appends", (histogram.len(), every * delays), "the programme");
+    recorder.expect("appends", (histogram.len(), every * delays), "as many as were made");
     let high = histogram.iter_recorded().filter(|it| delay_ns <= it.value_iterated_to());
     let high: u64 = high.map(|it| it.count_since_last_iteration()).sum();
     recorder.figure("delayed_appends", high, unit::COUNT.told());
@@ -185,9 +185,8 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "known-delay",
         "A known delay in the histogram",
-        "All lines rise to the height of the delay (5 ms unless set) where one append in 1,000 is \
-         slower, at 99.9 %, and not before: the harness sees what it is to see. Only a \
-         disk that is slow itself gets a longer delay.",
+        "One sync of `delay_every` is delayed by `delay_ms`, or longer on a slow disk. The checks \
+         say whether the histogram shows it at that percentile.",
         kind,
     ));
 }

@@ -7,7 +7,7 @@
 //!
 //! # Figures
 //!
-//! Of the programme's first segment (`record_size`, `records`, `batch_records`, `small_records`,
+//! Of the workload's first segment (`record_size`, `records`, `batch_records`, `small_records`,
 //! `numbered`, `segment_bytes`, `index_interval_bytes`; `through` says by what it was reached):
 //!
 //! | figure | |
@@ -29,7 +29,7 @@
 //! `time_floor_offset`, `time_walk_from_position`, `time_walk_headers`, `time_batch_offset`,
 //! `time_batch_position`, `time_found_offset` (the engine's or server's answer),
 //! `time_index_entries`, `time_index_file_bytes`, `time_offset_index_bytes`; latencies
-//! `read_at_offset`, `find_timestamp`.
+//! `read_at_offset`, `read_at_offset_cold`, `find_timestamp`; `read_at_offset_cold_device_bytes`.
 //!
 //! For each `sweep_batches` and `sweep_intervals`, of a full segment: `sweep_batch_bytes`,
 //! `sweep_log_bytes`, `sweep_index_bytes`, `sweep_index_entries`; over `hot_lookups` lookups
@@ -54,11 +54,12 @@ mod search;
 mod sweep;
 mod times;
 
-use uringlog::LogConfig;
 use uringlog::shard::JournalMode;
+use uringlog::{LogConfig, Timestamp};
 
-use super::roll_by_size::programme::{KIB_RECORDS, Programme, TOPIC};
-use crate::cell::{Context, EngineName, Experiment};
+use super::roll_by_size::DETAILS;
+use super::roll_by_size::workload::{KIB_RECORDS, TOPIC, Workload};
+use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
@@ -72,7 +73,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     question: "Which batches does a sparse index name, what does a lookup go through, and where \
                does index.interval.bytes=4096 lie between memory and scanning?",
     parameters: PARAMETERS,
-    engines: EngineName::ALL,
+    engines: EngineName::SERVERS,
     // What is looked up is in the page cache or dropped from it: both tiers are the same here.
     tiers: &[],
     file_systems: true,
@@ -100,6 +101,7 @@ const PARAMETERS: &[Parameter] = &[
     number("time_records", scaled(5000, 100_000, 500_000), (10, 10_000_000), "", "one each ms"),
     number("time_record_size", same(100), (0, 65_536), "bytes", "their values"),
     number("lookup_ms", same(1234), (0, 10_000_000), "ms", "the time to look up step by step"),
+    DETAILS,
     flag("cost", true, "sweep, search and measure memory, too"),
     numbers(
         "sweep_batches",
@@ -164,30 +166,33 @@ const PARAMETERS: &[Parameter] = &[
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let programme = asked(context)?;
+    let workload = asked(context)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
-    if is_library && through != "wire" {
+    let details = context.parameters.flag("details");
+    if is_library && (through == "library" || (through == "both" && details)) {
         recorder.vary("through", "library");
-        by_library(context, &programme, recorder)?;
+        by_library(context, &workload, recorder)?;
     }
     if !is_library || through != "library" {
         recorder.vary("through", "wire");
-        through_the_wire(context, &programme, recorder)?;
+        through_the_wire(context, &workload, recorder)?;
     }
     times::pictures(recorder);
     recorder.vary("through", "library");
     if is_library && context.parameters.flag("cost") {
         sweep::run(context, recorder)?;
-        search::run(context, recorder)?;
-        memory::run(context, recorder)?;
+        if details {
+            search::run(context, recorder)?;
+            memory::run(context, recorder)?;
+        }
     }
     Ok(())
 }
 
-fn asked(context: &Context) -> Result<Programme, Failure> {
+fn asked(context: &Context) -> Result<Workload, Failure> {
     let parameters = &context.parameters;
-    let asked = Programme {
+    let asked = Workload {
         title: KIB_RECORDS.title,
         record_size: parameters.number("record_size"),
         records: parameters.number("records"),
@@ -204,7 +209,7 @@ fn asked(context: &Context) -> Result<Programme, Failure> {
 
 fn by_library(
     context: &Context,
-    programme: &Programme,
+    workload: &Workload,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let mut options = library::options(context)?;
@@ -212,7 +217,7 @@ fn by_library(
     options.journals.mode = JournalMode::Never;
     library::with_engine(context, options, async |engine| {
         let configure = |config: &mut LogConfig| {
-            programme.configure(config);
+            workload.configure(config);
             config.flush_messages = u64::MAX;
         };
         let sink = Sink::library(context, engine, (TOPIC, 1), configure).await?;
@@ -220,32 +225,42 @@ fn by_library(
             config.segment_bytes.0 = times::segment_bytes(context);
             config.flush_messages = u64::MAX;
         });
-        both(context, (&sink, &times.await?), (programme, recorder)).await
+        let times = times.await?;
+        let first = both(context, (&sink, &times), (workload, &mut *recorder)).await?;
+        times::latencies(context, (&times, first), rustix::process::getpid(), recorder).await
     })
 }
 
 fn through_the_wire(
     context: &Context,
-    programme: &Programme,
+    workload: &Workload,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let server = Server::start_writing_through(context, "server", &[])?;
-    server::block_on(async {
-        let sink = Sink::wire(&server, (TOPIC, 1), &programme.settings()).await?;
+    let first = server::block_on(async {
+        let sink = Sink::wire(&server, (TOPIC, 1), &workload.settings()).await?;
         let settings = [("segment.bytes", times::segment_bytes(context))];
         let times = Sink::wire(&server, (times::TOPIC, 1), &settings).await?;
-        both(context, (&sink, &times), (programme, recorder)).await
+        both(context, (&sink, &times), (workload, &mut *recorder)).await
+    })?;
+    server.stop()?;
+    // Default settings, and nothing in the write cache, which would answer without the index.
+    let server = Server::start(&context.in_tier(Tier::Device), "server", &[])?;
+    server::block_on(async {
+        let times = Sink::attach(&server, (times::TOPIC, 1)).await?;
+        times::latencies(context, (&times, first), server.pid(), recorder).await
     })?;
     server.stop()
 }
 
+/// Fills both topics and looks one record up in each; returns the first time of the second.
 async fn both(
     context: &Context,
     (sink, times): (&Sink, &Sink),
-    (programme, recorder): (&Programme, &mut Recorder),
-) -> Result<(), Failure> {
-    programme.play(context, sink).await?;
+    (workload, recorder): (&Workload, &mut Recorder),
+) -> Result<Timestamp, Failure> {
+    workload.play(context, sink).await?;
     let offset = context.parameters.number("lookup_offset");
-    phenomenon::record(sink, (programme, offset), recorder).await?;
+    phenomenon::record(sink, (workload, offset), recorder).await?;
     times::run(context, times, recorder).await
 }

@@ -389,11 +389,11 @@ mod tests {
     fn a_figure_that_is_not_as_expected_fails_the_cell() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut recorder = recorder(folder.path());
-        recorder.expect("sizes", (vec![1, 2], vec![1, 2]), "the document");
-        recorder.expect("bases", (vec![0, 9], vec![0, 8]), "the document");
+        recorder.expect("sizes", (vec![1, 2], vec![1, 2]), "the rule");
+        recorder.expect("bases", (vec![0, 9], vec![0, 8]), "the rule");
         let (_, outcome) = recorder.finish();
         let text = outcome.expect_err("a mismatch").to_string();
-        assert_eq!(text, "wrong: bases is [0,9], not [0,8] (the document)");
+        assert_eq!(text, "wrong: bases is [0,9], not [0,8] (the rule)");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The harness's modules use only those that `main.rs` declares before them.
+//! The harness's modules use only those that `main.rs` declares before them, and it cites
+//! nothing that a reader does not have.
 
 use std::fs;
 use std::path::Path;
@@ -67,4 +68,22 @@ fn every_way_to_import_is_seen() {
     ] {
         assert_eq!(violations(path, text).len(), count, "{path}: {text}");
     }
+}
+
+#[test]
+fn nothing_cites_an_unnamed_source_or_a_goal() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut all = vec![root.join("README.md")];
+    all.extend(["src", "tests", "benches"].iter().flat_map(|it| files(&root.join(it), ".rs")));
+    let mut found = Vec::new();
+    for file in all.iter().filter(|it| !it.ends_with("layers.rs")) {
+        let name = file.strip_prefix(&root).expect("it is inside").display();
+        let text = format!("{name} {}", fs::read_to_string(file).expect("sources are text"));
+        for word in text.to_lowercase().split(|it: char| !it.is_alphabetic()) {
+            if ["document", "programme", "goal"].contains(&word.trim_end_matches('s')) {
+                found.push(format!("{name}: {word}"));
+            }
+        }
+    }
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
 }

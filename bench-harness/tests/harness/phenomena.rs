@@ -1,4 +1,4 @@
-//! What each experiment shows, read back from the files of real runs: the documents' figures, and
+//! What each experiment shows, read back from the files of real runs: Kafka's figures, and
 //! other ones for other parameters.
 
 use std::fs;
@@ -9,38 +9,38 @@ use serde_json::Value;
 use crate::support::{files, folder, harness, json, run, said, values, whole_report};
 
 #[test]
-fn roll_by_size_shows_the_figures_of_the_documents() {
+fn roll_by_size_cuts_where_kafka_does() {
     let folder = folder();
     let (out, output) = run(folder.path(), &["roll-by-size", "--quick"]);
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
     // Two engines in two tiers.
-    let behind_small = [
+    let after_small = [
         ("small_records", true.into()),
         ("record_size", 1024.into()),
         ("through", "library".into()),
     ];
     let bases: Value = vec![0, 1028, 2033, 3038].into();
-    assert_eq!(values(&results, "base_offsets", &behind_small), vec![bases.clone(); 4]);
-    let wire = [("through", "wire".into())];
+    assert_eq!(values(&results, "base_offsets", &after_small), vec![bases.clone(); 4]);
+    let wire = [("through", "wire".into()), ("small_records", true.into())];
     assert_eq!(values(&results, "base_offsets", &wire), vec![bases; 4]);
     let closed: Value = vec![1_044_700, 1_042_252, 1_042_252].into();
-    assert_eq!(values(&results, "closed_log_bytes", &behind_small), vec![closed; 4]);
+    assert_eq!(values(&results, "closed_log_bytes", &after_small), vec![closed; 4]);
     let indexes: Value = vec![528, 528, 528].into();
-    assert_eq!(values(&results, "closed_index_bytes", &behind_small), vec![indexes; 4]);
+    assert_eq!(values(&results, "closed_index_bytes", &after_small), vec![indexes; 4]);
     let alone = [("small_records", false.into()), ("record_size", 1024.into())];
     let bases: Value = vec![0, 1005, 2010, 3015, 4000].into();
-    assert_eq!(values(&results, "base_offsets_and_end", &alone), vec![bases; 4]);
+    assert_eq!(values(&results, "base_offsets_and_end", &alone), vec![bases; 8]);
     let numbered = [("record_size", 2000.into())];
     let bases: Value = vec![0, 512, 1024, 1536, 2048].into();
-    assert_eq!(values(&results, "base_offsets", &numbered), vec![bases; 4]);
-    let active = values(&results, "active_index_bytes", &behind_small);
+    assert_eq!(values(&results, "base_offsets", &numbered), vec![bases; 8]);
+    let active = values(&results, "active_index_bytes", &after_small);
     assert_eq!(active, vec![Value::from(10_485_760); 4]);
-    let allocated = values(&results, "active_index_allocated_bytes", &behind_small);
+    let allocated = values(&results, "active_index_allocated_bytes", &after_small);
     assert!(allocated.iter().all(|it| it.as_u64() < Some(1 << 20)), "{allocated:?}");
-    // Plans that roll, with next segments prepared and not: of 1 and of 8 partitions.
+    // Writes that roll, with next segments prepared and not: of 1 and of 8 partitions.
     for form in ["unprepared", "prepared"] {
-        let count = values(&results, &format!("plan_that_rolls_{form}_count"), &[]);
+        let count = values(&results, &format!("write_that_rolls_{form}_count"), &[]);
         assert_eq!(count, [vec![Value::from(40); 4], vec![Value::from(40); 4]].concat());
     }
     assert_eq!(values(&results, "prepared_to_unprepared_p50", &[]).len(), 8);
@@ -55,7 +55,7 @@ fn roll_by_size_shows_the_figures_of_the_documents() {
     for part in ["1044700", "What differs, and why", "](pictures/", "Tier: device", "Noise"] {
         assert!(report.contains(part), "{part} is not in the report");
     }
-    for title in report.lines().filter(|it| it.starts_with("**4,000 x 1,024 B behind")) {
+    for title in report.lines().filter(|it| it.starts_with("**4,000 x 1,024 B after")) {
         let cells = title.split_once("** (").expect("it says which").1.trim_end_matches(')');
         let mut cells: Vec<&str> = cells.split("; ").collect();
         let count = cells.len();
@@ -93,6 +93,34 @@ fn the_same_run_compares_as_the_same(out: &Path) {
     let output = harness(&["compare", text, changed.to_str().expect("a path of ours")]);
     assert!(!output.status.success());
     assert!(said(&output).contains("WORSE"), "{}", said(&output));
+}
+
+/// The pool is a server only, as Kafka is, so it takes Kafka's way through the experiments.
+#[test]
+fn the_three_experiments_give_every_engine_the_same_parameters() {
+    let folder = folder();
+    let arguments = "roll-by-size sparse-index retention --quick --engines uring,plain-pool \
+                     --durability device --set details=false";
+    let (out, output) = run(folder.path(), &Vec::from_iter(arguments.split(' ')));
+    assert!(output.status.success(), "{}", said(&output));
+    let results = json(&out.join("results.json"));
+    for latency in ["wire_append_that_rolls", "read_at_offset_cold", "append_during_pass"] {
+        let all = results.as_array().expect("results are a list").iter();
+        let found = Vec::from_iter(all.filter(|it| it["figure"] == format!("{latency}_p50")));
+        assert_eq!(found.len(), 2, "{latency}");
+        assert_eq!(found[0]["parameters"], found[1]["parameters"], "{latency}");
+        assert_eq!(found[0]["parameters"]["through"], "wire", "{latency}");
+    }
+    assert!(values(&results, "search_hot_mean", &[]).is_empty(), "a detail");
+    let drawn = files(&out, ".svg");
+    for (picture, label) in [
+        ("active-segment", "offset 1028"),
+        ("interval-trade", "default, 4096"),
+        ("stages-by-size", "renamed to .deleted"),
+    ] {
+        let file = drawn.iter().find(|it| it.to_string_lossy().contains(picture)).expect(picture);
+        assert!(fs::read_to_string(file).expect("a picture").contains(label), "{picture}");
+    }
 }
 
 #[test]
@@ -166,7 +194,7 @@ fn roll_by_time_follows_its_parameters() {
 }
 
 #[test]
-fn batch_on_disk_is_the_documents_byte_for_byte() {
+fn batch_on_disk_is_kafkas_byte_for_byte() {
     let folder = folder();
     let (out, output) = run(folder.path(), &["batch-on-disk", "--quick"]);
     assert!(output.status.success(), "{}", said(&output));
@@ -318,9 +346,10 @@ fn retention_takes_whole_segments_in_two_stages() {
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
     let both = |figure: &str, parameters: &[(&str, Value)], expected: Value| {
-        assert_eq!(values(&results, figure, parameters), vec![expected; 2], "{figure}");
+        // Stages are seen by the library and through the wire, the rest in one way.
+        let ways = if parameters.iter().any(|it| it.0 == "rule") { 2 } else { 1 };
+        assert_eq!(values(&results, figure, parameters), vec![expected; 2 * ways], "{figure}");
     };
-    // The document on retention.ms, then that on retention.bytes.
     let by_time = [("rule", "time".into())];
     both("deleted_base_offsets", &by_time, vec![0, 1005, 2010, 3015].into());
     let sizes = vec![1_042_252, 1_042_252, 1_042_252, 1_021_531];
@@ -416,7 +445,7 @@ fn uring_compares_the_same_work_in_every_way_and_says_where_the_ring_loses() {
 }
 
 #[test]
-fn a_sparse_index_names_the_batches_of_the_document() {
+fn a_sparse_index_names_the_batches_that_kafka_names() {
     let folder = folder();
     // The sweep stays small; the phenomenon is the whole one, directly and through the wire.
     let arguments = ["sparse-index", "--quick", "--engines", "plain-file"];

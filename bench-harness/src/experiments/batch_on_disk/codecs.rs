@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use uringlog::{BatchBuilder, Codec, LogConfig, NewRecord, RecordBatch, Timestamp, now};
 
-use super::{SETTINGS, shown_way};
+use super::SETTINGS;
 use crate::cell::Context;
-use crate::engines::reach::Reach;
+use crate::engines::reach::{Reach, shown_way};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
 use crate::failure::Failure;
@@ -185,9 +185,7 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
         Picture::new(
             "codec-bytes",
             "Bytes of a stored batch by codec",
-            "Lower is better: how much each codec saves of the batch without one, which depends on \
-             the values (codec_values). Engines store what the producer packed, so their bars are \
-             equal.",
+            "Lower is better. What a codec saves depends on the values (codec_values).",
             Kind::Bars { figures: names(&["packed_bytes"]), by: by() },
         )
         .only("through", shown_way(context)),
@@ -195,15 +193,14 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "codec-rates",
         "Packing and unpacking by codec",
-        "Higher is better: what a producer and a consumer pay for the bytes saved. Without a codec \
-         only bytes are copied.",
+        "Higher is better. The harness packs and unpacks, as a producer and a consumer would; the \
+         engine has no part in it.",
         Kind::Bars { figures: names(&["pack_rate", "unpack_rate"]), by: by() },
     ));
     recorder.picture(Picture::new(
         "repacking",
         "Median append where compression.type has the log pack",
-        "Lower is better: the broker pays for packing once more, on the thread that appends; the \
-         first bar is an append that stores the batch as it came.",
+        "Lower is better. Through the library; the producer sends the batch without a codec.",
         Kind::Bars {
             figures: names(&["append_repacked_p50"]),
             by: Some("compression_type".to_owned()),

@@ -13,11 +13,11 @@ use crate::failure::Failure;
 use crate::measure::{u64_of, usize_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 
-const DOCUMENT: &str = "the document on batches in a segment (Kafka 2.2)";
+const KAFKA: &str = "a segment that Kafka 2.2 wrote";
 const CRC: Unit = Unit { name: "CRC-32C", better: Better::Exact };
-/// Setting one of these asks for other records than the document's.
+/// Setting one of these asks for other records than [`VALUES`].
 const OF_THE_LAYOUT: &[&str] = &["value_sizes", "key_size", "headers", "header_size"];
-/// The document gives times, sizes and checksums; of all short words these have the checksums.
+/// Values and times of four batches whose sizes and checksums in Kafka are known.
 const VALUES: [(&[u8], i64); 4] = [
     (b"hello1", 1_573_196_383_092),
     (b"hello5", 1_573_197_544_156),
@@ -53,9 +53,9 @@ pub async fn run(
     reach: &Reach<'_>,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let is_document = !context.parameters.is_any_set(OF_THE_LAYOUT);
+    let is_known = !context.parameters.is_any_set(OF_THE_LAYOUT);
     let sink = reach.topic(("layout", 1), SETTINGS).await?;
-    let records = if is_document { of_the_document() } else { as_set(context) };
+    let records = if is_known { known() } else { as_set(context) };
     for record in &records {
         sink.append(0, record.batch()).await?;
     }
@@ -64,11 +64,11 @@ pub async fn run(
     let (positions, lengths) = (list(&|it| it.position), list(&StoredBatch::bytes));
     let crcs = list(&|it| u64::from(it.header.crc));
     let overhead = overhead(&stored)?;
-    if is_document {
-        recorder.expect("positions", (positions.clone(), vec![0, 74, 148, 217]), DOCUMENT);
-        recorder.expect("batch_bytes", (lengths.clone(), vec![74, 74, 69, 69]), DOCUMENT);
-        recorder.expect("overhead_bytes", (overhead.clone(), vec![68; 4]), DOCUMENT);
-        recorder.expect("crcs", (crcs.clone(), CRCS.to_vec()), DOCUMENT);
+    if is_known {
+        recorder.expect("positions", (positions.clone(), vec![0, 74, 148, 217]), KAFKA);
+        recorder.expect("batch_bytes", (lengths.clone(), vec![74, 74, 69, 69]), KAFKA);
+        recorder.expect("overhead_bytes", (overhead.clone(), vec![68; 4]), KAFKA);
+        recorder.expect("crcs", (crcs.clone(), CRCS.to_vec()), KAFKA);
     }
     let segments = files::segments(&sink.directory(0))?;
     let log = segments.iter().filter_map(|it| it.log).map(|it| it.bytes).sum::<u64>();
@@ -106,7 +106,7 @@ impl Lone {
     }
 }
 
-fn of_the_document() -> Vec<Lone> {
+fn known() -> Vec<Lone> {
     let lone = |(value, at): (&[u8], i64)| Lone {
         value: value.to_vec(),
         key: None,
@@ -222,11 +222,6 @@ fn unsigned(bytes: &[u8]) -> String {
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "The document shows times, sizes and checksums of four batches, not their values. The \
-         values hello1, hello5, a and d give all four checksums at these times, so the batches \
-         here are the document's, byte for byte; only its tool is older and prints less.",
-    );
-    recorder.note(
         "A batch of one record without key and headers takes 68 bytes beside a short value: 61 of \
          the header and 7 of the record. Values of more than 57 bytes need longer lengths.",
     );
@@ -237,9 +232,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_documents_batches_have_its_checksums() {
-        let crcs: Vec<u64> =
-            of_the_document().iter().map(|it| u64::from(it.batch().header().crc)).collect();
+    fn the_known_batches_have_kafkas_checksums() {
+        let crcs: Vec<u64> = known().iter().map(|it| u64::from(it.batch().header().crc)).collect();
         assert_eq!(crcs, CRCS);
     }
 

@@ -5,9 +5,9 @@ use std::time::Instant;
 use serde_json::Value;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp, now};
 
-use super::{SETTINGS, shown_way};
+use super::SETTINGS;
 use crate::cell::Context;
-use crate::engines::reach::Reach;
+use crate::engines::reach::{Reach, shown_way};
 use crate::engines::{batches, stored};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
@@ -127,9 +127,8 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
         Picture::new(
             "overhead-per-record",
             "Bytes beside the value, per record, against records in a batch",
-            "All lines fall from about 70 bytes for a record alone in its batch to 8 or 10 in a \
-             full one: the header is shared, and what is left are a record's own lengths. Longer \
-             values lie a byte or two higher. Engines lie on each other.",
+            "The bytes of a stored batch less those of its values, divided by its records; a line \
+             for each size of value.",
             Kind::Scaling { figures: names(&["overhead_per_record"]), against: against() },
         )
         .only("through", shown_way(context)),
@@ -137,14 +136,14 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "throughput-by-batch",
         "Records a second against records in a batch, one batch under way",
-        "As long as the line rises with slope 1 an append costs the same however many records it \
-         has; where it bends, bytes begin to count.",
+        "All engines are reached the same way: through the server, without write cache and \
+         warm-up, unless through=library.",
         Kind::Scaling { figures: names(&["append_throughput"]), against: against() },
     ));
     recorder.picture(Picture::new(
         "latency-by-batch",
         "Median append against records in a batch",
-        "The flat part is what an append costs by itself, the rising part what its bytes cost.",
+        "The appends of the picture before: one batch under way, timed until its acknowledgement.",
         Kind::Scaling { figures: names(&["append_p50"]), against: against() },
     ));
 }

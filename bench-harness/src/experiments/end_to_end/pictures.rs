@@ -1,7 +1,7 @@
 //! What the report draws.
 
-use super::programme::{self, figure_name, name};
 use super::record::{CPU, MEMORY};
+use super::sweep::{self, figure_name, name};
 use crate::cell::Context;
 use crate::experiments::load::Kind as Load;
 use crate::record::picture::names;
@@ -10,8 +10,8 @@ use crate::record::{Kind, Picture, Recorder};
 /// Declares all pictures. First of all, so that a run that breaks off has them, too.
 pub fn declare(context: &Context, recorder: &mut Recorder) {
     let percents = context.parameters.numbers("percents");
-    let middle = programme::nearest(&percents, 50).unwrap_or(50);
-    let most = programme::nearest(&percents, 100).unwrap_or(100);
+    let middle = sweep::nearest(&percents, 50).unwrap_or(50);
+    let most = sweep::nearest(&percents, 100).unwrap_or(100);
     for load in [Load::Produce, Load::Fetch, Load::EndToEnd] {
         at_fixed_rates(recorder, load);
         of_load(recorder, load, (middle, most));
@@ -40,10 +40,9 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
     recorder.picture(base(Picture::new(
         &format!("{name}-latency-by-share"),
         &format!("Latency of {name} against the share of the maximum that is offered"),
-        "Each engine is offered shares of its own maximum. The curve is flat while the server \
-         keeps up, and turns up where requests begin to wait for each other; the nearer to 100 % \
-         that is, the more of its maximum an engine can really be used for. Points that stand \
-         under 'late generator', too, say more of the load generator than of the server.",
+        "Each engine is offered shares of its own maximum, so the same share is not the same rate. \
+         Points that also stand under 'late generator' say more of the load generator than of the \
+         server.",
         Kind::Scaling { figures: names(&[&p50, &p99, &late]), against: "percent".to_owned() },
     )));
     recorder.picture(base(Picture::new(
@@ -62,9 +61,7 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
                 &format!("{name}-percentiles-{percent}"),
                 &format!("Latency of {name} by percentile at {percent} % of the maximum"),
                 "Counted from the time that the schedule names, so that a stall of the server is \
-                 seen by every request that was due in it. A step to the right of 99 % is what a \
-                 few requests in a hundred or a thousand wait for: syncs, rolls, collections of \
-                 garbage.",
+                 seen by every request that was due in it.",
                 Kind::Percentiles { latencies: vec![latency.clone()] },
             ))
             .only("percent", percent),
@@ -83,8 +80,7 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
     recorder.picture(base(Picture::new(
         &format!("{name}-server-cpu"),
         &format!("CPU of the server for {name}, for each GB of records"),
-        "The less, the better. It falls with the load where work for many requests is done at \
-         once, and rises where they get into each other's way.",
+        "Lower is better. Each engine is offered shares of its own maximum.",
         Kind::Bars {
             figures: vec!["server_cpu_per_gb".to_owned()],
             by: Some("percent".to_owned()),
@@ -100,9 +96,7 @@ fn of_factors(recorder: &mut Recorder) {
                 Picture::new(
                     &format!("{}-by-{}", name(load), factor.replace('_', "-")),
                     &format!("Greatest throughput of {} against {what}", name(load)),
-                    "One factor varied, all others as they were. Where the line flattens, a \
-                     request's fixed price no longer counts; where it falls, more of them only \
-                     cost.",
+                    "One factor is varied; all others stay as they were.",
                     Kind::Scaling {
                         figures: vec![format!("throughput_by_{factor}")],
                         against: factor.to_owned(),
@@ -145,14 +139,13 @@ fn of_both_sides(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "server-memory",
         "Memory of the server over all loads",
-        "Resident memory, page cache left out; loads begin at the marks. Level lines are what one \
-         wants: memory that follows the load up comes down again, or is at least not taken twice.",
+        "Resident memory, page cache left out; loads begin at the marks.",
         Kind::Timeline { series: names(&[MEMORY]), events: events() },
     ));
     recorder.picture(Picture::new(
         "server-cpu-over-time",
         "Cores that the server kept busy over all loads",
-        "Steps as the offered share rises; the height at the same share is what the engine costs.",
+        "CPU time of the server for each second. Each engine is offered shares of its own maximum.",
         Kind::Timeline { series: names(&[CPU]), events: events() },
     ));
 }

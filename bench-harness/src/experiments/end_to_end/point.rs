@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::programme::{self, Offer, Shape, Sweep};
 use super::record::{self, Point};
+use super::sweep::{self, Offer, Shape, Sweep};
 use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::Usage;
@@ -26,9 +26,9 @@ const MIB: u64 = 1 << 20;
 /// # Errors
 /// Whatever the server refuses.
 pub fn warm_up(context: &Context, server: &mut Server) -> Result<(), Failure> {
-    let sweeps = programme::sweeps(context);
+    let sweeps = sweep::sweeps(context);
     let Some(sweep) = sweeps.first() else { return Ok(()) };
-    let counted = seconds(context, programme::warm_up_of(context));
+    let counted = seconds(context, sweep::warm_up_of(context));
     let topic = "warm-up".to_owned();
     let plan = plan(context, server, (Kind::EndToEnd, &sweep.shape, topic.clone()));
     let plan = Plan { counted, ..closed(context, plan) };
@@ -50,7 +50,7 @@ pub fn sweep(
 ) -> Result<Option<f64>, Failure> {
     record::begin(recorder, sweep);
     let mut table = record::table(context, sweep);
-    let topic = format!("{}-{number}", programme::name(sweep.kind));
+    let topic = format!("{}-{number}", sweep::name(sweep.kind));
     let mut steps = Steps { context, server, sweep, topic, maximum: None };
     let outcome = steps.all(recorder, &mut table, progress);
     let maximum = steps.maximum;
@@ -107,9 +107,8 @@ impl Steps<'_> {
     /// What fetches read from.
     fn fill(&mut self) -> Result<(), Failure> {
         let parameters = &self.context.parameters;
-        let batch = programme::batch_bytes(&self.sweep.shape, parameters);
-        let requests_max =
-            programme::requests_for(parameters.number("fetch_data_mib") * MIB, batch);
+        let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
+        let requests_max = sweep::requests_for(parameters.number("fetch_data_mib") * MIB, batch);
         let mut shape = self.sweep.shape.clone();
         "all".clone_into(&mut shape.acks);
         let what = (Kind::Produce, &shape, self.topic.clone());
@@ -131,11 +130,11 @@ impl Steps<'_> {
         let topic = self.topic_of("maximum");
         let what = (self.sweep.kind, &self.sweep.shape, topic.clone());
         let plan = closed(self.context, plan(self.context, self.server, what));
-        let batch = programme::batch_bytes(&self.sweep.shape, parameters);
+        let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
         let most = parameters.number("point_mib_max") * MIB;
         let requests_max = match self.sweep.kind {
             Kind::Fetch => u64::MAX,
-            Kind::Produce | Kind::EndToEnd => programme::requests_for(most, batch),
+            Kind::Produce | Kind::EndToEnd => sweep::requests_for(most, batch),
         };
         let plan = Plan { pace: Pace::Closed { requests_max }, ..plan };
         let observed = self.observed(plan, "maximum", recorder)?;
@@ -150,7 +149,7 @@ impl Steps<'_> {
             return Err(Failure::Wrong(format!(
                 "no request that counts was answered while the maximum of {} was looked for; \
                  raise --set maximum_seconds",
-                programme::name(self.sweep.kind)
+                sweep::name(self.sweep.kind)
             )));
         }
         self.maximum = Some(bytes);
@@ -169,10 +168,10 @@ impl Steps<'_> {
         let what = (self.sweep.kind, &self.sweep.shape, topic.clone());
         let mut plan = Plan { pace: Pace::Rate(rate), ..plan(self.context, self.server, what) };
         if self.sweep.kind != Kind::Fetch {
-            let batch = programme::batch_bytes(&self.sweep.shape, parameters);
+            let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
             let times = (plan.warm_up, plan.counted);
             let most = parameters.number("point_mib_max") * MIB;
-            let (warm_up, counted, is_cut) = programme::within(times, rate * f64_of(batch), most);
+            let (warm_up, counted, is_cut) = sweep::within(times, rate * f64_of(batch), most);
             plan = Plan { warm_up, counted, ..plan };
             if is_cut {
                 recorder.note(
@@ -180,7 +179,7 @@ impl Steps<'_> {
                 );
             }
         }
-        let scheduled = programme::scheduled(rate, plan.warm_up + plan.counted);
+        let scheduled = sweep::scheduled(rate, plan.warm_up + plan.counted);
         let observed = self.observed(plan, &label, recorder)?;
         let point = Point {
             offer,
@@ -214,9 +213,9 @@ impl Steps<'_> {
         /// More than one shard writes.
         const BYTES_PER_MS_MAX: u64 = 1_500_000;
         let length = plan.warm_up + plan.counted;
-        let batch = programme::batch_bytes(&self.sweep.shape, &self.context.parameters);
+        let batch = sweep::batch_bytes(&self.sweep.shape, &self.context.parameters);
         match plan.pace {
-            Pace::Rate(rate) => programme::scheduled(rate, length) * batch,
+            Pace::Rate(rate) => sweep::scheduled(rate, length) * batch,
             Pace::Closed { requests_max } => {
                 let ms = u64::try_from(length.as_millis()).expect("bounded by the table");
                 (ms * BYTES_PER_MS_MAX).min(requests_max * batch)
@@ -234,7 +233,7 @@ impl Steps<'_> {
         const LOOKS: u32 = 10;
         let every = (plan.warm_up + plan.counted) / LOOKS;
         let every = every.clamp(Duration::from_millis(20), Duration::from_secs(1));
-        let event = format!("{} {label}", programme::name(self.sweep.kind));
+        let event = format!("{} {label}", sweep::name(self.sweep.kind));
         let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(self.bytes_expected(&plan)));
         let begun = recorder.elapsed();
         recorder.event_at("load", begun, &event);
@@ -263,7 +262,7 @@ fn plan(context: &Context, server: &Server, of: (Kind, &Shape, String)) -> Plan 
     let (kind, shape, topic) = of;
     let parameters = &context.parameters;
     let number = |name: &str| i32::try_from(parameters.number(name)).expect("bounded by the table");
-    let batch = programme::batch_bytes(shape, parameters);
+    let batch = sweep::batch_bytes(shape, parameters);
     let mut topic_settings = Vec::new();
     if BATCH_BYTES_DEFAULT < batch {
         topic_settings.push(("max.message.bytes".to_owned(), batch.to_string()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::programme::{self, Offer, Sweep, figure_name, name};
+use super::sweep::{self, Offer, Sweep, figure_name, name};
 use crate::cell::Context;
 use crate::engines::usage::Usage;
 use crate::experiments::load::Kind;
@@ -227,7 +227,7 @@ pub fn factors(recorder: &mut Recorder, maxima: &[(&Sweep, f64)]) {
              by the same thread that sends; so its generator is busier than that of produce.",
         );
     }
-    let what = programme::ACKS.join(", ");
+    let what = sweep::ACKS.join(", ");
     recorder.note(&format!(
         "With acks=0 (of {what}) nothing is answered: a produce latency ends when the request was \
          handed to the connection."

@@ -110,17 +110,15 @@ pub fn pictures(recorder: &mut Recorder) {
         recorder.picture(Picture::new(
             &format!("flush-{prefix}-throughput"),
             &format!("Throughput against flush.messages, {how}"),
-            "Left, every record is on the device before it is acknowledged; right, only in the \
-             page cache. A line that rises to the right shows what waiting for the device costs, \
-             and where it flattens, syncing less often buys nothing more.",
+            "At 1, every record is on the device before it is acknowledged; without a limit, it is \
+             only in the page cache.",
             Kind::Scaling { figures: throughput, against: "flush_messages".to_owned() },
         ));
         let quantiles = names(&[&format!("{prefix}_append_p50"), &format!("{prefix}_append_p99")]);
         recorder.picture(Picture::new(
             &format!("flush-{prefix}-latency"),
             &format!("Latency against flush.messages, {how}"),
-            "The median falls as soon as most appends no longer wait for a sync; the 99th \
-             percentile only when fewer than one in a hundred does.",
+            "The median and the 99th percentile of appends of one record, one at a time.",
             Kind::Scaling { figures: quantiles, against: "flush_messages".to_owned() },
         ));
     }

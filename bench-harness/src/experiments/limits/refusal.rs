@@ -7,9 +7,9 @@ use crate::engines::server::{Server, block_on};
 use crate::failure::Failure;
 use crate::record::{Recorder, Table, unit};
 
-/// The document's limit, of Kafka 4.3.
+/// The limit of Kafka 4.3.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-const DOCUMENT: &str = "the document on segments and indexes (Kafka 4.3.1)";
+const KAFKA: &str = "Kafka 4.3.1";
 
 /// Asks for the refused value, for the last one that is refused and for the first that is not.
 ///
@@ -39,9 +39,9 @@ pub fn run(context: &Context, server: &Server, recorder: &mut Recorder) -> Resul
         )
     };
     let said = |number: usize| answers[number].clone().unwrap_or_default();
-    recorder.expect("refusal", (said(0), words(asked)), DOCUMENT);
-    recorder.expect("refusal_below_the_minimum", (said(1), words(values[1])), DOCUMENT);
-    recorder.expect("the_minimum_is_accepted", (answers[2].is_none(), true), DOCUMENT);
+    recorder.expect("refusal", (said(0), words(asked)), KAFKA);
+    recorder.expect("refusal_below_the_minimum", (said(1), words(values[1])), KAFKA);
+    recorder.expect("the_minimum_is_accepted", (answers[2].is_none(), true), KAFKA);
     if let Some(least) = least_named(&said(0)) {
         recorder.figure("segment_bytes_min", least, unit::BYTES);
     }

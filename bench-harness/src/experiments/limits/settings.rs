@@ -280,16 +280,14 @@ pub fn pictures(recorder: &mut Recorder) {
         recorder.picture(Picture::new(
             &format!("segments-by-{}", parameter.replace('_', "-")),
             &format!("Segments against {setting}"),
-            "A line with slope -1: twice the setting, half the segments, which is half the \
-                 files and half as fine a retention. Engines lie on each other.",
+            "The number of segments that the same records make.",
             Kind::Scaling { figures: figures(), against: parameter.to_owned() },
         ));
     }
     recorder.picture(Picture::new(
         "lifetime-by-retention",
         "Age of the oldest record against retention.ms",
-        "The oldest record outlives retention.ms by up to the span of a segment, a day here: \
-             the line lies above the diagonal.",
+        "The age of the oldest record that retention leaves, where a segment spans a day.",
         Kind::Scaling {
             figures: names(&["oldest_record_age"]),
             against: "retention_hours".to_owned(),

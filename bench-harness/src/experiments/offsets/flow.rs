@@ -323,10 +323,8 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "offsets-over-time",
         "A partition's offsets over time",
-        "The log's end, the high watermark and a consumer that keeps up climb as one line; one \
-         that pauses climbs in stairs below it. The recovery point climbs with each segment that \
-         is synced, or with each sync. The log start follows in steps of whole segments, where \
-         marked.",
+        "A producer appends, one consumer keeps up, another pauses, and retention deletes segments \
+         (marked).",
         Kind::Timeline {
             series: names(&[
                 "next offset",
@@ -343,9 +341,7 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "distances-over-time",
         "What is appended, readable, durable, consumed: the distances between",
-        "Device tier: nothing that can be read is not durable, so that line lies at zero, and what \
-         was appended stays unreadable for the time of a sync. Page-cache tier: what can be read \
-         runs ahead of what is durable until a segment is closed and synced.",
+        "How many records are appended but not yet readable, and readable but not yet durable.",
         Kind::Timeline {
             series: names(&["appended, not readable", "readable, not durable"]),
             events: names(&["log start moves"]),
@@ -354,15 +350,14 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "lag-over-time",
         "Lag of a consumer that pauses",
-        "A saw: up while it pauses, at the rate of the producer, down when it reads.",
+        "How far the consumer that pauses is from the end of the log.",
         Kind::Timeline { series: names(&["readable, not consumed"]), events: Vec::new() },
     ));
     recorder.picture(Picture::new(
         "append-to-consumed",
         "From append to acknowledgement, and to the consumer",
-        "The consumer gets a record when its producer gets the acknowledgement, and not before: \
-         the lines of an engine differ by what reading takes. In the device tier both wait for the \
-         sync.",
+        "From the append until the producer has its acknowledgement, and until the consumer has \
+         the record.",
         Kind::Percentiles { latencies: names(&["append_to_acknowledged", "append_to_consumed"]) },
     ));
 }

@@ -6,7 +6,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::shard::JournalMode;
 use uringlog::{Cursors, Durability, Engine, Offset, Partition, now};
 
-use super::Programme;
+use super::Workload;
 use super::consumer::Consumer;
 use crate::cell::Context;
 use crate::engines::{batches, library};
@@ -16,7 +16,7 @@ use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 const TOPIC: &str = "moments";
-const DOCUMENT: &str = "what the document says that each offset means";
+const DEFINITION: &str = "the offset's definition";
 /// A sync that is to be held begins within this.
 const HELD_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -33,11 +33,7 @@ struct Moment {
 ///
 /// # Errors
 /// Whatever the log refuses.
-pub fn run(
-    context: &Context,
-    programme: &Programme,
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
+pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
     let hook = FaultHook::new();
     let mut options = library::options(context)?;
     options.directory = context.folder.join("moments");
@@ -45,23 +41,22 @@ pub fn run(
     // An append of the device tier is to wait for a sync of its own file.
     options.journals.mode = JournalMode::Never;
     let moments = library::with_engine(context, options, async |engine| {
-        let seen = moments(context, engine, (programme, &hook)).await;
+        let seen = moments(context, engine, (workload, &hook)).await;
         // Whatever went wrong: a held sync would keep the engine from closing.
         hook.release_syncs();
         seen
     })?;
     for moment in &moments {
         moment.record(recorder);
-        check(moment, (programme, context.durability()), recorder);
+        check(moment, (workload, context.durability()), recorder);
     }
     recorder.forget("moment");
     table(&moments, recorder);
     recorder.picture(Picture::new(
         "offsets-at-moments",
         "Offsets at three moments",
-        "In the device tier the high watermark stands still while the sync of the last records is \
-         held, though they have offsets already: no consumer gets them. In the page-cache tier it \
-         is at the end at once, and what is on the device is behind it.",
+        "When the first records are acknowledged, while the sync of the last ones is held back, \
+         and after it is released.",
         Kind::Bars {
             figures: names(&["next_offset", "high_watermark", "durable_end_offset", "position"]),
             by: Some("moment".to_owned()),
@@ -73,30 +68,30 @@ pub fn run(
 async fn moments(
     context: &Context,
     engine: &Engine,
-    (programme, hook): (&Programme, &FaultHook),
+    (workload, hook): (&Workload, &FaultHook),
 ) -> Result<[Moment; 3], Failure> {
     let spec = library::spec(context, (TOPIC, 0), |config| config.retention_ms = None);
     let partition = engine.open_or_create(spec).await?;
     let mut consumer = Consumer::new(&partition);
-    let value = batches::bytes(usize_of(programme.record_size), context.seed);
-    let acknowledged = programme.records - programme.unsynced;
-    for count in programme.batches(acknowledged) {
+    let value = batches::bytes(usize_of(workload.record_size), context.seed);
+    let acknowledged = workload.records - workload.unsynced;
+    for count in workload.batches(acknowledged) {
         context.check()?;
         let due = append(&partition, &value, count)?;
         partition.wait_for_high_watermark(due).await?;
     }
-    while consumer.position < programme.consumed {
-        let left = programme.consumed - consumer.position;
+    while consumer.position < workload.consumed {
+        let left = workload.consumed - consumer.position;
         if consumer.take(left).await? == 0 {
             return Err(Failure::Wrong("an acknowledged record can't be read".to_owned()));
         }
     }
-    let moved = partition.advance_log_start(Offset(programme.deleted));
+    let moved = partition.advance_log_start(Offset(workload.deleted));
     moved.map_err(|error| Failure::Wrong(error.to_string()))?;
     let first = Moment::of("acknowledged", &partition, &consumer).await?;
     hook.hold_syncs();
     let mut due = partition.cursors().next;
-    for count in programme.batches(programme.unsynced) {
+    for count in workload.batches(workload.unsynced) {
         due = append(&partition, &value, count)?;
     }
     stopped(context, (&partition, hook), due).await?;
@@ -168,32 +163,32 @@ impl Moment {
 
 fn check(
     moment: &Moment,
-    (programme, durability): (&Programme, Durability),
+    (workload, durability): (&Workload, Durability),
     recorder: &mut Recorder,
 ) {
     let cursors = moment.cursors;
-    let acknowledged = programme.records - programme.unsynced;
+    let acknowledged = workload.records - workload.unsynced;
     let is_device = durability == Durability::Device;
     let (visible, next) = match moment.name {
         "acknowledged" => (acknowledged, acknowledged),
-        "held" if is_device => (acknowledged, programme.records),
-        _ => (programme.records, programme.records),
+        "held" if is_device => (acknowledged, workload.records),
+        _ => (workload.records, workload.records),
     };
     let mut expect = |name: &str, measured: u64, expected: u64| {
         let name = format!("{name}_{}", moment.name);
-        recorder.expect(&name, (measured, expected), DOCUMENT);
+        recorder.expect(&name, (measured, expected), DEFINITION);
     };
-    expect("log_start_offset", cursors.log_start.0, programme.deleted);
+    expect("log_start_offset", cursors.log_start.0, workload.deleted);
     expect("high_watermark", cursors.high_watermark.0, visible);
     expect("next_offset", cursors.next.0, next);
-    expect("position", moment.position, programme.consumed);
-    expect("readable_records", moment.readable, visible - programme.deleted);
+    expect("position", moment.position, workload.consumed);
+    expect("readable_records", moment.readable, visible - workload.deleted);
     if is_device {
         expect("durable_end_offset", cursors.durable_end.0, visible);
     }
 }
 
-/// As the document lists the offsets: who keeps it, and what it means.
+/// For each offset: who keeps it, and what it means.
 fn table(moments: &[Moment; 3], recorder: &mut Recorder) {
     let columns = ["offset", "kept by", "acknowledged", "held", "released", "means"];
     let mut table = Table::new("The offsets of a partition", &columns);

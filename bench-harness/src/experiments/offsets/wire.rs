@@ -6,7 +6,7 @@ use uringlog::client::{Client, Committed, FetchFrom, FetchLimits, TopicPartition
 use uringlog::format::checkpoint;
 use uringlog::now;
 
-use super::Programme;
+use super::Workload;
 use super::consumer::end_of;
 use crate::cell::Context;
 use crate::engines::batches;
@@ -21,7 +21,7 @@ const TOPIC: &str = "offsets";
 const GROUP: &str = "offsets";
 /// Where brokers keep recovery points; written at a clean stop, and from time to time.
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-const DOCUMENT: &str = "what the document says that each offset means";
+const DEFINITION: &str = "the offset's definition";
 const FETCH_BYTES: i32 = 1 << 20;
 
 /// What the server said.
@@ -38,13 +38,9 @@ struct Answers {
 ///
 /// # Errors
 /// Whatever the server refuses.
-pub fn run(
-    context: &Context,
-    programme: &Programme,
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
+pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
     let server = Server::start(context, "server", &[])?;
-    let answers = server::block_on(answers(context, &server, programme))?;
+    let answers = server::block_on(answers(context, &server, workload))?;
     let checkpoint = server.data.join(CHECKPOINT);
     server.stop()?;
     let recovery_point = recovery_point(&checkpoint)?;
@@ -56,12 +52,12 @@ pub fn run(
     recorder.figure("committed_offset", committed, unit::OFFSET);
     recorder.figure("position", position, unit::OFFSET);
     recorder.figure("recovery_point_after_stop", recovery_point, unit::OFFSET);
-    recorder.expect("latest_offset", (latest, programme.records), DOCUMENT);
-    recorder.expect("high_watermark", (answers.high_watermark, programme.records), DOCUMENT);
-    recorder.expect("position", (position, programme.consumed), DOCUMENT);
-    recorder.expect("committed_offset", (committed, programme.committed()), DOCUMENT);
-    let after_stop = (recovery_point, programme.records);
-    recorder.expect("recovery_point_after_stop", after_stop, DOCUMENT);
+    recorder.expect("latest_offset", (latest, workload.records), DEFINITION);
+    recorder.expect("high_watermark", (answers.high_watermark, workload.records), DEFINITION);
+    recorder.expect("position", (position, workload.consumed), DEFINITION);
+    recorder.expect("committed_offset", (committed, workload.committed()), DEFINITION);
+    let after_stop = (recovery_point, workload.records);
+    recorder.expect("recovery_point_after_stop", after_stop, DEFINITION);
     let mut table = Table::new("What a server says of offsets", &["offset", "asked by", "value"]);
     for (name, by, value) in [
         ("log start", "Fetch", answers.log_start.to_string()),
@@ -81,11 +77,11 @@ pub fn run(
 async fn answers(
     context: &Context,
     server: &Server,
-    programme: &Programme,
+    workload: &Workload,
 ) -> Result<Answers, Failure> {
     let sink = Sink::wire(server, (TOPIC, 1), &[]).await?;
-    let value = batches::bytes(usize_of(programme.record_size), context.seed);
-    for count in programme.batches(programme.records) {
+    let value = batches::bytes(usize_of(workload.record_size), context.seed);
+    for count in workload.batches(workload.records) {
         context.check()?;
         let values = vec![value.as_slice(); usize_of(count)];
         sink.append(0, batches::uniform(&values, now())).await?;
@@ -100,12 +96,12 @@ async fn answers(
         let fetched = client.fetch(&from, FetchLimits::default()).await?;
         // All of a batch comes; only so many of its records are taken.
         let end = end_of(&fetched.records)?.unwrap_or(position);
-        if end <= position && position < programme.consumed {
+        if end <= position && position < workload.consumed {
             return Err(Failure::Wrong("an acknowledged record can't be read".to_owned()));
         }
-        position = position.max(end.min(programme.consumed));
-        if position == programme.consumed {
-            let committed = committed(&client, programme.committed()).await?;
+        position = position.max(end.min(workload.consumed));
+        if position == workload.consumed {
+            let committed = committed(&client, workload.committed()).await?;
             return Ok(Answers {
                 committed,
                 log_start: fetched.log_start,

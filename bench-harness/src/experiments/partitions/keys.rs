@@ -8,7 +8,7 @@ use uringlog::client::{key_hash, partition_of_key};
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
 use crate::cell::Context;
-use crate::engines::reach::Reach;
+use crate::engines::reach::{Reach, shown_way};
 use crate::engines::sink::Sink;
 use crate::engines::stored;
 use crate::failure::Failure;
@@ -198,19 +198,18 @@ fn first_keys(context: &Context, (after, found): (u64, &[Found]), recorder: &mut
 
 /// What growing looks like.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
-    let way = if context.parameters.choice("through") == "library" { "library" } else { "wire" };
     recorder.picture(
         Picture::new(
             "moved-keys",
             "Share of the keys that move, by partitions afterwards",
-            "Twice the partitions move half of the keys, which is the least; a partition more \
-             moves four of five. Engines are equal: the producer decides.",
+            "The producer chooses the partition by Kafka's hash of the key; the keys are counted \
+             in what is read back.",
             Kind::Bars {
                 figures: names(&["moved_share"]),
                 by: Some("grown_partitions".to_owned()),
             },
         )
-        .only("through", way),
+        .only("through", shown_way(context)),
     );
 }
 
@@ -220,10 +219,6 @@ fn notes(recorder: &mut Recorder) {
          takes the hash by, and that is `partitions` for the first record of each key and \
          `grown_partitions` for the second. Both stay readable, in two partitions, whose order \
          nobody keeps.",
-    );
-    recorder.note(
-        "The document has user-7 in partition 1 before and in 3 after, as an example of the rule: \
-         by Kafka's hash no number of partitions up to 12 puts it there.",
     );
 }
 
@@ -237,9 +232,8 @@ mod tests {
         assert!(close(4, 8, 0.5) && close(4, 5, 0.8) && close(4, 4, 0.0) && close(4, 6, 2.0 / 3.0));
     }
 
-    /// The document's example can't be had, as the note says.
     #[test]
-    fn user_7_is_in_neither_of_the_documents_partitions() {
+    fn a_key_moves_with_the_number_of_partitions() {
         let places: Vec<_> = (1..=12).map(|it| partition_of_key(&key(7), it)).collect();
         assert_eq!(places, [0, 0, 2, 0, 4, 2, 2, 4, 2, 4, 7, 8]);
     }

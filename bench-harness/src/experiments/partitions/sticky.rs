@@ -225,9 +225,8 @@ pub fn pictures(recorder: &mut Recorder) {
             Picture::new(
                 &format!("throughput-{file}"),
                 &format!("Records a second against partitions, spread {}", partitioner.name()),
-                "Dealt out record by record, every partition more makes batches smaller, and the \
-                 line falls; filled one batch after the other, batches stay as large and the line \
-                 stays level.",
+                "The same records, spread over more and more partitions. The table has the sizes \
+                 of the batches that result.",
                 Kind::Scaling {
                     figures: names(&["throughput"]),
                     against: "sticky_partitions".to_owned(),

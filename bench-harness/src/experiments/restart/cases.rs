@@ -16,7 +16,7 @@ use crate::cell::{Context, Tier};
 use crate::engines::files;
 use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
-use crate::experiments::roll_by_size::programme::Programme;
+use crate::experiments::roll_by_size::workload::Workload;
 use crate::experiments::sparse_index::index;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
@@ -63,20 +63,16 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, Failure> {
     Ok(indexes)
 }
 
-/// The cases on the programme's log.
+/// The cases on the workload's log.
 ///
 /// # Errors
 /// Those of servers, files and the engine.
-pub fn run(
-    context: &Context,
-    programme: &Programme,
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
-    let partitions = programme.partition_count();
-    let scene = Scene::make(context, partitions, &programme.settings(), async |sink| {
-        programme.play(context, sink).await
+pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
+    let partitions = workload.partition_count();
+    let scene = Scene::make(context, partitions, &workload.settings(), async |sink| {
+        workload.play(context, sink).await
     })?;
-    let before = Before::read(&scene.prepare(Case::Killed)?, programme.records)?;
+    let before = Before::read(&scene.prepare(Case::Killed)?, workload.records)?;
     recorder.figure("records_acknowledged", before.records, unit::COUNT);
     let bases: Vec<u64> = before.segments.iter().map(|it| it.0).collect();
     recorder.figure("base_offsets", bases, unit::OFFSET);
@@ -102,7 +98,7 @@ pub fn run(
         context.check()?;
         recorder.vary("case", case.name());
         let mut cells = vec![case.name().to_owned()];
-        cells.extend(opened((context, &scene), *case, (programme, &before), recorder)?);
+        cells.extend(opened((context, &scene), *case, (workload, &before), recorder)?);
         cells.extend(started((context, &scene), *case, (partitions, &before), recorder)?);
         // What opening took comes behind what is readable.
         let open = cells.remove(9);
@@ -120,10 +116,10 @@ pub fn run(
 fn opened(
     (context, scene): (&Context, &Scene<'_>),
     case: Case,
-    (programme, before): (&Programme, &Before),
+    (workload, before): (&Workload, &Before),
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
-    let partitions = programme.partition_count();
+    let partitions = workload.partition_count();
     if context.engine().is_none_or(|it| it.of_library().is_none()) {
         let data = scene.prepare(case)?;
         let point = point(&data, partitions, recorder);
@@ -133,7 +129,7 @@ fn opened(
     let (mut latency, mut last) = (Latency::new(), None);
     for _ in 0..context.parameters.number("repeats") {
         let data = scene.prepare(case)?;
-        let configure = |config: &mut uringlog::LogConfig| programme.configure(config);
+        let configure = |config: &mut uringlog::LogConfig| workload.configure(config);
         let opened = open::open(context, (&data, partitions), configure)?;
         latency.record(opened.took);
         last = Some(opened);
@@ -280,39 +276,35 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "scanned",
         "Bytes whose checksums a start computes",
-        "Nothing after an orderly stop but the tail; after a kill what the checkpoint doesn't know \
-         to be synced, which is the last segment; everything when there is no checkpoint yet.",
+        "For each way in which the server ended, counted while the library opens a copy of its \
+         directory.",
         by_case(&["checked_bytes"]),
     ));
     recorder.picture(Picture::new(
         "headers",
         "Batch headers that a start reads",
-        "After a stop in order only the tail's; after a kill those from the newest producer \
-         snapshot on, which a roll writes, and of segments that the checkpoint doesn't know.",
+        "The same starts: the headers that are read, whether or not the checksum is computed.",
         by_case(&["headers_read"]),
     ));
     recorder.picture(Picture::new(
         "time-to-ready",
         "From starting the process to serving",
-        "The bars of a server differ by what it scans and rebuilds; the distance between servers \
-         is mostly what starting the process takes, a Java machine for Kafka.",
+        "It includes the start of the process, which for Kafka is a Java virtual machine.",
         by_case(&["ready_p50"]),
     ));
     recorder.picture(Picture::new(
         "time-to-open",
         "Journals replayed and all partitions opened, in this process",
-        "The part of a restart that is the log's: as the bytes checked, plus files that are made \
-         anew.",
+        "The log's part of a restart, without the start of a process.",
         by_case(&["open_p50"]),
     ));
 }
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "The document says that the last segment is scanned at a restart. It is every segment from \
-         the recovery point's on, and their checksums only after an unclean stop; since the \
-         recovery point follows every roll, that is the last segment once a checkpoint was \
-         written, which happens once a minute by default and every 100 ms here.",
+        "A start scans every segment from the recovery point's on, and computes their checksums \
+         only after an unclean stop. The recovery point follows every roll, and reaches the disk \
+         with a checkpoint: once a minute by default, every 100 ms here.",
     );
     recorder
         .note("Both servers read the newest producer snapshot, and only the headers behind it.");

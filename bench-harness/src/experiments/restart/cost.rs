@@ -126,21 +126,10 @@ fn pictures(recorder: &mut Recorder) {
         ] {
             let name = figure.trim_start_matches("cost_").trim_end_matches("_p50");
             let kind = Kind::Scaling { figures: names(&[figure]), against: against.to_owned() };
-            let see = match sweep {
-                "partitions" => {
-                    "Each partition costs its share, whatever the stop was: files are opened, \
-                     indexes made at full length. The distance of the lines is what is scanned."
-                }
-                _ => {
-                    "Without a checkpoint the time follows the data, since all of it is checked; \
-                     with one, and after an orderly stop, only headers are read, and the lines are \
-                     flatter."
-                }
-            };
             let picture = Picture::new(
                 &format!("{name}-by-{sweep}"),
                 &format!("Restart against {what}, {how}"),
-                see,
+                "A line for each engine and each way in which the server ended.",
                 kind,
             );
             recorder.picture(picture.only("sweep", sweep));

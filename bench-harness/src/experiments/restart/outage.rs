@@ -47,8 +47,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.picture(Picture::new(
         "outage",
         "Acknowledged offset over time, through a kill",
-        "The line is flat from the kill on, until the server is ready and the first append after \
-         it is acknowledged; it goes on where it was, so nothing acknowledged is lost.",
+        "Acknowledged appends of a producer whose server is killed and started again.",
         Kind::Timeline {
             series: names(&["acknowledged offset"]),
             events: names(&["kill", "ready"]),

@@ -4,8 +4,6 @@
 //! An append and a fetch come at even distances. One that begins late, because the shard was busy,
 //! counts from when it was to begin: a stall is felt by all that would have come meanwhile.
 
-mod host;
-
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +18,7 @@ use uringlog::{Partition, RecordBatch, Timestamp, now};
 
 use super::{CHECK_MS, pause};
 use crate::cell::Context;
+use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
@@ -27,9 +26,8 @@ use crate::failure::{DoingTo, Failure};
 use crate::measure::u64_of;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
-use host::Host;
 
-const RULE: &str = "the programme";
+const RULE: &str = "all segments older than retention.ms go";
 /// Records that are to go are so old, and may be this old.
 const OLD_MS: i64 = 2 * 3_600_000;
 const RETENTION_MS: u64 = 3_600_000;
@@ -86,7 +84,10 @@ pub fn run(
     server: Option<&Server>,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let sweep = context.parameters.numbers("cost_segments");
+    let mut sweep = context.parameters.numbers("cost_segments");
+    if !context.parameters.flag("details") {
+        sweep = Vec::from_iter(sweep.into_iter().max());
+    }
     let columns =
         ["segments", "partitions", "pass, s", "append p99, us", "fetch p99, us", "slowest, us"];
     let mut table = Table::new("During a pass of retention", &columns);
@@ -94,16 +95,17 @@ pub fn run(
         let point = Point::new(*segments, context.parameters.number("cost_partitions"));
         recorder.vary("cost_segments", *segments);
         let measured = match server {
-            Some(server) => {
-                let host = Host::Wire(server, format!("old-{segments}"));
-                block_on(measure(context, &host, &point))?
-            }
+            Some(server) => block_on(measure(context, &Reach::Wire(server), &point))?,
             None => by_library(context, &point)?,
         };
         record(&point, &measured, (recorder, &mut table));
     }
     recorder.table(table);
-    pictures(recorder, &sweep);
+    let how = match server {
+        Some(_) => "Through the server, which in device mode has uringlog's write cache on",
+        None => "Through the library, without a write cache",
+    };
+    pictures(recorder, &sweep, how);
     recorder.vary("cost_segments", Value::from(sweep));
     recorder.note(
         "Segments that a timed pass deletes have one record each and are spread over partitions \
@@ -120,7 +122,7 @@ fn by_library(context: &Context, point: &Point) -> Result<Measured, Failure> {
     options.first_retention_ms = CHECK_MS;
     options.sealed_files_max = SEALED_FILES_MAX;
     let measured = library::with_engine(context, options, async |engine| {
-        measure(context, &Host::Library(engine), point).await
+        measure(context, &Reach::Library(context, engine), point).await
     })?;
     std::fs::remove_dir_all(&folder).doing_to("remove what was measured in", &folder)?;
     Ok(measured)
@@ -151,18 +153,23 @@ impl Latencies {
     }
 }
 
-async fn measure(context: &Context, host: &Host<'_>, point: &Point) -> Result<Measured, Failure> {
+async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<Measured, Failure> {
     let partitions = u32::try_from(point.partitions).expect("at most 400");
-    let old = Rc::new(host.old(context, partitions).await?);
+    let (old, busy) = (format!("old-{}", point.segments), format!("busy-{}", point.segments));
+    // These logs roll with every record of a later time, and keep all for now.
+    let settings = [("retention.ms", NO_LIMIT), ("segment.ms", 1), ("file.delete.delay.ms", 0)];
+    let old = Rc::new(reach.topic((&old, partitions), &settings).await?);
     fill(context, &old, point).await?;
+    if let Reach::Wire(server) = reach {
+        settle(server).await;
+    }
     let there = count(&old)?;
-    host.settle().await;
-    let mut busy = Busy::new(context, host.busy(context).await?).await?;
+    let mut busy = Busy::new(context, reach.topic((&busy, 1), &settings[..1]).await?).await?;
     let until = Instant::now() + Duration::from_millis(context.parameters.number("cost_before_ms"));
     let mut turns = busy.turns(context, || until <= Instant::now()).await?;
     let watch = Watch::start(&old, point);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
-    let expiry = host.expire(&old, RETENTION_MS);
+    let expiry = old.set(("retention.ms", RETENTION_MS));
     turns.extend(tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?.1);
     let pass = watch.end()?;
     let (mut before, mut during) = (Latencies::default(), Latencies::default());
@@ -180,6 +187,17 @@ async fn measure(context: &Context, host: &Host<'_>, point: &Point) -> Result<Me
         files_removed: there.files - left.files,
         interval: busy.interval,
     })
+}
+
+/// Waits a few seconds at most until a server is idle: it does not say how far it has synced.
+async fn settle(server: &Server) {
+    for _ in 0..25 {
+        let before = server.cpu();
+        sleep(LOOK).await;
+        if server.cpu().saturating_sub(before) < LOOK / 5 {
+            return;
+        }
+    }
 }
 
 fn directories(sink: &Sink) -> Vec<PathBuf> {
@@ -443,14 +461,18 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
     }
 }
 
-fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
+fn pictures(recorder: &mut Recorder, sweep: &[u64], how: &str) {
     let Some(most) = sweep.iter().max() else { return };
+    let see = format!(
+        "{how}. One partition gets an append of 1 KB and a fetch of it at fixed intervals, while \
+         retention deletes one-record segments of other partitions on the same shard. An append \
+         that is over 2 ms late counts from when it was due."
+    );
     recorder.picture(
         Picture::new(
             "pass-times",
             &format!("Appends and fetches while {most} segments are deleted"),
-            "Between the marks segments leave their logs, files are renamed and unlinked. Peaks \
-             there, and not before, are what others feel of it.",
+            &see,
             Kind::Timeline {
                 series: names(&["slowest append", "slowest fetch"]),
                 events: names(&["pass begins", "files are gone"]),
@@ -466,8 +488,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
             Picture::new(
                 &format!("pass-{what}-latency"),
                 &format!("The {what} before and during a pass that deletes {most} segments"),
-                "Where an engine's two lines part is the share of requests that feel the pass; the \
-                 distance is what they feel.",
+                &see,
                 Kind::Percentiles { latencies },
             )
             .only("cost_segments", *most),
@@ -476,7 +497,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     recorder.picture(Picture::new(
         "pass-scaling",
         "Slowest append and fetch against the segments that a pass deletes",
-        "A level line means that a pass is spread so well that nobody feels its size.",
+        &see,
         Kind::Scaling {
             figures: names(&["append_during_pass_max", "fetch_during_pass_max"]),
             against: "cost_segments".to_owned(),

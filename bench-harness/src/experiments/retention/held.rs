@@ -101,7 +101,7 @@ impl Held {
             format!("offset {record}, {} ms ahead", parameters.number("future_ms")),
             self.held_from.to_string(),
             (self.end - self.held_from).to_string(),
-            format!("{} ms behind its time", self.released_after_ms),
+            format!("{} ms after its time", self.released_after_ms),
         ]);
         recorder.table(table);
     }

@@ -201,9 +201,8 @@ fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "lifetime-by-span",
         "Lifetime of a segment's oldest and newest record against what it spans",
-        "The newest record of a segment lives for retention.ms and until the next pass, whatever \
-         the segment spans; the oldest one longer by that span: its line leaves the other's as \
-         soon as the span is worth mentioning beside retention.ms.",
+        "Through the library: how old a segment's first and last record were when it was deleted, \
+         for each segment.ms.",
         Kind::Scaling {
             figures: names(&["oldest_record_lifetime", "newest_record_lifetime"]),
             against: "span_ms".to_owned(),
@@ -214,8 +213,7 @@ fn pictures(context: &Context, recorder: &mut Recorder) {
         Picture::new(
             "age-over-time",
             "Age of the oldest record that can be read",
-            "It grows as time goes by, beyond retention.ms, until the oldest segment's newest \
-             record is that old; then it falls by what the segment spans, and grows again.",
+            "Through the library. Each mark is the deletion of a segment.",
             Kind::Timeline {
                 series: names(&["age of the oldest record"]),
                 events: names(&["segment goes"]),

@@ -6,24 +6,22 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use uringlog::client::{Alteration, Resource};
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};
-use uringlog::{ByteCount, Engine, now};
+use uringlog::now;
 
 use super::pause;
 use crate::cell::Context;
-use crate::engines::reach::NO_LIMIT;
-use crate::engines::server::Server;
+use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::sink::Sink;
-use crate::engines::{batches, files, library};
-use crate::experiments::roll_by_size::programme::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Programme};
+use crate::engines::{batches, files};
+use crate::experiments::roll_by_size::workload::{
+    KAFKA, KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload,
+};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
 use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
-const BY_TIME: &str = "the document on segments and indexes, its retention run (Kafka 4.3.1)";
-const BY_SIZE: &str = "the document on segment files (Kafka 4.3.1)";
 const RULE: &str = "the rule";
 /// What a directory goes through. Between the log start's move and the first new name there is
 /// hardly time for a look, but when the active segment goes, too, the next one is there by then.
@@ -126,61 +124,31 @@ pub struct Stages {
     bytes: Vec<(Instant, (u64, u64))>,
 }
 
-/// A new log of the library; retention is set when it is full.
+/// A new topic; retention is set when it is full.
 ///
 /// # Errors
-/// Whatever the log refuses, and a deletion that doesn't come.
-pub async fn by_library(
+/// Whatever is refused, and a deletion that doesn't come.
+pub async fn run(
     context: &Context,
-    engine: &Engine,
-    (topic, rule, programme): (&str, Rule, &Programme),
+    reach: &Reach<'_>,
+    (topic, rule, workload): (&str, Rule, &Workload),
 ) -> Result<Stages, Failure> {
     let parameters = &context.parameters;
-    let spec = library::spec(context, (topic, 0), |config| {
-        programme.configure(config);
-        config.retention_ms = None;
-        config.file_delete_delay_ms = parameters.number("file_delete_delay_ms");
-    });
-    let partition = engine.open_or_create(spec).await?;
-    let sink = Sink::Library(vec![partition.clone()]);
+    let delay_ms = parameters.number("file_delete_delay_ms");
+    let mut settings = workload.settings().to_vec();
+    settings.extend([("file.delete.delay.ms", delay_ms), ("retention.ms", NO_LIMIT)]);
+    let sink = reach.topic((topic, 1), &settings).await?;
     let mut watch = Watch::new(&sink);
-    watch.play(context, programme).await?;
+    watch.play(context, workload).await?;
     let retention_ms = parameters.number("retention_ms");
-    let mut config = partition.config();
-    match rule {
-        Rule::Time => config.retention_ms = Some(retention_ms),
-        Rule::Size => {
-            config.retention_bytes = Some(ByteCount(parameters.number("retention_bytes")));
-        }
+    if rule == Rule::Time {
+        sink.set(("retention.ms", retention_ms)).await?;
+    } else {
+        // So that the picture shows the full log for a while.
+        tokio::time::sleep(Duration::from_millis(delay_ms / 3).min(2 * QUIET)).await;
+        sink.set(("retention.bytes", parameters.number("retention_bytes"))).await?;
     }
-    partition.reconfigure(config);
-    watch.follow(context, (rule, retention_ms)).await
-}
-
-/// A new topic of a server; retention is set when it is full, as the documents do.
-///
-/// # Errors
-/// Whatever the server refuses, and a deletion that doesn't come.
-pub async fn by_wire(
-    context: &Context,
-    server: &Server,
-    (topic, rule, programme): (&str, Rule, &Programme),
-) -> Result<Stages, Failure> {
-    let parameters = &context.parameters;
-    let delay = ("file.delete.delay.ms", parameters.number("file_delete_delay_ms"));
-    let mut settings = programme.settings().to_vec();
-    settings.extend([delay, ("retention.ms", NO_LIMIT)]);
-    let sink = Sink::wire(server, (topic, 1), &settings).await?;
-    let mut watch = Watch::new(&sink);
-    watch.play(context, programme).await?;
-    let retention_ms = parameters.number("retention_ms");
-    let (name, value) = match rule {
-        Rule::Time => ("retention.ms", retention_ms),
-        Rule::Size => ("retention.bytes", parameters.number("retention_bytes")),
-    };
-    let set = Alteration::Set(name.to_owned(), value.to_string());
-    let client = server.client().await?;
-    client.alter_settings(&Resource::Topic(topic.to_owned()), &[set], false).await?;
+    watch.moved = Instant::now();
     watch.follow(context, (rule, retention_ms)).await
 }
 
@@ -204,20 +172,18 @@ impl<'a> Watch<'a> {
     }
 
     /// Appends everything, looking meanwhile: what is deleted early is not to be missed.
-    async fn play(&mut self, context: &Context, programme: &Programme) -> Result<(), Failure> {
+    async fn play(&mut self, context: &Context, workload: &Workload) -> Result<(), Failure> {
         // All records bear the time at which the first is appended.
         self.begun = Instant::now();
         let sink = self.sink;
-        let mut playing = pin!(programme.play(context, sink));
+        let mut playing = pin!(workload.play(context, sink));
         loop {
             tokio::select! {
                 played = &mut playing => break played?,
                 () = pause() => self.look().await?,
             }
         }
-        self.look().await?;
-        self.moved = Instant::now();
-        Ok(())
+        self.look().await
     }
 
     async fn look(&mut self) -> Result<(), Failure> {
@@ -307,6 +273,9 @@ impl<'a> Watch<'a> {
     async fn finish(self, latest: u64) -> Result<Stages, Failure> {
         let mut seen = self.seen;
         seen.latest = latest;
+        // So that the picture shows what is left for a while.
+        tokio::time::sleep(seen.gone_after.unwrap_or_default().min(4 * QUIET) / 3).await;
+        seen.bytes.push((Instant::now(), self.now.bytes()));
         // The log's end is where the empty segment begins that was made when all others went.
         seen.all.retain(|base, _| *base < latest);
         seen.kept = self.now.logs;
@@ -330,18 +299,19 @@ impl Stages {
     pub fn record(
         &self,
         context: &Context,
-        (rule, programme): (Rule, &Programme),
+        (rule, workload): (Rule, &Workload),
         recorder: &mut Recorder,
     ) {
-        programme.declare(recorder);
+        workload.declare(recorder);
         recorder.vary("rule", rule.name());
         self.figures(recorder);
         self.check_rule(context, rule, recorder);
-        if let Some(expected) = Expected::of(context, rule, programme) {
-            self.check_document(&expected, recorder);
+        if let Some(expected) = Expected::of(context, rule, workload) {
+            self.check_kafka(&expected, recorder);
         }
-        self.tables((rule, programme), recorder);
-        self.series(recorder);
+        self.tables((rule, workload), recorder);
+        let limit = context.parameters.number("retention_bytes");
+        self.series((rule == Rule::Size).then_some(limit), recorder);
         recorder.forget("rule");
     }
 
@@ -406,8 +376,7 @@ impl Stages {
         }
     }
 
-    fn check_document(&self, expected: &Expected, recorder: &mut Recorder) {
-        let Expected { source, .. } = *expected;
+    fn check_kafka(&self, expected: &Expected, recorder: &mut Recorder) {
         let lists = [
             ("base_offsets", bases(&self.all), expected.bases),
             ("deleted_log_bytes", sizes(&self.deleted), expected.deleted),
@@ -415,45 +384,48 @@ impl Stages {
             ("earliest_and_latest", vec![self.earliest, self.latest], &expected.ends[..]),
         ];
         for (name, measured, expected) in lists {
-            recorder.expect(name, (measured, Value::from(expected.to_vec())), source);
+            recorder.expect(name, (measured, Value::from(expected.to_vec())), KAFKA);
         }
         if let Some(expected) = expected.time_indexes {
             // There is no `.index`: retention asks for the newest time only.
             let indexes = self.left_of(FileKind::Index).len();
-            recorder.expect("kept_indexes", (u64_of(indexes), 0), source);
+            recorder.expect("kept_indexes", (u64_of(indexes), 0), KAFKA);
             let measured = self.left_of(FileKind::TimeIndex);
             let expected = Value::from(expected.to_vec());
-            recorder.expect("kept_time_index_bytes", (measured, expected), source);
+            recorder.expect("kept_time_index_bytes", (measured, expected), KAFKA);
         }
     }
 
-    /// As the documents list the directory.
-    fn tables(&self, (rule, programme): (Rule, &Programme), recorder: &mut Recorder) {
+    /// The directory at each stage.
+    fn tables(&self, (rule, workload): (Rule, &Workload), recorder: &mut Recorder) {
         let stages = self.listings.iter().zip(STAGES).filter(|it| !it.0.is_empty());
         for (listing, stage) in stages {
-            let title = format!("{}, by {}: {stage}", programme.title, rule.name());
+            let title = format!("{}, by {}: {stage}", workload.title, rule.name());
             let mut table = Table::new(&title, &["bytes", "allocated", "file"]);
             for (name, size) in listing {
                 table.row(vec![size.bytes.to_string(), size.allocated.to_string(), name.clone()]);
             }
             recorder.table(table);
         }
-        let title = format!("{}, by {}: offsets", programme.title, rule.name());
+        let title = format!("{}, by {}: offsets", workload.title, rule.name());
         let mut table = Table::new(&title, &["earliest", "latest", "latest after one more"]);
         let cells = [self.earliest, self.latest, self.latest_after_one_more];
         table.row(cells.iter().map(u64::to_string).collect());
         recorder.table(table);
     }
 
-    fn series(&self, recorder: &mut Recorder) {
+    fn series(&self, limit: Option<u64>, recorder: &mut Recorder) {
         let past = |at: Instant| recorder.elapsed().saturating_sub(at.elapsed());
         let points: Vec<_> = self.bytes.iter().map(|(at, bytes)| (past(*at), *bytes)).collect();
         let renamed = points.iter().find(|it| 0 < it.1.1).map(|it| it.0);
         let gone = points.iter().rfind(|it| 0 < it.1.1).map(|it| it.0);
         for (at, (readable, deleted)) in points {
             let value = |bytes| (f64_of(bytes), unit::BYTES);
-            recorder.sample_at("bytes to be read", at, value(readable));
-            recorder.sample_at("bytes renamed", at, value(deleted));
+            recorder.sample_at("readable", at, value(readable));
+            recorder.sample_at("renamed to .deleted", at, value(deleted));
+            if let Some(limit) = limit {
+                recorder.sample_at("retention.bytes", at, value(limit));
+            }
         }
         for (event, at) in [("renamed", renamed), ("gone", gone)] {
             if let Some(at) = at {
@@ -473,23 +445,21 @@ fn left_by_size(sizes: &[u64], limit: u64) -> usize {
     sizes.len() - (0..sizes.len()).find(stays).unwrap_or(sizes.len())
 }
 
-/// What a document says.
+/// What Kafka leaves of a workload.
 struct Expected {
-    source: &'static str,
     bases: &'static [u64],
     deleted: &'static [u64],
     kept: &'static [u64],
     ends: [u64; 2],
-    /// Where the document lists everything that is left.
+    /// Sizes of the time indexes, where only an empty segment is left.
     time_indexes: Option<&'static [u64]>,
 }
 
 impl Expected {
-    fn of(context: &Context, rule: Rule, programme: &Programme) -> Option<Expected> {
+    fn of(context: &Context, rule: Rule, workload: &Workload) -> Option<Expected> {
         let is_two_mib = context.parameters.number("retention_bytes") == 2 << 20;
-        if rule == Rule::Time && *programme == KIB_RECORDS_ONLY {
+        if rule == Rule::Time && *workload == KIB_RECORDS_ONLY {
             return Some(Expected {
-                source: BY_TIME,
                 bases: &[0, 1005, 2010, 3015],
                 deleted: &[1_042_252, 1_042_252, 1_042_252, 1_021_531],
                 kept: &[0],
@@ -497,9 +467,8 @@ impl Expected {
                 time_indexes: Some(&[10_485_756]),
             });
         }
-        let is_it = rule == Rule::Size && is_two_mib && *programme == NUMBERED_RECORDS;
+        let is_it = rule == Rule::Size && is_two_mib && *workload == NUMBERED_RECORDS;
         is_it.then_some(Expected {
-            source: BY_SIZE,
             bases: &[0, 512, 1024, 1536, 2048],
             deleted: &[1_031_522, 1_031_656],
             kept: &[1_032_144, 1_032_144, 911_243],
@@ -509,31 +478,22 @@ impl Expected {
     }
 }
 
-/// What the stages look like: by each rule those of the last programme.
-pub fn pictures(recorder: &mut Recorder, through: &str, runs: &[(Rule, Programme)]) {
-    for (rule, see) in [
-        (
-            Rule::Time,
-            "All bytes move from one line to the other when retention.ms is over (renamed, one \
-             segment after the other), stay on disk for file.delete.delay.ms, and are gone: disk \
-             space comes back only with the second stage.",
-        ),
-        (
-            Rule::Size,
-            "The readable bytes fall to the first sum of whole segments that is not below \
-             retention.bytes, and stay above it.",
-        ),
-    ] {
+/// What the stages look like, for the workload that is set.
+pub fn pictures(recorder: &mut Recorder, through: &str, is_numbered: bool) {
+    for (rule, setting) in [(Rule::Time, "retention.ms"), (Rule::Size, "retention.bytes")] {
+        let see = format!(
+            "Bytes in a partition's .log and .log.deleted files, read from its directory. The log \
+             is filled, and then {setting} is set. The marks are the first renaming and the last \
+             unlinking. The write cache is off, so that the files are current."
+        );
         let kind = Kind::Timeline {
-            series: names(&["bytes to be read", "bytes renamed"]),
+            series: names(&["readable", "renamed to .deleted", "retention.bytes"]),
             events: names(&["renamed", "gone"]),
         };
-        let shown = runs.iter().rfind(|it| it.0 == rule);
-        let is_numbered = shown.is_some_and(|it| it.1.numbered);
         let rule = rule.name();
-        let title = format!("The two stages of a deletion by {rule}");
+        let title = format!("The two stages of a deletion by {setting}");
         recorder.picture(
-            Picture::new(&format!("stages-by-{rule}"), &title, see, kind)
+            Picture::new(&format!("stages-by-{rule}"), &title, &see, kind)
                 .only("rule", rule)
                 .only("through", through)
                 .only("numbered", is_numbered),
@@ -566,8 +526,8 @@ mod tests {
 
     #[test]
     fn size_leaves_at_least_the_limit() {
-        let document = [1_031_522, 1_031_656, 1_032_144, 1_032_144, 911_243];
-        assert_eq!(left_by_size(&document, 2 << 20), 3);
+        let sizes = [1_031_522, 1_031_656, 1_032_144, 1_032_144, 911_243];
+        assert_eq!(left_by_size(&sizes, 2 << 20), 3);
         for (sizes, limit, expected) in [
             (&[5, 5, 5][..], 10, 2),
             (&[5, 5, 5], 16, 3),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use uringlog::{Engine, Partition, RecordBatch, now};
 
 use crate::cell::Context;
-use crate::engines::server::Server;
+use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
 use crate::failure::Failure;
@@ -59,17 +59,13 @@ impl Point {
 
     /// Whether the batch of this turn begins a segment that is not the first.
     fn rolls_in(&self, turn: u64) -> bool {
-        fit_remainder(turn, self.fit) == 0 && 0 < turn
+        turn.is_multiple_of(self.fit) && 0 < turn
     }
 
     fn is_neighbour(&self, turn: u64) -> bool {
-        let past = fit_remainder(turn, self.fit);
+        let past = turn % self.fit;
         !self.rolls_in(turn) && (past <= NEIGHBOURS || self.fit - past <= NEIGHBOURS)
     }
-}
-
-fn fit_remainder(turn: u64, fit: u64) -> u64 {
-    turn % fit
 }
 
 /// Latencies of appends by what they do.
@@ -182,41 +178,47 @@ async fn turns(
     Ok(latencies)
 }
 
-/// The same for one partition of a server: one connection, one request under way. The first quarter
-/// of the turns only warms the server up.
+/// The same for one partition of a server with its default settings: one connection, one request
+/// under way. The first quarter of the turns only warms the server up.
 ///
 /// # Errors
 /// Whatever the server refuses.
-pub async fn through_the_wire(
-    context: &Context,
-    server: &Server,
-    recorder: &mut Recorder,
-) -> Result<(), Failure> {
+pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.vary("cost_partitions", 1);
     let point = Point::new(context, 1);
-    let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
-    let sink = Sink::wire(server, (TOPIC, 1), &settings).await?;
+    let server = Server::start(context, "default-server", &[])?;
     let progress = context.progress(point.turns(), "rolls, through the wire");
     let (mut roll, mut other) = (Latency::new(), Latency::new());
-    for turn in 0..point.turns() {
-        context.check()?;
-        let batch = batches::copy(&point.batch);
-        let started = Instant::now();
-        sink.append(0, batch).await?;
-        let kind = if point.rolls_in(turn) { &mut roll } else { &mut other };
-        if point.turns() / 4 < turn {
-            kind.record(started.elapsed());
+    let directory = block_on(async {
+        let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
+        let sink = Sink::wire(&server, (TOPIC, 1), &settings).await?;
+        for turn in 0..point.turns() {
+            context.check()?;
+            let batch = batches::copy(&point.batch);
+            let started = Instant::now();
+            sink.append(0, batch).await?;
+            let kind = if point.rolls_in(turn) { &mut roll } else { &mut other };
+            if point.turns() / 4 < turn {
+                kind.record(started.elapsed());
+            }
+            progress.advance(1);
         }
-        progress.advance(1);
-    }
-    verify(&sink.directory(0), &point)?;
+        Ok(sink.directory(0))
+    })?;
+    // Only then is the write cache empty.
+    server.stop()?;
+    verify(&directory, &point)?;
     recorder.latency("wire_append_that_rolls", &roll);
     recorder.latency("wire_other_append", &other);
     recorder.picture(Picture::new(
         "wire-roll-latency",
-        "The append that rolls, through the wire",
-        "The distance of an engine's two lines is what a roll adds to a request; Kafka makes the \
-         same files.",
+        "Appends that start a new segment, and the others",
+        &format!(
+            "Through the server with its default settings, which in device mode include \
+             uringlog's write cache. One producer with one request in flight sends batches of \
+             {} KiB to segments of 1 MiB.",
+            point.batch_bytes().div_ceil(1024)
+        ),
         Kind::Percentiles { latencies: names(&["wire_append_that_rolls", "wire_other_append"]) },
     ));
     Ok(())
@@ -280,9 +282,8 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
             Picture::new(
                 &format!("roll-latency-{partitions}"),
                 &format!("The append that rolls, and its neighbours; {partitions} together"),
-                "The lines of the appends that roll lie above those of their engine's other \
-                 appends by what making three files and trimming two indexes costs; where a \
-                 neighbour's line leaves the others', a roll is felt after it is over.",
+                "Through the library, without a write cache. Neighbours are the two appends before \
+                 a roll and the two after it.",
                 Kind::Percentiles { latencies: kinds.clone() },
             )
             .only("cost_partitions", *partitions),
@@ -293,8 +294,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
             Picture::new(
                 "roll-times",
                 "Latency over time, rolls marked",
-                "Each line across marks a roll. Peaks at the marks are the price of a roll; peaks \
-                 between them are something else.",
+                "Through the library. Each vertical line marks a roll.",
                 Kind::Timeline { series: names(&["slowest append"]), events: names(&["roll"]) },
             )
             .only("cost_partitions", *first),
@@ -303,7 +303,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
             Picture::new(
                 "roll-heat",
                 "Latencies over time",
-                "A band is what appends usually take; specks above it at even distances are rolls.",
+                "Every append, through the library.",
                 Kind::HeatMap { latency: "append".to_owned() },
             )
             .only("cost_partitions", *first),
@@ -312,8 +312,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     recorder.picture(Picture::new(
         "roll-scaling",
         "Median append against partitions that roll together",
-        "How far the lines of an engine are apart is what a roll adds; parallel lines mean that it \
-         adds the same factor for many partitions as for one.",
+        "Through the library: the appends that roll, and those that are not next to a roll.",
         Kind::Scaling {
             figures: names(&["append_that_rolls_p50", "other_append_p50"]),
             against: "cost_partitions".to_owned(),
@@ -322,7 +321,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     recorder.picture(Picture::new(
         "roll-throughput",
         "Throughput with rolls, in segments of 1 MiB",
-        "Higher is better. Whiskers are the range over the rounds.",
+        "Through the library. Higher is better.",
         Kind::Bars {
             figures: names(&["rolling_throughput"]),
             by: Some("cost_partitions".to_owned()),
@@ -332,15 +331,13 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "uringlog, like Kafka, makes the next segment when a batch no longer fits, as steps of the \
-         same plan: appends that roll are timed with unprepared next segments. What preparing \
-         them would save is measured on the plans themselves (`plan_that_rolls_prepared`). \
-         `--set preallocate=true` has the .log file made at its full length (Kafka's \
-         `preallocate`), which is the only preparation that either offers.",
+        "uringlog, like Kafka, creates the next segment when a batch no longer fits. `--set \
+         preallocate=true` has the library create the .log file at its full length (Kafka's \
+         `preallocate`).",
     );
     recorder.note(
-        "Timed rolls are of batches of about 64 KiB in segments of 1 MiB, one batch for each \
-         partition in a turn; an append's time ends with its acknowledgement.",
+        "Where rolls are timed, each partition gets one batch at a time, and `cost_batches` of \
+         them fill a segment of 1 MiB. An append's time ends with its acknowledgement.",
     );
 }
 

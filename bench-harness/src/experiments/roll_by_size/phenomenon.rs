@@ -1,27 +1,29 @@
-//! What lies on disk afterwards, read back from names and sizes, beside what the documents show.
+//! What lies on disk afterwards, read back from names and sizes, beside what Kafka leaves.
 
 use std::path::Path;
 
 use serde_json::Value;
 
-use super::programme::{
-    KIB_RECORDS, KIB_RECORDS_ONLY, NUMBERED_RECORDS, Programme, TWO_PARTITIONS,
+use super::workload::{
+    KAFKA, KIB_RECORDS, KIB_RECORDS_ONLY, NUMBERED_RECORDS, TWO_PARTITIONS, Workload,
 };
+use crate::cell::Context;
 use crate::engines::files::{self, Segment, Size};
 use crate::engines::sink::Sink;
 use crate::failure::Failure;
-use crate::record::{Recorder, Table, Unit, unit};
+use crate::measure::f64_of;
+use crate::record::picture::names;
+use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
-const SEGMENTS: &str = "the document on segments and indexes (Kafka 4.3.1)";
-const RETENTION_RUN: &str = "its retention run, without the small records";
-const FILES: &str = "the document on segment files (Kafka 4.3.1)";
+/// Points of the series, about.
+const SAMPLES_MAX: u64 = 400;
 const RULE: &str = "a batch that doesn't fit segment.bytes begins the next segment";
 
 /// An index without a limit of its own is made this long, cut to whole entries of 8 and 12 bytes.
 const INDEX_BYTES: u64 = 10 << 20;
 const TIME_INDEX_BYTES: u64 = INDEX_BYTES / 12 * 12;
 
-/// What a document, or the rule, says of a partition; empty lists say nothing.
+/// What Kafka, or the rule, says of a partition; empty lists say nothing.
 struct Expected {
     source: &'static str,
     base_offsets: &'static [u64],
@@ -30,12 +32,12 @@ struct Expected {
     end: u64,
 }
 
-fn expected(programme: &Programme, partition: u32) -> Option<Expected> {
-    let programme = Programme { title: "", ..programme.clone() };
-    let is = |other: &Programme| programme == Programme { title: "", ..other.clone() };
+fn expected(workload: &Workload, partition: u32) -> Option<Expected> {
+    let workload = Workload { title: "", ..workload.clone() };
+    let is = |other: &Workload| workload == Workload { title: "", ..other.clone() };
     if is(&KIB_RECORDS) {
         return Some(Expected {
-            source: SEGMENTS,
+            source: KAFKA,
             base_offsets: &[0, 1028, 2033, 3038],
             log_bytes: &[1_044_700, 1_042_252, 1_042_252, 1_021_531],
             closed_index_bytes: &[528, 528, 528],
@@ -44,7 +46,7 @@ fn expected(programme: &Programme, partition: u32) -> Option<Expected> {
     }
     if is(&KIB_RECORDS_ONLY) {
         return Some(Expected {
-            source: RETENTION_RUN,
+            source: KAFKA,
             base_offsets: &[0, 1005, 2010, 3015],
             log_bytes: &[1_042_252, 1_042_252, 1_042_252, 1_021_531],
             closed_index_bytes: &[528, 528, 528],
@@ -53,7 +55,7 @@ fn expected(programme: &Programme, partition: u32) -> Option<Expected> {
     }
     if is(&NUMBERED_RECORDS) {
         return Some(Expected {
-            source: FILES,
+            source: KAFKA,
             base_offsets: &[0, 512, 1024, 1536, 2048],
             log_bytes: &[1_031_522, 1_031_656, 1_032_144, 1_032_144, 911_243],
             closed_index_bytes: &[120, 120, 120, 120],
@@ -74,31 +76,69 @@ fn expected(programme: &Programme, partition: u32) -> Option<Expected> {
     })
 }
 
+/// Appends the workload, and records how the first partition's active segment grows meanwhile.
+///
+/// # Errors
+/// Whatever is refused, and files that can't be read.
+pub async fn growth(
+    context: &Context,
+    (sink, workload): (&Sink, &Workload),
+    recorder: &mut Recorder,
+) -> Result<(), Failure> {
+    let every = workload.records.div_ceil(workload.batch_records * SAMPLES_MAX);
+    let (mut batches, mut base) = (0_u64, 0);
+    let look = || -> Result<(), Failure> {
+        batches += 1;
+        if batches.is_multiple_of(every)
+            && let Some(active) = files::segments(&sink.directory(0))?.last()
+        {
+            if std::mem::replace(&mut base, active.base) != active.base {
+                recorder.event_at("new segment", recorder.elapsed(), &format!("offset {base}"));
+            }
+            recorder.sample("active segment", f64_of(bytes(active.log)), unit::BYTES);
+            recorder.sample("segment.bytes", f64_of(workload.segment_bytes), unit::BYTES);
+        }
+        Ok(())
+    };
+    workload.play_watched(context, sink, look).await?;
+    recorder.picture(Picture::new(
+        "active-segment",
+        "Size of the active segment while records are appended",
+        "The length of the newest .log file, read from the directory between appends. A mark \
+         gives the offset at which a new segment begins. The write cache is off, so that the \
+         files are current.",
+        Kind::Timeline {
+            series: names(&["active segment", "segment.bytes"]),
+            events: names(&["new segment"]),
+        },
+    ));
+    Ok(())
+}
+
 /// Figures, checks and the listing of every partition.
 ///
 /// # Errors
 /// Files that can't be read, or aren't there.
 pub async fn record(
     sink: &Sink,
-    programme: &Programme,
+    workload: &Workload,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    programme.declare(recorder);
     for partition in 0..sink.partitions() {
         let folder = sink.directory(partition);
         let (segments, end) = (files::segments(&folder)?, sink.end(partition).await?);
         if segments.is_empty() {
             return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));
         }
-        if 1 < programme.partitions {
+        if 1 < workload.partitions {
             recorder.vary("partition", partition);
         }
         figures((&segments, end), recorder);
-        if let Some(expected) = expected(programme, partition) {
+        if let Some(expected) = expected(workload, partition) {
             check((&segments, end), &expected, recorder);
         }
         if partition == 0 {
-            listing(&folder, programme.title, recorder)?;
+            listing(&folder, workload.title, recorder)?;
         }
     }
     recorder.forget("partition");
@@ -160,12 +200,12 @@ fn check((segments, end): (&[Segment], u64), expected: &Expected, recorder: &mut
     let indexes = list(closed, |it| bytes(it.index));
     lists("closed_index_bytes", indexes, expected.closed_index_bytes, source);
     recorder.expect("log_end_offset", (end, expected.end), source);
-    recorder.expect("active_index_bytes", (bytes(active.index), INDEX_BYTES), SEGMENTS);
+    recorder.expect("active_index_bytes", (bytes(active.index), INDEX_BYTES), KAFKA);
     let time_index = bytes(active.time_index);
-    recorder.expect("active_time_index_bytes", (time_index, TIME_INDEX_BYTES), SEGMENTS);
+    recorder.expect("active_time_index_bytes", (time_index, TIME_INDEX_BYTES), KAFKA);
 }
 
-/// As the document lists the directory.
+/// The directory as a table.
 ///
 /// # Errors
 /// A directory that can't be read.
@@ -178,30 +218,11 @@ pub fn listing(folder: &Path, title: &str, recorder: &mut Recorder) -> Result<()
     Ok(())
 }
 
-/// What can't be the same as in the documents.
+/// What the listings leave unexplained.
 pub fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "Sizes of time indexes follow from the records' times, which the documents don't give: \
-         here all records of a programme have one time, so a closed time index has one entry of \
-         12 bytes, where the document shows 780 and 756.",
-    );
-    recorder.note(
-        "`.snapshot` files, which a roll writes, hold the state of idempotent producers: 10 bytes \
-         and 46 for each. The records here come from none; the document's 608 and 56 bytes are of \
-         13 and of 1.",
-    );
-    recorder.note(
-        "Active indexes are 10,485,760 and 10,485,756 bytes long and take the blocks that the \
-         column beside says: the rest of them are holes.",
-    );
-    recorder.note(
-        "The document with records of about 2,000 B gives sizes that fit values of 2,000 bytes, \
-         one byte more, and the record's number in decimal; with these all five sizes are exactly \
-         those of the document.",
-    );
-    recorder.note(
-        "The document with two partitions gives no sizes. 78 records of 200 B fill a batch of \
-         16 KiB, and batches go to the partitions by turns, which a sticky partitioner does only \
-         on average.",
+        "All records of a workload have one timestamp, so a closed time index needs one entry of \
+         12 bytes. An active index is a sparse file: `allocated` is what it takes on disk. A \
+         `.snapshot` file holds the state of idempotent producers, of which there are none here.",
     );
 }

@@ -63,21 +63,20 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let root = context.folder.join(format!("prepared-{partitions}"));
         let latencies = measure(context, &root, &point)?;
         std::fs::remove_dir_all(&root).doing_to("remove", &root)?;
-        recorder.latency("plan_that_rolls_unprepared", &latencies.unprepared);
-        recorder.latency("plan_that_rolls_prepared", &latencies.prepared);
-        recorder.latency("plan_that_prepares", &latencies.preparation);
-        recorder.latency("plan_that_rolls_nothing", &latencies.neighbour);
+        recorder.latency("write_that_rolls_unprepared", &latencies.unprepared);
+        recorder.latency("write_that_rolls_prepared", &latencies.prepared);
+        recorder.latency("preparation", &latencies.preparation);
+        recorder.latency("write_without_a_roll", &latencies.neighbour);
         let median = |of: &Latency| f64_of(of.total().value_at_quantile(0.5));
         let ratio = median(&latencies.prepared) / median(&latencies.unprepared);
         recorder.figure("prepared_to_unprepared_p50", ratio, unit::RATIO);
     }
     pictures(recorder, &sweep);
     recorder.note(
-        "Prepared next segments: the log has none, and makes a segment's files in the plan that \
-         rolls. The plans that are timed for them are the log's own, on the engine's disk, without \
-         shard and commit journal; for the prepared form the files are made, sized and, in the \
-         device tier, synced before, under temporary names, and the plan that rolls renames them. \
-         Both forms left the same bytes under the same names.",
+        "The log does not prepare next segments. To see what that would save, its writes are timed \
+         on the engine's disk, without shard and commit journal. In the prepared form the files \
+         are created, sized and, in device mode, synced beforehand under temporary names, and the \
+         roll renames them. The cell fails unless both forms leave the same files.",
     );
     Ok(())
 }
@@ -166,7 +165,7 @@ impl Set {
         for log in &mut self.logs {
             log.append(batches::copy(batch), AppendOrigin::Unverified, now())?;
             let plan = log.plan(now());
-            plans.push(plan.ok_or_else(|| Failure::Wrong("no plan for a batch".to_owned()))?);
+            plans.push(plan.ok_or_else(|| Failure::Wrong("no write for a batch".to_owned()))?);
         }
         let rolls = 0 < turn && turn.is_multiple_of(FIT);
         if self.is_prepared && rolls {
@@ -210,7 +209,7 @@ fn chores(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), Failure> {
 fn done(finished: Finished) -> Result<Finished, Failure> {
     match &finished.result {
         Ok(()) => Ok(finished),
-        Err(failure) => Err(Failure::Wrong(format!("a plan failed: {failure:?}"))),
+        Err(failure) => Err(Failure::Wrong(format!("a write failed: {failure:?}"))),
     }
 }
 
@@ -292,16 +291,16 @@ fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, Failure> {
 }
 
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
-    let forms = ["plan_that_rolls_unprepared", "plan_that_rolls_prepared"];
-    let all = [&forms[..], &["plan_that_rolls_nothing"]].concat();
+    let forms = ["write_that_rolls_unprepared", "write_that_rolls_prepared"];
+    let all = [&forms[..], &["write_without_a_roll"]].concat();
     let ends = [sweep.first(), sweep.last().filter(|it| Some(*it) != sweep.first())];
     for partitions in ends.into_iter().flatten() {
         recorder.picture(
             Picture::new(
                 &format!("prepared-{partitions}"),
                 &format!("Next segments prepared or not; {partitions} roll together"),
-                "How far the prepared line lies below the unprepared one of its engine is what \
-                 preparing would save; from there to the line that rolls nothing is what it can't.",
+                "Writes that roll to a prepared segment, to a new one, and not at all; without \
+                 shard and commit journal.",
                 Kind::Percentiles { latencies: names(&all) },
             )
             .only("cost_partitions", *partitions),
@@ -310,7 +309,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     let medians: Vec<String> = all.iter().map(|name| format!("{name}_p50")).collect();
     recorder.picture(Picture::new(
         "prepared-scaling",
-        "Median plan against partitions that roll together, prepared or not",
+        "Median write against partitions that roll together, prepared or not",
         "Lines of one engine that meet mean that preparing saves nothing there.",
         Kind::Scaling { figures: medians, against: "cost_partitions".to_owned() },
     ));

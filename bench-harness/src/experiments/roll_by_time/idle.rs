@@ -95,9 +95,8 @@ fn record((busy, idle, after, age): (u64, u64, u64, u64), recorder: &mut Recorde
     recorder.picture(Picture::new(
         "busy-and-idle",
         "Segments of a busy log and of an idle one",
-        "The busy log's line climbs a step about every segment.ms, at a mark each; the idle one's \
-         stays at one segment, however long that is, and takes its step when its next record \
-         comes.",
+        "The busy log gets records all the time; the idle one gets one at the start and one at the \
+         last mark. The other marks are rolls.",
         Kind::Timeline {
             series: names(&["segments, busy log", "segments, idle log"]),
             events: names(&["roll", "next record of the idle log"]),

@@ -171,9 +171,8 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
         recorder.picture(
             Picture::new(
                 &format!("rolls-over-time-jitter-{jitter}"),
-                &format!("Partitions that roll in a turn, segment.jitter.ms={jitter}"),
-                "Without jitter all partitions roll in the same turn, one tall peak for each \
-                 segment.ms; with it the first peak spreads over as long as the jitter says.",
+                &format!("Partitions that roll together, segment.jitter.ms={jitter}"),
+                "In each step every partition gets one batch; the line counts those that roll.",
                 Kind::Timeline { series: names(&["partitions that roll"]), events: Vec::new() },
             )
             .only("jitter_ms", *jitter),
@@ -181,10 +180,9 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
         recorder.picture(
             Picture::new(
                 &format!("turn-latency-jitter-{jitter}"),
-                &format!("A turn over all partitions, segment.jitter.ms={jitter}"),
-                "How far the turns that roll lie above the others is what rolls cost all \
-                 partitions of that turn; with jitter there are more such turns, and each is \
-                 cheaper.",
+                &format!("A batch for every partition, segment.jitter.ms={jitter}"),
+                "The time until every partition has acknowledged its batch, in steps with a roll \
+                 and without.",
                 Kind::Percentiles { latencies: names(&["turn_that_rolls", "other_turn"]) },
             )
             .only("jitter_ms", *jitter),
@@ -192,9 +190,8 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     }
     recorder.picture(Picture::new(
         "turn-by-jitter",
-        "The slowest turn by jitter",
-        "What the worst turn takes: with jitter fewer partitions make files in the same turn, and \
-         the bar is lower.",
+        "The slowest step by jitter",
+        "The longest time until every partition had acknowledged its batch, in a step with a roll.",
         Kind::Bars { figures: names(&["turn_that_rolls_max"]), by: Some("jitter_ms".to_owned()) },
     ));
 }

@@ -13,15 +13,15 @@ pub fn declare(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "memory",
         "Memory of the server over the soak",
-        "Resident memory, page cache left out. It should rise to a level and stay there; a line \
-         that goes on rising is a leak, or a heap that has not met its limit yet.",
+        "Resident memory, page cache left out. A line that goes on rising is a leak, or a heap \
+         that has not met its limit yet.",
         timeline(&[MEMORY], &[]),
     ));
     recorder.picture(Picture::new(
         "descriptors",
         "Descriptors and threads of the server over the soak",
-        "Open files come and go with segments, in a band; a band that climbs says that deleted \
-         segments are still held open.",
+        "A count of descriptors that goes on rising would mean that deleted segments are held \
+         open.",
         timeline(&[DESCRIPTORS, THREADS], &[]),
     ));
     recorder.picture(Picture::new(
@@ -34,16 +34,13 @@ pub fn declare(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "logs",
         "Logs on disk, with the passes of retention that deleted something",
-        "A saw: logs grow as they are written, and each pass (the first ones are marked) cuts \
-         them back to retention.bytes and less than a segment for each partition. Its upper edge \
-         is level when deleting keeps up.",
+        "Bytes of all logs. The first passes that deleted a segment are marked.",
         timeline(&[KEPT], &[DELETED]),
     ));
     recorder.picture(Picture::new(
         "latency-heat",
         "Latency of produce-to-consume over the soak",
-        "All latencies, the frequent ones hot. The band should be as high and as wide on the \
-         right as on the left.",
+        "All latencies; the more frequent, the stronger the colour.",
         Kind::HeatMap { latency: "produce_to_consume_latency".to_owned() },
     ));
     recorder.picture(Picture::new(

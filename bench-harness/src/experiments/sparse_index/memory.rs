@@ -70,9 +70,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.picture(Picture::new(
         "memory",
         "Memory for indexes against partitions",
-        "Straight lines: twice the partitions, twice the memory. Mapped indexes take whole pages \
-         of 4 KiB, so that small ones lie far above those on the heap; from some pages on the two \
-         meet.",
+        "Resident memory for one sealed segment's index of each partition, read to the heap or \
+         mapped. A mapping takes whole pages.",
         Kind::Scaling {
             figures: names(&["heap_index_memory", "mapped_index_memory"]),
             against: "memory_partitions".to_owned(),

@@ -12,14 +12,13 @@ use uringlog::format::names::{FileKind, SegmentFile};
 use super::index::{self, Batch, Search, Walk};
 use crate::engines::files::{self, Segment};
 use crate::engines::sink::Sink;
-use crate::experiments::roll_by_size::programme::{KIB_RECORDS, Programme};
+use crate::experiments::roll_by_size::workload::{KAFKA, KIB_RECORDS, Workload};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Recorder, Table, unit};
 
-const DOCUMENT: &str = "the document on segments and indexes (Kafka 4.3.1)";
 const RULE: &str = "an entry for a batch when more than the interval was appended since the last";
-/// Lines of an index that the table shows; the document shows as many.
+/// Lines of an index that the table shows.
 const SHOWN: usize = 5;
 
 /// A segment read back from its files.
@@ -67,7 +66,7 @@ impl Contents {
 /// An offset that isn't there, and what can't be read.
 pub async fn record(
     sink: &Sink,
-    (programme, offset): (&Programme, u64),
+    (workload, offset): (&Workload, u64),
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let (folder, end) = (sink.directory(0), sink.end(0).await?);
@@ -78,7 +77,7 @@ pub async fn record(
     }
     let segments = files::segments(&folder)?;
     let first = segments.first().ok_or_else(|| no_segment(&folder))?;
-    entries(&Contents::read(&folder, first)?, programme, recorder)?;
+    entries(&Contents::read(&folder, first)?, workload, recorder)?;
     let holder = segments.iter().rfind(|it| it.base <= offset).unwrap_or(first);
     let lookup = Lookup::run(&Contents::read(&folder, holder)?, offset)?;
     lookup.record(recorder);
@@ -87,7 +86,7 @@ pub async fn record(
     let given = header.base().map_or(0, |it| it.0);
     recorder.figure("read_begins_at_offset", given, unit::OFFSET);
     recorder.expect("read_begins_at_offset", (given, lookup.batch.base), "the batch that has it");
-    if *programme == KIB_RECORDS && offset == 60 {
+    if *workload == KIB_RECORDS && offset == 60 {
         lookup.check(recorder);
     }
     Ok(())
@@ -99,31 +98,31 @@ fn no_segment(folder: &Path) -> Failure {
 
 fn entries(
     contents: &Contents,
-    programme: &Programme,
+    workload: &Workload,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let entries = index::entries(&contents.index, contents.base);
     let (offsets, positions): (Vec<u64>, Vec<u64>) = entries.iter().copied().unzip();
     let batches = index::batches(&contents.log, contents.log_bytes)?;
     let records: u64 = batches.iter().map(|it| it.last + 1 - it.base).sum();
-    let by_the_rule = index::by_the_rule(&batches, programme.index_interval_bytes);
+    let by_the_rule = index::by_the_rule(&batches, workload.index_interval_bytes);
     let pairs = |entries: &[(u64, u64)]| -> Vec<u64> {
         entries.iter().flat_map(|(offset, position)| [*offset, *position]).collect()
     };
     recorder.expect("entries_by_the_rule", (pairs(&entries), pairs(&by_the_rule)), RULE);
-    if *programme == KIB_RECORDS {
+    if *workload == KIB_RECORDS {
         let five = |list: &[u64]| list.iter().take(SHOWN).copied().collect::<Vec<u64>>();
         recorder.expect(
             "first_entry_offsets",
             (five(&offsets), vec![52_u64, 67, 82, 97, 112]),
-            DOCUMENT,
+            KAFKA,
         );
         recorder.expect(
             "first_entry_positions",
             (five(&positions), vec![18_004_u64, 33_560, 49_116, 64_672, 80_228]),
-            DOCUMENT,
+            KAFKA,
         );
-        recorder.expect("index_bytes", (u64_of(contents.index.len()), 528), DOCUMENT);
+        recorder.expect("index_bytes", (u64_of(contents.index.len()), 528), KAFKA);
     }
     let mut table = Table::new(
         "The index, as its file has it",
@@ -236,14 +235,9 @@ impl Lookup {
     }
 
     fn check(&self, recorder: &mut Recorder) {
-        recorder.expect("lookup_floor_offset", (self.floor.0, 52), DOCUMENT);
-        recorder.expect("lookup_floor_position", (self.floor.1, 18_004), DOCUMENT);
-        recorder.expect("lookup_batch_position", (self.batch.at, 33_560), DOCUMENT);
-        recorder.note(
-            "The document reads the entry 67, 33560 as \"record 67 begins at byte 33560\". It is \
-             the batch that ends with 67, and begins with 53, that stands there; so offset 60, \
-             found from the entry before, is in it.",
-        );
+        recorder.expect("lookup_floor_offset", (self.floor.0, 52), KAFKA);
+        recorder.expect("lookup_floor_position", (self.floor.1, 18_004), KAFKA);
+        recorder.expect("lookup_batch_position", (self.batch.at, 33_560), KAFKA);
     }
 }
 

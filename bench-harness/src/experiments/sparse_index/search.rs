@@ -240,10 +240,8 @@ fn pictures(recorder: &mut Recorder) {
             Picture::new(
                 &format!("search-cold-{targets}"),
                 &format!("First search in a cold index, for an offset {where_}"),
-                "On the heap the whole file is read, whatever is searched. Mapped, each page that \
-                 is missing comes with all that the device reads ahead around it, which may be as \
-                 much. Mapped at random a search waits for a page a step, and among the newest \
-                 the warm section makes that two or three.",
+                "On the heap the whole file is read first. Mapped, a missing page comes with the \
+                 kernel's read-ahead. Mapped at random, it comes alone.",
                 Kind::Percentiles { latencies: names(&["search_cold"]) },
             )
             .only("targets", targets),
@@ -252,24 +250,22 @@ fn pictures(recorder: &mut Recorder) {
     recorder.picture(Picture::new(
         "search-hot",
         "A search in memory",
-        "Where the bytes are in memory anyhow, mapping and warm section buy little, if anything. A \
-         search among the newest is faster since the processor's \
-         caches hold what it looks at.",
+        "The mean time of a search, for offsets anywhere (uniform) and among the newest (tail).",
         Kind::Bars { figures: names(&["search_hot_mean"]), by: Some("targets".to_owned()) },
     ));
     recorder.picture(Picture::new(
         "search-pages",
         "Pages that all searches together look at",
-        "Among the newest the warm section needs the last three pages of the index; without it \
-         the middle of the whole, of its upper half and so on have to stay in memory, too.",
+        "Distinct pages of the index, with a plain binary search and with one that begins in the \
+         warm section.",
         Kind::Bars { figures: names(&["search_pages_in_all"]), by: Some("targets".to_owned()) },
     ));
 }
 
 fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "The document on offsets says 8,192 entries are kept warm; it is 8,192 bytes, so 1,024 \
-         entries of an offset index and 682 of a time index (Kafka's AbstractIndex).",
+        "The warm section is the last 8,192 bytes of an index: 1,024 entries of an offset index \
+         (Kafka's AbstractIndex).",
     );
     recorder.note(
         "What a missing page of a mapped file brings in is the device's read_ahead_kb (below \

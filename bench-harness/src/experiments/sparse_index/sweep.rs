@@ -23,6 +23,8 @@ use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit}
 const RULE: &str = "one batch more than fit the interval for each entry, the first one has none";
 /// Two: a lookup in the one makes the engine forget the other.
 const SEALED: u64 = 2;
+/// A usual small batch.
+const SHOWN_BATCH_BYTES: u64 = 1000;
 /// Kafka's `index.interval.bytes`.
 const DEFAULT_INTERVAL: f64 = 4096.0;
 /// Means of bytes, which follow from parameters and seed.
@@ -35,8 +37,11 @@ const MEAN_COUNT: Unit = Unit { name: "count", better: Better::Exact };
 /// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let (batches, intervals) =
+    let (mut batches, intervals) =
         (parameters.numbers("sweep_batches"), parameters.numbers("sweep_intervals"));
+    if !parameters.flag("details") {
+        batches = Vec::from_iter(nearest(&batches, SHOWN_BATCH_BYTES));
+    }
     let mut table = Table::new(
         "Index and scan against interval and batch size",
         &[
@@ -195,56 +200,56 @@ async fn look_up(partition: &Partition, offset: u64) -> Result<(), Failure> {
     }
 }
 
+fn nearest(list: &[u64], wanted: u64) -> Option<u64> {
+    list.iter().copied().min_by_key(|it| it.abs_diff(wanted))
+}
+
 fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64])) {
     let against = |figures: &[&str], parameter: &str| Kind::Scaling {
         figures: names(figures),
         against: parameter.to_owned(),
     };
-    // The batch that is nearest to a usual small one, and the interval nearest to the default.
-    let near =
-        |list: &[u64], wanted: u64| list.iter().copied().min_by_key(|it| it.abs_diff(wanted));
-    if let Some(batch) = near(batches, 1000) {
+    if let Some(batch) = nearest(batches, SHOWN_BATCH_BYTES) {
         recorder.picture(
             Picture::new(
                 "interval-trade",
-                &format!("Where 4,096 lies: index and scan, batches of {batch} bytes"),
-                "Falling: bytes of the index. Rising: bytes that a lookup walks over. Left of the \
-                 mark the index grows while a walk is a page at most; right of it the index is \
-                 small already and every lookup pays.",
+                &format!("Index size against scan length, batches of {batch} bytes"),
+                "For each index.interval.bytes: the size of a full segment's index, and how far a \
+                 lookup of a random offset scans the .log file from its index entry, on average. \
+                 Both are read from the files.",
                 against(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_intervals"),
             )
             .only("sweep_batches", batch)
-            .mark(DEFAULT_INTERVAL, "4096"),
+            .mark(DEFAULT_INTERVAL, "default, 4096"),
         );
         recorder.picture(
             Picture::new(
                 "interval-latency",
                 &format!("Lookup against index.interval.bytes, batches of {batch} bytes"),
-                "Hot lookups are flat up to the mark, since one read of 8 KiB finds the batch, and \
-                 rise with every doubling behind it. Cold ones cost a device's latency at any \
-                 interval, and rise where the index, which is read whole, is large.",
+                "Through the library. Hot: the index is in memory and the .log file in the page \
+                 cache. Cold: neither is.",
                 against(&["lookup_hot_p50", "lookup_cold_p50"], "sweep_intervals"),
             )
             .only("sweep_batches", batch)
-            .mark(DEFAULT_INTERVAL, "4096"),
+            .mark(DEFAULT_INTERVAL, "default, 4096"),
         );
         recorder.picture(
             Picture::new(
                 "lookup-percentiles",
                 &format!("Lookups in batches of {batch} bytes, hot"),
-                "A line for each interval: the larger it is, the further the line lies above.",
+                "Through the library; a line for each index.interval.bytes.",
                 Kind::Percentiles { latencies: names(&["lookup_hot"]) },
             )
             .only("sweep_batches", batch),
         );
     }
-    if let Some(interval) = near(intervals, 4096) {
+    if let Some(interval) = nearest(intervals, 4096).filter(|_| 1 < batches.len()) {
         recorder.picture(
             Picture::new(
                 "batch-size",
                 &format!("Index and scan against batch size, index.interval.bytes={interval}"),
-                "A batch longer than the interval gets an entry of its own: from there on the \
-                 index shrinks with the number of batches, and an entry names the very batch.",
+                "The size of a full segment's index, and the mean length of a lookup's scan. Each \
+                 batch has one record.",
                 against(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_batches"),
             )
             .only("sweep_intervals", interval),

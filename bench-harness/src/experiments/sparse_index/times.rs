@@ -3,8 +3,10 @@
 //! library, timed.
 
 use std::fs::File;
+use std::path::Path;
 use std::time::Instant;
 
+use rustix::process::Pid;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp, now};
 
 use super::index::{self, Walk, targets};
@@ -12,6 +14,7 @@ use super::phenomenon::Contents;
 use crate::cell::Context;
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files};
+use crate::experiments::page_cache;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::u64_of;
 use crate::record::picture::names;
@@ -51,11 +54,15 @@ fn batch((at, records): (u64, u64), first: i64, value: &[u8]) -> RecordBatch {
     batch.build()
 }
 
-/// One lookup step by step, and many of them timed.
+/// Fills the topic, and goes through one lookup step by step; returns the first record's time.
 ///
 /// # Errors
 /// A time that no record has, and whatever is refused.
-pub async fn run(context: &Context, sink: &Sink, recorder: &mut Recorder) -> Result<(), Failure> {
+pub async fn run(
+    context: &Context,
+    sink: &Sink,
+    recorder: &mut Recorder,
+) -> Result<Timestamp, Failure> {
     let count = context.parameters.number("time_records");
     let wanted = context.parameters.number("lookup_ms");
     if count <= wanted {
@@ -79,48 +86,72 @@ pub async fn run(context: &Context, sink: &Sink, recorder: &mut Recorder) -> Res
     let found = sink.offset_for_timestamp(0, at(first, wanted)).await?;
     recorder.expect("time_found_offset", (found.unwrap_or(u64::MAX), wanted), RULE);
     recorder.figure("time_found_offset", found.unwrap_or(u64::MAX), unit::OFFSET);
-    latencies(context, (sink, first), recorder).await
+    Ok(first)
 }
 
 fn at(first: Timestamp, ms: u64) -> Timestamp {
     Timestamp(first.0 + i64::try_from(ms).expect("records of a run are few"))
 }
 
-async fn latencies(
+/// Reads at random offsets and lookups of random times; `reader` is the process that has the log.
+///
+/// # Errors
+/// A wrong answer, and whatever is refused.
+pub async fn latencies(
     context: &Context,
     (sink, first): (&Sink, Timestamp),
+    reader: Pid,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let (lookups, records) =
-        (context.parameters.number("hot_lookups"), context.parameters.number("time_records"));
-    let wanted = targets(lookups, 0..records, context.seed);
-    let progress = context.progress(4 * lookups, "lookups");
-    let (mut by_offset, mut by_time) = (Latency::new(), Latency::new());
-    for is_timed in [false, true] {
-        // Once without the clock: a Java server runs slowly at first.
-        for target in &wanted {
-            context.check()?;
-            let started = Instant::now();
-            let bytes = sink.read(0, *target, 1).await?;
-            let took = started.elapsed();
-            if bytes.is_empty() {
-                return Err(Failure::Wrong(format!("nothing was read at offset {target}")));
-            }
-            let started = Instant::now();
-            let found = sink.offset_for_timestamp(0, at(first, *target)).await?;
-            if found != Some(*target) {
-                return Err(Failure::Wrong(format!("{found:?} for the time of {target}")));
-            }
-            if is_timed {
-                by_offset.record(took);
-                by_time.record(started.elapsed());
-            }
-            progress.advance(2);
+    let number = |name: &str| context.parameters.number(name);
+    let offsets = |count: u64| targets(count, 0..number("time_records"), context.seed);
+    let read = async |offset: u64| -> Result<(), Failure> {
+        match sink.read(0, offset, 1).await?.is_empty() {
+            true => Err(Failure::Wrong(format!("nothing was read at offset {offset}"))),
+            false => Ok(()),
         }
-    }
-    recorder.latency("read_at_offset", &by_offset);
-    recorder.latency("find_timestamp", &by_time);
+    };
+    let find = async |offset: u64| -> Result<(), Failure> {
+        match sink.offset_for_timestamp(0, at(first, offset)).await? {
+            Some(found) if found == offset => Ok(()),
+            found => Err(Failure::Wrong(format!("{found:?} for the time of {offset}"))),
+        }
+    };
+    // Each kind has a pass of its own: taken in pairs, the second would find the batch in the
+    // processor's cache. The first passes fill the page cache and let Java compile.
+    let (hot, cold) = (offsets(number("hot_lookups")), offsets(number("cold_lookups")));
+    timed(context, &hot, None, &read).await?;
+    timed(context, &hot, None, &find).await?;
+    recorder.latency("read_at_offset", &timed(context, &hot, None, &read).await?);
+    recorder.latency("find_timestamp", &timed(context, &hot, None, &find).await?);
+    let log = sink.directory(0).join(format!("{:020}.log", 0));
+    page_cache::sync_file(&log)?;
+    let before = page_cache::device_bytes_of(reader);
+    let latency = timed(context, &cold, Some(log.as_path()), &read).await?;
+    recorder.latency("read_at_offset_cold", &latency);
+    let bytes = page_cache::device_bytes_of(reader).saturating_sub(before) / u64_of(cold.len());
+    recorder.figure("read_at_offset_cold_device_bytes", bytes, unit::BYTES.told());
     Ok(())
+}
+
+/// One lookup after the other; before each, the page cache drops the `cold` file.
+async fn timed(
+    context: &Context,
+    offsets: &[u64],
+    cold: Option<&Path>,
+    look_up: &impl AsyncFn(u64) -> Result<(), Failure>,
+) -> Result<Latency, Failure> {
+    let progress = context.progress(u64_of(offsets.len()), "lookups");
+    let mut latency = Latency::new();
+    for offset in offsets {
+        context.check()?;
+        cold.map_or(Ok(()), page_cache::drop_file)?;
+        let started = Instant::now();
+        look_up(*offset).await?;
+        latency.record(started.elapsed());
+        progress.advance(1);
+    }
+    Ok(latency)
 }
 
 /// What a lookup by time goes through; times are milliseconds since the first record.
@@ -190,14 +221,24 @@ pub fn segment_bytes(context: &Context) -> u64 {
 
 /// What the latencies look like.
 pub fn pictures(recorder: &mut Recorder) {
+    recorder.picture(
+        Picture::new(
+            "fetch-latency",
+            "Fetches at random offsets, from the page cache and from the device",
+            "Through the server in device mode with its default settings, restarted so that its \
+             write cache is empty. One fetch is in flight and returns one batch. Before each cold \
+             one the .log file is dropped from the page cache; its index stays in memory.",
+            Kind::Percentiles { latencies: names(&["read_at_offset", "read_at_offset_cold"]) },
+        )
+        .only("through", "wire"),
+    );
     for (through, how) in [("library", "by the library"), ("wire", "through the wire")] {
         recorder.picture(
             Picture::new(
                 &format!("lookups-{through}"),
                 &format!("Read at an offset, find a timestamp, {how}"),
-                "Finding a timestamp asks two indexes and reads the batch, so its line lies above \
-                 that of a read, which asks one. Through the wire a request's own cost hides most \
-                 of either.",
+                "One lookup at a time, at random, with the file in the page cache. A read returns \
+                 one batch; a lookup by time returns an offset.",
                 Kind::Percentiles { latencies: names(&["read_at_offset", "find_timestamp"]) },
             )
             .only("through", through),

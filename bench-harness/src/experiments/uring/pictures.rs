@@ -29,9 +29,8 @@ pub fn disk(recorder: &mut Recorder) {
         (
             "sequential-and-random",
             "Sequential and random writes against their size",
-            "How far the two lines of a way lie apart is what order is worth on this device: much \
-             for small direct writes on a disk that moves or reads ahead, little on flash and \
-             behind a cache.",
+            "The distance between a way's two lines is what writing in order is worth on this \
+             device.",
         ),
         scaling("write_throughput", "block_bytes"),
         &[("part", "disk")],
@@ -55,9 +54,8 @@ fn appends(recorder: &mut Recorder) {
         (
             "appends-by-partitions",
             "Durable appends against partitions",
-            "With one partition all ways wait for the same device. With many, the ways that have \
-             several syncs under way (linked, pool) leave the serial one behind, and the journal, \
-             with one write for all partitions, leaves these behind.",
+            "`serial` has one sync under way at a time, `linked` and `pool` have several, and the \
+             journals make one write for all partitions.",
         ),
         scaling("append_throughput", "partitions"),
         &by("partitions"),
@@ -67,8 +65,7 @@ fn appends(recorder: &mut Recorder) {
         (
             "appends-by-batch",
             "Durable appends against bytes of a batch",
-            "Lines come together to the right: large batches are bound by the device and by \
-             copying, whatever hands them over.",
+            "Throughput of each way. Higher is better.",
         ),
         scaling("append_throughput", "batch_bytes"),
         &by("batch_bytes"),
@@ -78,8 +75,7 @@ fn appends(recorder: &mut Recorder) {
         (
             "append-cpu-by-batch",
             "CPU of durable appends against bytes of a batch",
-            "Each plan has its price whatever it carries, so the lines fall; the lowest one has \
-             the fewest syncs and the fewest threads.",
+            "CPU time of each way. Lower is better.",
         ),
         scaling("append_cpu", "batch_bytes"),
         &by("batch_bytes"),
@@ -99,8 +95,7 @@ fn appends(recorder: &mut Recorder) {
         (
             "system-calls",
             "System calls for one batch, by partitions",
-            "A ring enters the kernel a few times a turn, so its share for a batch falls with the \
-             partitions; a loop of calls has the same for each.",
+            "Counted by the kernel's tracepoints, and divided by the batches.",
         ),
         bars("append_system_calls", "partitions"),
         &by("partitions"),
@@ -114,8 +109,7 @@ fn waiting(recorder: &mut Recorder) {
         (
             "append-latency",
             "How long a turn takes until all is acknowledged",
-            "The left end is the usual turn, the right end the slowest ones. Where lines cross, \
-             the way with the better median has the worse tail.",
+            "The time until all batches that came together are acknowledged.",
         ),
         Kind::Percentiles { latencies: names(&["append"]) },
         &[("part", "plans"), ("sweep", "sync"), ("sync", "fdatasync")],
@@ -125,8 +119,7 @@ fn waiting(recorder: &mut Recorder) {
         (
             "group-commit",
             "Batches that come together: a plan for each, or one for all",
-            "With group commit (true) the batches of a partition share a write and a sync; the \
-             difference is nearly their number where the sync is the price.",
+            "With group commit (true) the batches of a partition share a write and a sync.",
         ),
         bars("append_throughput", "group_commit"),
         &by("group_commit"),
@@ -136,8 +129,7 @@ fn waiting(recorder: &mut Recorder) {
         (
             "with-and-without-sync",
             "Appends that wait for a sync, and those that don't",
-            "Without syncs (none) the page cache takes everything, and a system call that writes \
-             is done sooner than a ring's entry: this is where the ring has least to offer.",
+            "Without syncs (none) an append ends in the page cache.",
         ),
         bars("append_throughput", "sync"),
         &by("sync"),
@@ -178,16 +170,7 @@ pub fn socket(recorder: &mut Recorder) {
 pub fn reads(recorder: &mut Recorder) {
     let of = |sweep, cache| [("part", "reads"), ("sweep", sweep), ("cache", cache)];
     for cache in ["hot", "cold"] {
-        let see = match cache {
-            "hot" => {
-                "Small answers cost their turns and calls, large ones their copies: ways that \
-                 don't copy gain to the right."
-            }
-            _ => {
-                "The device is the same for all: what differs is whether one answer that waits \
-                 for it makes the others wait."
-            }
-        };
+        let see = "One thread serves all connections, in a loop without the server.";
         let (name, title) = (
             format!("reads-by-size-{cache}"),
             format!("Answers from a {cache} file against their size"),
@@ -198,23 +181,12 @@ pub fn reads(recorder: &mut Recorder) {
             format!("reads-by-connections-{cache}"),
             format!("Answers from a {cache} file against connections"),
         );
-        let see = match cache {
-            "hot" => "One thread serves, so lines are flat once it is busy.",
-            _ => {
-                "A way whose waiting happens on the serving thread stays flat; one whose waiting \
-                 happens elsewhere grows with the connections."
-            }
-        };
         let draw = scaling("read_throughput", "connections");
         declare(recorder, (&name, &title, see), draw, &of("connections", cache));
     }
     declare(
         recorder,
-        (
-            "read-cpu-hot",
-            "CPU of answers from a hot file against their size",
-            "The line that lies lowest to the right copies least.",
-        ),
+        ("read-cpu-hot", "CPU of answers from a hot file against their size", "Lower is better."),
         scaling("read_cpu", "answer_bytes"),
         &of("answer_bytes", "hot"),
     );
@@ -225,16 +197,7 @@ pub fn queues(recorder: &mut Recorder) {
     for (sync, what) in [("none", "not synced"), ("fdatasync", "synced")] {
         let name = format!("queue-depth-{what}").replace(' ', "-");
         let title = format!("Writes that are {what}, against the depth of the queue");
-        let see = match sync {
-            "none" => {
-                "A deeper queue shares one enter among more writes, so the ring comes nearer to \
-                 system calls; they may still be first, since nothing waits for a device."
-            }
-            _ => {
-                "A deeper queue has more syncs under way at once: ring and threads rise, the loop \
-                 of calls stays where it is."
-            }
-        };
+        let see = "The depth is the number of writes under way, each to a file of its own.";
         let draw = scaling("queued_write_throughput", "depth");
         declare(recorder, (&name, &title, see), draw, &[("part", "queues"), ("sync", sync)]);
     }
@@ -247,9 +210,7 @@ pub fn syncs(recorder: &mut Recorder) {
         (
             "ways-to-sync",
             "One durable append after the other, by way",
-            "Ways that don't change the file's length need no commit of the file system's \
-             journal, and are ahead where that costs; the last two are fast since they promise \
-             less.",
+            "`sync_file_range` and `not-synced` are not durable; the other ways are.",
         ),
         scaling("synced_write_throughput", "synced_bytes"),
         &[("part", "syncs")],
@@ -263,8 +224,7 @@ pub fn index(recorder: &mut Recorder) {
         (
             "index-entries",
             "Appends with index entries, written or mapped",
-            "The distance to `log-only` is the price of the index. With a sync it disappears \
-             beside the device.",
+            "The distance to `log-only` is the price of the index.",
         ),
         bars("indexed_append_throughput", "sync"),
         &[("part", "index")],

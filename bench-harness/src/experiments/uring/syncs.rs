@@ -106,13 +106,12 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     ratios.finish(recorder);
     recorder.note(
-        "uring, syncs: one append at a time to one file, which is where a ring has least to \
-         offer. `o_direct` writes whole blocks: it rewrites the block at the log's end \
-         (`rewritten_bytes` for one append) and pads the last one. `preallocated`, `o_direct` \
-         and `o_direct-dsync` write into room that was allocated, so that the file's length, which \
-         a plain log's sync must write, doesn't change. `sync_file_range` is not durable: \
-         neither metadata nor the device's cache is written. It and `not-synced` are shown \
-         beside the others and are nobody's best.",
+        "uring, syncs: one append at a time to one file. `o_direct` writes whole blocks: it \
+         rewrites the block at the log's end (`rewritten_bytes` for one append) and pads the last \
+         one. `preallocated`, `o_direct` and `o_direct-dsync` write into room that was allocated, \
+         so that the file's length, which a plain log's sync must write, doesn't change. \
+         `sync_file_range` is not durable: neither metadata nor the device's cache is written. It \
+         and `not-synced` are shown beside the others and are nobody's best.",
     );
     pictures::syncs(recorder);
     Ok(())

@@ -1,4 +1,4 @@
-//! What is appended: the programmes of the documents, and whatever is set.
+//! What is appended: a few fixed workloads, and whatever is set.
 
 use uringlog::{LogConfig, Timestamp, now};
 
@@ -16,9 +16,12 @@ const SMALL: [(usize, usize); 2] = [(22, 38), (1, 48)];
 /// The largest batch that Kafka's formats allow to be named.
 const BATCH_BYTES_MAX: u64 = (1 << 31) - 1;
 
+/// The source of expected sizes and offsets; `--engines kafka` checks Kafka against them, too.
+pub const KAFKA: &str = "Kafka 4.3.1 with the same records";
+
 /// A sequence of batches, and the log that takes them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Programme {
+pub struct Workload {
     /// What it is called in tables.
     pub title: &'static str,
     pub record_size: u64,
@@ -31,9 +34,9 @@ pub struct Programme {
     pub partitions: u64,
 }
 
-/// 4,000 records of 1 KiB behind 23 small ones: the parameters' defaults.
-pub const KIB_RECORDS: Programme = Programme {
-    title: "4,000 x 1,024 B behind 23 small records",
+/// 4,000 records of 1 KiB after 23 small ones: the parameters' defaults.
+pub const KIB_RECORDS: Workload = Workload {
+    title: "4,000 x 1,024 B after 23 small records",
     record_size: 1024,
     records: 4000,
     batch_records: 15,
@@ -45,12 +48,11 @@ pub const KIB_RECORDS: Programme = Programme {
 };
 
 /// The same records without the small ones, as in the retention run.
-pub const KIB_RECORDS_ONLY: Programme =
-    Programme { title: "4,000 x 1,024 B", small_records: false, ..KIB_RECORDS };
+pub const KIB_RECORDS_ONLY: Workload =
+    Workload { title: "4,000 x 1,024 B", small_records: false, ..KIB_RECORDS };
 
-/// 2,500 records of about 2,000 B. Sizes tell that a value has 2,000 bytes and, behind one byte
-/// more, the record's number in decimal.
-pub const NUMBERED_RECORDS: Programme = Programme {
+/// 2,500 records of about 2,000 B. A value has 2,000 bytes, a hyphen and the record's number.
+pub const NUMBERED_RECORDS: Workload = Workload {
     title: "2,500 x about 2,000 B, 32 in a batch",
     record_size: 2000,
     records: 2500,
@@ -61,7 +63,7 @@ pub const NUMBERED_RECORDS: Programme = Programme {
 };
 
 /// 20,000 records of 200 B over two partitions; 78 of them fill a batch of 16 KiB.
-pub const TWO_PARTITIONS: Programme = Programme {
+pub const TWO_PARTITIONS: Workload = Workload {
     title: "20,000 x 200 B into two partitions",
     record_size: 200,
     records: 20_000,
@@ -72,17 +74,17 @@ pub const TWO_PARTITIONS: Programme = Programme {
 };
 
 /// Those that are run beside the first one.
-pub fn others() -> Vec<Programme> {
+pub fn others() -> Vec<Workload> {
     vec![KIB_RECORDS_ONLY, NUMBERED_RECORDS, TWO_PARTITIONS]
 }
 
-impl Programme {
+impl Workload {
     /// The one that is set.
     ///
     /// # Errors
     /// A batch that doesn't fit a segment.
-    pub fn asked(parameters: &Parameters) -> Result<Programme, Failure> {
-        let asked = Programme {
+    pub fn asked(parameters: &Parameters) -> Result<Workload, Failure> {
+        let asked = Workload {
             title: KIB_RECORDS.title,
             record_size: parameters.number("record_size"),
             records: parameters.number("records"),
@@ -95,7 +97,7 @@ impl Programme {
         };
         let title = if asked == KIB_RECORDS { asked.title } else { "as set" };
         asked.check()?;
-        Ok(Programme { title, ..asked })
+        Ok(Workload { title, ..asked })
     }
 
     /// Whether its batches fit its segments.
@@ -164,6 +166,19 @@ impl Programme {
     /// # Errors
     /// Whatever is refused.
     pub async fn play(&self, context: &Context, sink: &Sink) -> Result<(), Failure> {
+        self.play_watched(context, sink, || Ok(())).await
+    }
+
+    /// The same, with a call of `look` after each batch but the small ones.
+    ///
+    /// # Errors
+    /// Whatever is refused, and those of `look`.
+    pub async fn play_watched(
+        &self,
+        context: &Context,
+        sink: &Sink,
+        mut look: impl FnMut() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let now = now();
         let mut turns = (0..self.partition_count()).cycle();
         let mut next = || turns.next().expect("there is a partition");
@@ -185,13 +200,14 @@ impl Programme {
                 (at..at + count).map(|it| self.value(it, &filling)).collect();
             let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
             sink.append(next(), batches::uniform(&values, now)).await?;
+            look()?;
             at += count;
             progress.advance(count);
         }
         Ok(())
     }
 
-    /// From now on figures belong to this programme.
+    /// From now on figures belong to this workload.
     pub fn declare(&self, recorder: &mut Recorder) {
         recorder.vary("record_size", self.record_size);
         recorder.vary("records", self.records);
@@ -204,7 +220,7 @@ impl Programme {
     }
 }
 
-/// Of every programme.
+/// Of every workload.
 pub const TOPIC: &str = "segments";
 
 #[cfg(test)]
@@ -212,13 +228,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_as_long_as_in_the_documents() {
-        for (programme, expected) in [
+    fn batches_have_the_lengths_that_the_format_gives() {
+        for (workload, expected) in [
             (KIB_RECORDS, 15_556),
             (NUMBERED_RECORDS, 61 + 32 * 2014),
             (TWO_PARTITIONS, 61 + 64 * 209 + 14 * 210),
         ] {
-            assert_eq!(programme.largest_batch(), expected, "{}", programme.title);
+            assert_eq!(workload.largest_batch(), expected, "{}", workload.title);
         }
         for (count, length) in SMALL {
             let bytes = batches::length(1, u64_of(length));
@@ -228,11 +244,11 @@ mod tests {
 
     #[test]
     fn a_batch_that_fits_no_segment_is_refused() {
-        let huge = Programme { record_size: 1 << 20, batch_records: 1, ..KIB_RECORDS };
+        let huge = Workload { record_size: 1 << 20, batch_records: 1, ..KIB_RECORDS };
         let text = huge.check().expect_err("larger than the segment").to_string();
         assert!(text.contains("segment_bytes is 1048576: lower one"), "{text}");
-        let many = Programme { record_size: 1 << 20, batch_records: 1_000_000, ..KIB_RECORDS };
-        let many = Programme { records: 1_000_000, ..many };
+        let many = Workload { record_size: 1 << 20, batch_records: 1_000_000, ..KIB_RECORDS };
+        let many = Workload { records: 1_000_000, ..many };
         assert!(many.check().is_err());
         KIB_RECORDS.check().expect("it fits");
     }

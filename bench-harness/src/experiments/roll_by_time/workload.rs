@@ -7,17 +7,17 @@ use uringlog::{Timestamp, now};
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files};
 use crate::experiments::roll_by_size::phenomenon::{figures, listing};
+use crate::experiments::roll_by_size::workload::KAFKA;
 use crate::failure::Failure;
 use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
 
-const DOCUMENT: &str = "the document on segments and indexes (Kafka 4.3.1)";
 const RULE: &str = "the rule: older than segment.ms, by the times of the records";
 
 /// What is appended, and the log's setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Programme {
+pub struct Workload {
     segment_ms: u64,
     records: u64,
     record_gap_ms: u64,
@@ -28,12 +28,12 @@ pub struct Programme {
 }
 
 /// The parameters' defaults with other times.
-pub fn others() -> Vec<Programme> {
-    ["falling", "none"].map(of_the_document).to_vec()
+pub fn others() -> Vec<Workload> {
+    ["falling", "none"].map(three_records).to_vec()
 }
 
-fn of_the_document(timestamps: &str) -> Programme {
-    Programme {
+fn three_records(timestamps: &str) -> Workload {
+    Workload {
         segment_ms: 10_000,
         records: 3,
         record_gap_ms: 10_000,
@@ -43,10 +43,10 @@ fn of_the_document(timestamps: &str) -> Programme {
     }
 }
 
-impl Programme {
+impl Workload {
     /// The one that is set.
-    pub fn asked(parameters: &Parameters) -> Programme {
-        Programme {
+    pub fn asked(parameters: &Parameters) -> Workload {
+        Workload {
             segment_ms: parameters.number("segment_ms"),
             records: parameters.number("records"),
             record_gap_ms: parameters.number("record_gap_ms"),
@@ -56,7 +56,7 @@ impl Programme {
         }
     }
 
-    /// From now on figures belong to this programme.
+    /// From now on figures belong to this workload.
     pub fn declare(&self, recorder: &mut Recorder) {
         recorder.vary("segment_ms", self.segment_ms);
         recorder.vary("records", self.records);
@@ -103,20 +103,20 @@ impl Programme {
                  wall clock decided where the log was cut.",
             ),
         }
-        if *self == of_the_document("rising") {
+        if *self == three_records("rising") {
             let sizes: Vec<_> = segments
                 .iter()
                 .map(|it| [it.log, it.index, it.time_index].map(|it| it.map(|it| it.bytes)))
                 .map(|it| it.map(Option::unwrap_or_default).to_vec())
                 .collect();
             let expected = vec![vec![147, 0, 12], vec![74, 10_485_760, 10_485_756]];
-            recorder.expect("bytes_of_log_index_time_index", (sizes, expected), DOCUMENT);
+            recorder.expect("bytes_of_log_index_time_index", (sizes, expected), KAFKA);
         }
         listing(&folder, &self.title(), recorder)
     }
 
     fn title(&self) -> String {
-        let Programme { segment_ms, records, record_gap_ms, timestamps, .. } = self;
+        let Workload { segment_ms, records, record_gap_ms, timestamps, .. } = self;
         let times = match timestamps.as_str() {
             "none" => "without times".to_owned(),
             other => format!("{record_gap_ms} ms apart, times {other}"),
@@ -158,17 +158,13 @@ impl Programme {
 /// What might surprise.
 pub fn notes(recorder: &mut Recorder) {
     recorder.note(
-        "Nothing waits for 10 s: age is the time of the batch that comes minus the time of the \
-         segment's first batch, whatever the wall clock says. Three records 10 s apart show that \
-         the limit itself is not too old yet: the second one still goes to the first segment.",
+        "Nothing waits for segment.ms: a segment's age is the time of the batch that comes minus \
+         that of its first batch, whatever the wall clock says. A segment that is exactly \
+         segment.ms old does not roll yet.",
     );
     recorder.note(
-        "The document gives 147 bytes for the closed segment and 74 for the active one, not the \
-         records: values of 5, 6 and 6 bytes in batches of one make exactly these.",
-    );
-    recorder.note(
-        "Records with falling times never roll a segment. Records without times are measured by \
-         the wall clock since their segment was made: none of these runs takes so long.",
+        "Records with falling times never roll a segment. For records without times, the wall \
+         clock since the segment was created counts.",
     );
 }
 
@@ -178,25 +174,25 @@ mod tests {
 
     #[test]
     fn segments_end_with_the_last_record_that_is_young_enough() {
-        let document = of_the_document("rising");
-        assert_eq!(document.base_offsets(0), Some(vec![0, 2]));
-        let close = Programme { record_gap_ms: 3000, records: 9, ..document.clone() };
+        let three = three_records("rising");
+        assert_eq!(three.base_offsets(0), Some(vec![0, 2]));
+        let close = Workload { record_gap_ms: 3000, records: 9, ..three.clone() };
         assert_eq!(close.base_offsets(0), Some(vec![0, 4, 8]));
-        let together = Programme { record_gap_ms: 0, ..document.clone() };
+        let together = Workload { record_gap_ms: 0, ..three.clone() };
         assert_eq!(together.base_offsets(0), Some(vec![0]));
-        let apart = Programme { record_gap_ms: 10_001, ..document };
+        let apart = Workload { record_gap_ms: 10_001, ..three };
         assert_eq!(apart.base_offsets(0), Some(vec![0, 1, 2]));
-        assert_eq!(of_the_document("falling").base_offsets(0), Some(vec![0]));
-        assert_eq!(of_the_document("none").base_offsets(10_000), None);
+        assert_eq!(three_records("falling").base_offsets(0), Some(vec![0]));
+        assert_eq!(three_records("none").base_offsets(10_000), None);
     }
 
     #[test]
     fn no_time_lies_in_the_future() {
         let last = Timestamp(100_000);
         let times = |timestamps: &str| {
-            let programme = of_the_document(timestamps);
-            let first = programme.first_time(last).expect("long after 1970");
-            [0, 1, 2].map(|it| programme.timestamp(it, (first, last)).0)
+            let workload = three_records(timestamps);
+            let first = workload.first_time(last).expect("long after 1970");
+            [0, 1, 2].map(|it| workload.timestamp(it, (first, last)).0)
         };
         assert_eq!(times("rising"), [80_000, 90_000, 100_000]);
         assert_eq!(times("falling"), [100_000, 90_000, 80_000]);

@@ -22,6 +22,8 @@ enum Command {
     List,
     /// Run experiments, and write raw data and report to a new folder.
     Run(run::Options),
+    /// Make all figures that the manual quotes, and replace the published results by them.
+    Figures(run::figures::Options),
     /// Make the report anew from recorded data; with several folders, side by side.
     Report(report::Options),
     /// What differs between two runs, by a rank test; fails on a regression beyond the noise.
@@ -83,6 +85,7 @@ pub fn execute(arguments: Arguments) -> Result<(), Failure> {
             Ok(())
         }
         Command::Run(options) => run::run(options),
+        Command::Figures(options) => run::figures::run(&options),
         Command::Report(options) => {
             let written = report::write(&options)?;
             println!("report: {}", written.display());

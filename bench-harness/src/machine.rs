@@ -27,7 +27,7 @@ impl Machine {
         let mount = mount.ok_or_else(|| Failure::Wrong("no mount holds the folder".to_owned()))?;
         Ok(Machine {
             label: label.to_owned(),
-            file_system: format!("{} ({})", mount.kind, mount.options),
+            file_system: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
             device: device(&mount),
         })
     }
@@ -61,6 +61,18 @@ impl Mount {
             kind: (*of_kind.first()?).to_owned(),
             source: (*of_kind.get(1)?).to_owned(),
         })
+    }
+}
+
+/// A sync costs much less without the file system's journal. Only ext4 leaves the choice.
+fn journal(mount: &Mount) -> &'static str {
+    let device = Path::new("/sys/dev/block").join(&mount.device).canonicalize().unwrap_or_default();
+    let folder = Path::new("/sys/fs/ext4").join(device.file_name().unwrap_or_default());
+    match (mount.kind.as_str(), read(&folder.join("journal_task")).as_str()) {
+        ("ext4", "?") => "",
+        ("ext4", "<none>") => " without a journal",
+        ("ext4" | "xfs", _) => " with a journal",
+        _ => "",
     }
 }
 

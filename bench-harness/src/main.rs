@@ -3,6 +3,7 @@
 //! ```text
 //! bench-harness list                     what there is
 //! bench-harness run NAME...|all          run it: raw data, figures, report with pictures
+//! bench-harness figures                  make and publish all that the manual quotes
 //! bench-harness report DIR...            the report anew, or several runs side by side
 //! bench-harness compare DIR_A DIR_B      what differs, and whether it is worse
 //! bench-harness pairs A B -- NAME...     two builds in turns, then compared

@@ -1,4 +1,4 @@
-//! Medians and ranges, and means of ratios.
+//! Medians, with their ranges and intervals.
 
 use crate::measure::{f64_of, u64_of};
 
@@ -15,19 +15,39 @@ pub struct Spread {
 
 /// Of at least one value.
 pub fn spread(values: &[f64]) -> Option<Spread> {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let (min, max) = (*sorted.first()?, *sorted.last()?);
-    Some(Spread { min, median: median_of_sorted(&sorted), max })
+    trimmed(values, 0)
 }
 
-/// With its standard error; of at least two positive values.
-pub fn geometric_mean(ratios: &[f64]) -> Option<(f64, f64)> {
-    let count = f64_of(u64_of(ratios.len()));
-    let mean = ratios.iter().map(|it| it.ln()).sum::<f64>() / count;
-    let squares: f64 = ratios.iter().map(|it| (it.ln() - mean).powi(2)).sum();
-    let error = (squares / (count - 1.0) / count).sqrt();
-    (1 < ratios.len()).then(|| (mean.exp(), mean.exp() * error))
+/// Without the lowest and the highest quarter.
+pub fn middle_half(values: &[f64]) -> Option<Spread> {
+    trimmed(values, values.len() / 4)
+}
+
+/// The median with the sign test's interval, which assumes nothing about the distribution.
+pub fn median_interval(values: &[f64]) -> Option<Spread> {
+    trimmed(values, interval_of(values.len()).0)
+}
+
+/// How many of so many values that interval leaves out at each end, and its confidence: the
+/// narrowest one with 90 %, or the whole range where none has that.
+pub fn interval_of(count: usize) -> (usize, f64) {
+    let real = |it: usize| f64_of(u64_of(it));
+    let mut chance = 0.5_f64.powf(real(count));
+    let (mut cut, mut outside) = (0, 2.0 * chance);
+    loop {
+        chance *= real(count - cut) / real(cut + 1);
+        if 0.1 < outside + 2.0 * chance {
+            return (cut, 1.0 - outside);
+        }
+        (cut, outside) = (cut + 1, outside + 2.0 * chance);
+    }
+}
+
+fn trimmed(values: &[f64], cut: usize) -> Option<Spread> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    let (min, max) = (*sorted.get(cut)?, *sorted.iter().nth_back(cut)?);
+    Some(Spread { min, median: median_of_sorted(&sorted), max })
 }
 
 /// Of at least one value.
@@ -45,10 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_and_its_inverse_cancel() {
-        assert_eq!((geometric_mean(&[]), geometric_mean(&[2.0])), (None, None));
-        let (mean, error) = geometric_mean(&[0.5, 2.0]).expect("two values");
-        assert!((mean - 1.0).abs() < 1e-12 && (error - 2.0_f64.ln()).abs() < 1e-12);
+    fn intervals_are_those_of_the_binomial_distribution() {
+        for (count, cut, outside) in [(3, 0, 0.25), (5, 0, 0.0625), (8, 1, 18.0 / 256.0)] {
+            assert_eq!(interval_of(count), (cut, 1.0 - outside));
+        }
+        let of = median_interval(&[8.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0]);
+        assert_eq!(of, Some(Spread { min: 2.0, median: 4.5, max: 7.0 }));
     }
 
     #[test]

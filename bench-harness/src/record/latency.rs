@@ -140,6 +140,14 @@ pub fn parse_log(text: &str) -> Option<Vec<Slice>> {
     Some(slices)
 }
 
+/// A log with all values of the slices in one interval, which is much smaller.
+pub fn summed_log(slices: &[Slice], tag: &str) -> String {
+    let seconds = slices.last().map_or(0.0, |it| it.start + it.length);
+    let slice = Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    let slices = vec![total(slices.iter().map(|it| &it.histogram))];
+    Latency { started: Instant::now(), slice, slices }.log(tag)
+}
+
 /// The percentile distribution (in nanoseconds) in the text form that HdrHistogram's plotters read.
 pub fn hgrm(latencies: &Histogram<u64>) -> String {
     let mut text = format!(

@@ -23,6 +23,13 @@ pub struct Place {
 }
 
 impl Place {
+    /// Whether it was recorded in this cell. Experiments that compare variants record each as an
+    /// engine of its own, whose name begins with that of the cell's engine, if it has one.
+    pub fn is_of(&self, cell: &Place) -> bool {
+        let is_here = Place { engine: cell.engine.clone(), ..self.clone() } == *cell;
+        is_here && (cell.engine == "none" || self.engine.starts_with(&cell.engine))
+    }
+
     /// In words.
     pub fn shown(&self) -> String {
         let Place { experiment, engine, tier, file_system, round } = self;

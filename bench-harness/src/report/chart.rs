@@ -14,8 +14,6 @@ pub enum Scale {
     Percentile,
     /// Bytes a second.
     Throughput,
-    /// A ratio; its axis holds 1.
-    Factor,
     /// Anything else.
     Plain,
 }
@@ -36,7 +34,6 @@ impl Scale {
             Scale::Time => time(value),
             Scale::Seconds => format!("{} s", rounded(value, 6)),
             Scale::Throughput => throughput(value),
-            Scale::Factor => format!("{}×", factor(value)),
             Scale::Percentile => percentile(value),
             Scale::Plain => number(value),
         }
@@ -225,8 +222,7 @@ impl Panel {
         let points = points.flat_map(|it| [it.low, it.y, it.high]);
         let patches = self.patches.iter().flat_map(|it| [it.y.0, it.y.1]);
         let bars = self.bars.iter().flat_map(|it| [it.low, it.value, it.high]);
-        let around_one = [0.5, 2.0].into_iter().filter(|_| self.y.scale == Scale::Factor);
-        range(points.chain(patches).chain(bars).chain(around_one), &self.y)
+        range(points.chain(patches).chain(bars), &self.y)
     }
 }
 

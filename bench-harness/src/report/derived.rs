@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{Better, Figure, unit};
+use crate::record::{Better, Figure};
 use crate::stats::spread;
 
 /// Adds them to a run's figures.
@@ -17,8 +17,8 @@ pub fn add(figures: &mut Vec<Figure>) {
         let is_beyond = is_fixed && is_judged(it) && beyond.contains(&point(it));
         !is_beyond && !it.figure.ends_with("_at_rate")
     });
-    let added = [at_median_rates(&loads), cpu_at_maxima(&loads)];
-    figures.extend(others.into_iter().chain(loads).chain(added.into_iter().flatten()));
+    let added = at_median_rates(&loads);
+    figures.extend(others.into_iter().chain(loads).chain(added));
 }
 
 fn named<'a>(figures: &'a [Figure], name: &'a str) -> impl Iterator<Item = &'a Figure> {
@@ -48,20 +48,4 @@ fn at_median_rates(figures: &[Figure]) -> Vec<Figure> {
     };
     let drawn = figures.iter().filter(|it| ends.iter().any(|end| it.figure.ends_with(end)));
     drawn.filter_map(moved).collect()
-}
-
-fn cpu_at_maxima(figures: &[Figure]) -> Vec<Figure> {
-    let throughputs: Vec<_> = named(figures, "maximum_throughput").collect();
-    let cost = |cores: &Figure| {
-        let mut all = throughputs.iter();
-        let bytes = all.find(|it| it.place == cores.place && it.parameters == cores.parameters)?;
-        Some(Figure {
-            figure: "maximum_server_cpu_per_gb".to_owned(),
-            value: (1e9 * cores.number()? / bytes.number().filter(|it| 0.0 < *it)?).into(),
-            unit: unit::CPU_SECONDS_PER_GB.name.to_owned(),
-            better: Better::Lower,
-            ..cores.clone()
-        })
-    };
-    named(figures, "maximum_server_cpu").filter_map(cost).collect()
 }

@@ -16,7 +16,7 @@ const HEIGHT_AMONG: f64 = 170.0;
 /// More markers than this hide their line.
 const MARKERS_MAX: usize = 40;
 /// These have the same colour in every picture.
-const ENGINES: [&str; 3] = ["uring", "plain-file", "kafka"];
+const ENGINES: [&str; 4] = ["uring", "plain-file", "kafka", "plain-direct"];
 
 /// The chart as the text of an SVG file.
 pub fn svg(chart: &Chart) -> String {

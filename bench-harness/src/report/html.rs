@@ -4,23 +4,23 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::page::{Shown, TITLE};
+use super::page::{Page, TITLE};
 
 const STYLE: &str = ":root{color-scheme:light dark}\
-    body{font:16px/1.5 system-ui,sans-serif;max-width:64rem;margin:2rem auto;padding:0 1rem;\
+    body{font:16px/1.5 system-ui,sans-serif;max-width:56rem;margin:2rem auto;padding:0 1rem;\
     color:#1f2328;background:#fff;overflow-wrap:break-word}h1{line-height:1.2}\
-    p,ul,blockquote{max-width:700px}img{max-width:100%;margin-top:1rem}\
+    h2{line-height:1.25;margin-top:2.5rem}img{max-width:100%;margin-top:1rem}\
     blockquote{margin:0;padding-left:1rem;border-left:4px solid #8886}\
-    table{display:block;overflow-x:auto;border-collapse:collapse;font-size:13px}\
+    table{display:block;overflow-x:auto;border-collapse:collapse;font-size:13px;margin:1rem 0}\
     th,td{padding:.35rem .5rem;border-bottom:1px solid #8885;text-align:left;vertical-align:top}\
     code{font-size:.85em}pre{white-space:pre-wrap}\
     @media(prefers-color-scheme:dark){body{color:#e6edf3;background:#0d1117}}";
 
 /// With the pictures inside, and without links to files that won't travel with it.
-pub fn of(markdown: &str, pictures: &[Shown]) -> String {
-    let events = Parser::new_ext(markdown, Options::ENABLE_TABLES).filter_map(|it| match it {
+pub fn of(page: &Page) -> String {
+    let events = Parser::new_ext(&page.text, Options::ENABLE_TABLES).filter_map(|it| match it {
         Event::Start(Tag::Image { link_type, dest_url, title, id }) => {
-            let svg = pictures.iter().find(|it| *it.path == *dest_url).map_or("", |it| &it.svg);
+            let svg = page.pictures.iter().find(|it| *it.0 == *dest_url).map_or("", |it| &it.1);
             let dest_url = format!("data:image/svg+xml;base64,{}", STANDARD.encode(svg)).into();
             Some(Event::Start(Tag::Image { link_type, dest_url, title, id }))
         }

@@ -1,9 +1,11 @@
 //! A recorded run, read back from its folder.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use flate2::read::GzDecoder;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -46,14 +48,19 @@ pub struct LatencyFile<'a> {
     pub latency: &'a str,
     /// Of which run.
     pub run: &'a Run,
-    file: &'a str,
+    /// Its file's name, without the extension.
+    pub file: &'a str,
 }
 
 impl LatencyFile<'_> {
+    /// Of its log, from the run's folder.
+    pub fn path(&self) -> String {
+        format!("{}/{}.hlog", self.place.experiment, self.file)
+    }
+
     /// The histograms over time; none when the file is gone or damaged.
     pub fn slices(&self) -> Vec<Slice> {
-        let name = format!("{}/{}.hlog", self.place.experiment, self.file);
-        let text = fs::read_to_string(self.run.folder.join(name)).unwrap_or_default();
+        let text = fs::read_to_string(self.run.folder.join(self.path())).unwrap_or_default();
         latency::parse_log(&text).unwrap_or_default()
     }
 }
@@ -99,6 +106,16 @@ impl Run {
         })
     }
 
+    /// Forgets what was recorded in cells that failed, be it by a check, or were cut short.
+    pub fn drop_unfinished(&mut self) {
+        let unfinished = Vec::from_iter(self.state.cells.iter().filter(|it| it.state != "done"));
+        let is_kept = |place: &Place| !unfinished.iter().any(|it| place.is_of(&it.place));
+        self.figures.retain(|it| is_kept(&it.place));
+        for lines in self.lines.values_mut() {
+            lines.retain(|it| it.place().is_none_or(is_kept));
+        }
+    }
+
     /// Names of its experiments, some more than once.
     pub fn experiments(&self) -> impl Iterator<Item = &String> {
         let cells = self.state.cells.iter().map(|it| &it.place.experiment);
@@ -123,14 +140,29 @@ impl Run {
     }
 }
 
-fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
-    let text = fs::read_to_string(path).doing_to("read", path)?;
+/// A published set has its large files compressed.
+fn read(path: &Path) -> io::Result<String> {
+    match File::open(path.with_added_extension("gz")) {
+        Ok(packed) if !path.exists() => io::read_to_string(GzDecoder::new(packed)),
+        _ => fs::read_to_string(path),
+    }
+}
+
+/// A JSON file.
+///
+/// # Errors
+/// One that is missing or damaged.
+pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+    let text = read(path).doing_to("read", path)?;
     serde_json::from_str(&text).map_err(|error| damaged(path, &error))
 }
 
 /// An absent file has no lines. The last line may be torn by a kill, and is left out then.
 fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
-    let Ok(text) = fs::read_to_string(path) else { return Ok(Vec::new()) };
+    let text = match read(path) {
+        Err(_) if !path.with_added_extension("gz").exists() => return Ok(Vec::new()),
+        text => text.doing_to("read", path)?,
+    };
     let mut parsed = Vec::new();
     for line in text.split_inclusive('\n') {
         match serde_json::from_str(line) {

@@ -34,6 +34,18 @@ pub fn fenced(commands: &[&str]) -> String {
     format!("```console\n{}```\n", lines.collect::<String>())
 }
 
+/// Without the columns and rows that are empty but for their heads.
+pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
+    rows.retain(|row| row[1..].iter().any(|it| !it.is_empty()));
+    let used = (0..heads.len()).filter(|at| rows.iter().any(|it| !it[*at].is_empty()));
+    let used: Vec<usize> = used.collect();
+    let line = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
+    let mut text = line(used.iter().map(|at| heads[*at]).collect());
+    text += &format!("|{}\n", "---|".repeat(used.len()));
+    text.extend(rows.iter().map(|row| line(used.iter().map(|at| &*row[*at]).collect())));
+    if rows.is_empty() { String::new() } else { text + "\n" }
+}
+
 /// What was run on what, what is missing, and how noisy it was.
 pub fn head(runs: &[Run]) -> String {
     let mut text = "# Runs\n\n".to_owned();

@@ -8,15 +8,17 @@ mod html;
 pub mod load;
 mod markdown;
 mod page;
+pub mod publish;
 pub mod ranks;
 mod select;
 mod svg;
 mod tables;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use crate::failure::{DoingTo, Failure};
+use crate::record::output::RUN_FILE;
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::Run;
@@ -24,7 +26,7 @@ use load::Run;
 /// What `report` takes.
 #[derive(clap::Args, Default)]
 pub struct Options {
-    /// Folders of runs.
+    /// Folders of runs, or the one that `figures` has published to.
     #[arg(value_name = "DIR", required = true)]
     pub folders: Vec<PathBuf>,
     /// The page's file; its HTML form, appendix and pictures go beside it [default: report.md in
@@ -45,7 +47,6 @@ struct Drawn {
     setting: select::Setting,
     /// From the page's folder.
     path: String,
-    svg: String,
 }
 
 /// Where the files beside the page go.
@@ -53,13 +54,19 @@ struct Layout {
     folder: PathBuf,
     /// Keeps two reports in one folder apart; empty for `report.md`.
     prefix: String,
+    /// A published set has `figures.md` in place of an appendix.
+    is_published: bool,
 }
 
 impl Layout {
-    fn beside(page: &Path) -> Layout {
+    fn beside(page: &Path, is_published: bool) -> Layout {
         let stem = page.file_stem().unwrap_or_default().to_string_lossy();
         let prefix = if stem == "report" { String::new() } else { file_name(&stem) + "-" };
-        Layout { folder: page.parent().map_or_else(PathBuf::new, Path::to_owned), prefix }
+        Layout {
+            folder: page.parent().map_or_else(PathBuf::new, Path::to_owned),
+            prefix,
+            is_published,
+        }
     }
 
     fn appendix(&self, name: &str) -> String {
@@ -70,11 +77,19 @@ impl Layout {
         format!("pictures/{}{}.svg", self.prefix, file_name(name))
     }
 
+    /// The way from the page's folder to another one.
+    fn link(&self, to: &Path) -> String {
+        let whole =
+            |it: &Path| it.canonicalize().or_else(|_| path::absolute(it)).unwrap_or_default();
+        let (from, to) = (whole(&self.folder.join(".")), whole(to));
+        let same = from.iter().zip(&to).take_while(|it| it.0 == it.1).count();
+        let up = from.iter().skip(same).map(|_| Path::new("..").as_os_str());
+        let way: PathBuf = up.chain(to.iter().skip(same)).collect();
+        way.to_string_lossy().into_owned()
+    }
+
     fn write(&self, path: &str, text: &str) -> Result<(), Failure> {
-        let path = self.folder.join(path);
-        let folder = path.parent().expect("it was joined to one");
-        fs::create_dir_all(folder).doing_to("make the folder", folder)?;
-        fs::write(&path, text).doing_to("write", &path)
+        publish::put(&self.folder.join(path), text.as_bytes())
     }
 }
 
@@ -93,36 +108,39 @@ pub fn write(options: &Options) -> Result<PathBuf, Failure> {
             return Err(Failure::Usage(text.to_owned()));
         }
     };
-    let (runs, layout) = (runs(options)?, Layout::beside(&path));
-    layout.write(&layout.appendix("runs"), &markdown::head(&runs))?;
-    let mut spare = Vec::new();
-    for name in names(&runs) {
-        let mut drawn = draw_all(&runs, &name, &layout)?;
-        layout.write(&layout.appendix(&name), &markdown::experiment(&runs, &name, &drawn))?;
-        drawn.dedup_by(|one, other| one.picture.name == other.picture.name);
-        spare.extend(drawn.into_iter().enumerate());
+    let is_published = matches!(&options.folders[..], [folder] if data_of(folder) != *folder);
+    let (mut runs, layout) = (runs(options)?, Layout::beside(&path, is_published));
+    if !is_published {
+        layout.write(&layout.appendix("runs"), &markdown::head(&runs))?;
+        for name in names(&runs) {
+            let drawn = draw_all(&runs, &name, &layout)?;
+            layout.write(&layout.appendix(&name), &markdown::experiment(&runs, &name, &drawn))?;
+        }
     }
-    // Every experiment's first picture comes before any second one.
-    spare.sort_by_key(|it| it.0);
-    let spare = spare.into_iter().map(|(_, Drawn { picture, path, svg, .. })| page::Shown {
-        path,
-        svg,
-        title: picture.title,
-        caption: picture.see,
-    });
-    let note = options.note.as_deref().unwrap_or_default();
-    let (text, shown) = page::of(&runs, &layout, note, spare.collect());
-    for picture in &shown {
-        layout.write(&picture.path, &picture.svg)?;
+    runs.iter_mut().for_each(Run::drop_unfinished);
+    if is_published {
+        layout.write("figures.md", &page::manual::of(&runs, &layout))?;
     }
-    fs::write(&path, &text).doing_to("write", &path)?;
+    let page = page::of(&runs, &layout, options.note.as_deref().unwrap_or_default());
+    for (path, svg) in &page.pictures {
+        layout.write(path, svg)?;
+    }
+    fs::write(&path, &page.text).doing_to("write", &path)?;
     let html = path.with_extension("html");
-    fs::write(&html, html::of(&text, &shown)).doing_to("write", &html)?;
+    fs::write(&html, html::of(&page)).doing_to("write", &html)?;
     Ok(path)
 }
 
+/// The folder itself, unless it holds a published set.
+fn data_of(folder: &Path) -> PathBuf {
+    let data = folder.join(publish::DATA);
+    let is_set = data.join(RUN_FILE).is_file() && !folder.join(RUN_FILE).exists();
+    if is_set { data } else { folder.to_owned() }
+}
+
 fn runs(options: &Options) -> Result<Vec<Run>, Failure> {
-    let runs: Result<Vec<Run>, Failure> = options.folders.iter().map(|it| Run::load(it)).collect();
+    let runs = options.folders.iter().map(|it| Run::load(&data_of(it)));
+    let runs: Result<Vec<Run>, Failure> = runs.collect();
     let mut runs = runs?;
     tell_apart(&mut runs);
     for what in &options.without {
@@ -170,9 +188,9 @@ fn draw_all(runs: &[Run], experiment: &str, layout: &Layout) -> Result<Vec<Drawn
         for (setting, chart) in select::charts(runs, experiment, &picture) {
             let name =
                 format!("{experiment}-{}-{}-{}", picture.name, setting.tier, setting.file_system);
-            let (path, svg) = (layout.picture(&name), draw::svg(&chart));
-            layout.write(&path, &svg)?;
-            drawn.push(Drawn { picture: picture.clone(), setting, path, svg });
+            let path = layout.picture(&name);
+            layout.write(&path, &draw::svg(&chart))?;
+            drawn.push(Drawn { picture: picture.clone(), setting, path });
         }
     }
     Ok(drawn)

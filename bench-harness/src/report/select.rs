@@ -362,7 +362,7 @@ fn titled(panels: Vec<(Key, Panel)>, runs: usize) -> Vec<Panel> {
 }
 
 /// Latency at 1/(1-q) from 1 to as many values as there are, and the greatest one there.
-fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
+pub fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
     if histogram.is_empty() {
         return Vec::new();
     }

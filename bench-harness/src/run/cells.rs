@@ -16,6 +16,8 @@ pub struct Choice {
     pub file_systems: usize,
     /// At least 1.
     pub rounds: u32,
+    /// How long a cell takes, where that is not what its experiment says.
+    pub seconds: Option<u64>,
 }
 
 /// One cell.
@@ -30,6 +32,8 @@ pub struct Cell {
     pub file_system: usize,
     /// 0 and up.
     pub round: u32,
+    /// As in the [`Choice`].
+    pub seconds: Option<u64>,
 }
 
 impl Cell {
@@ -71,6 +75,7 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
                         tier: *tier,
                         file_system,
                         round,
+                        seconds: choice.seconds,
                     });
                     cells.extend(of_round);
                 }
@@ -122,6 +127,7 @@ mod tests {
             tiers: vec![Tier::PageCache],
             file_systems: 2,
             rounds: 2,
+            seconds: None,
         };
         let labels = ["ext4".to_owned(), "xfs".to_owned()];
         let (cells, left_out) = plan(&choice);

@@ -1,6 +1,7 @@
 //! Carries out a run: cells in their order, each on its own, all findings on disk as they come.
 
 pub mod cells;
+pub mod figures;
 pub mod machine;
 pub mod options;
 mod resume;
@@ -44,6 +45,11 @@ struct Run {
 /// # Errors
 /// Bad options, before anything runs; at the end when a cell failed.
 pub fn run(options: Options) -> Result<(), Failure> {
+    run_narrowed(options, &|_| {})
+}
+
+/// `narrow` may change what was chosen, for one experiment at a time.
+fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Failure> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|it| it.declared()).collect();
     check_keys(&declared, &options.set)?;
@@ -52,15 +58,21 @@ pub fn run(options: Options) -> Result<(), Failure> {
     }
     options.check_places()?;
     let (engines, mut skipped) = usable_engines(&options);
-    let choice = Choice {
-        experiments,
-        engines,
-        tiers: options.durability.clone(),
-        file_systems: options.fs.len().max(1),
-        rounds: options.rounds(),
-    };
-    let (cells, left_out) = cells::plan(&choice);
-    skipped.extend(left_out);
+    let mut cells = Vec::new();
+    for experiment in experiments {
+        let mut choice = Choice {
+            experiments: vec![experiment],
+            engines: engines.clone(),
+            tiers: options.durability.clone(),
+            file_systems: options.fs.len().max(1),
+            rounds: options.rounds(),
+            seconds: None,
+        };
+        narrow(&mut choice);
+        let (planned, left_out) = cells::plan(&choice);
+        cells.extend(planned);
+        skipped.extend(left_out);
+    }
     if cells.is_empty() {
         return Err(Failure::Usage(format!("nothing is left to run: {}", skipped.join("; "))));
     }
@@ -281,7 +293,8 @@ impl Run {
 }
 
 fn estimate(cells: &[&Cell], scale: Scale) -> Duration {
-    Duration::from_secs(cells.iter().map(|it| it.experiment.seconds.of(scale)).sum())
+    let seconds = cells.iter().map(|it| it.seconds.unwrap_or(it.experiment.seconds.of(scale)));
+    Duration::from_secs(seconds.sum())
 }
 
 /// A time that nobody takes for exact.

@@ -3,8 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use serde::de::DeserializeOwned;
-
 use super::CELL_PREFIX;
 use crate::failure::{DoingTo, Failure};
 use crate::record::machine::MachineRecord;
@@ -12,6 +10,7 @@ use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
 };
 use crate::record::{Figure, Line, Output, Place};
+use crate::report::load::whole;
 
 /// The option, which is no part of the command that is gone on with.
 pub const OPTION: &str = "--resume";
@@ -82,13 +81,8 @@ pub fn without_option(command: &str) -> String {
     command.split(' ').filter(|it| *it != OPTION).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether it was recorded in one of these cells. Experiments that compare variants record each as
-/// an engine of its own, whose name begins with that of the cell's engine, if it has one.
 fn is_of(place: &Place, cells: &[&Place]) -> bool {
-    cells.iter().any(|cell| {
-        let is_here = Place { engine: cell.engine.clone(), ..place.clone() } == **cell;
-        is_here && (cell.engine == "none" || place.engine.starts_with(&cell.engine))
-    })
+    cells.iter().any(|it| place.is_of(it))
 }
 
 /// Lines of cells that are run again would stand there twice.
@@ -125,12 +119,6 @@ fn remove_cells(folder: &Path) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
-    let text = fs::read_to_string(path).doing_to("read", path)?;
-    let damaged = |error| Failure::Wrong(format!("{} is damaged: {error}", path.display()));
-    serde_json::from_str(&text).map_err(damaged)
 }
 
 #[cfg(test)]

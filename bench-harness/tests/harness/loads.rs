@@ -159,8 +159,8 @@ fn shares_of_the_maximum_are_offered_and_the_server_is_looked_at() {
         let latency = format!("{}_latency_p50", load.replace('-', "_"));
         assert!(numbers(&out, &latency, &of(50)).iter().all(|it| 0.0 < *it), "{load}");
     }
-    let page = fs::read_to_string(out.join("report.md")).expect("a page");
-    assert!(page.contains("| Page-cache produce: throughput") && !page.contains('{'), "{page}");
+    let report = whole_report(&out);
+    assert!(report.contains("| maximum_throughput |") && !report.contains('{'), "{report}");
     assert!(15 <= pictures(&out).len(), "{:?}", pictures(&out));
 }
 

@@ -1,4 +1,4 @@
-//! The page and `pairs`. Verdicts are tried on made-up figures, whose truth is known.
+//! The page, its publication, and `pairs`. The page is tried on made-up figures.
 
 use std::fs;
 use std::path::Path;
@@ -11,150 +11,229 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path of ours")
 }
 
-/// Figures of `end-to-end` in which io_uring has `factor` times every value of plain files, on a
-/// machine whose speed changes much from round to round.
-fn figures(file_system: &str, rounds: u32, factor: f64) -> Vec<Value> {
-    let mut points = vec![("maximum_throughput", "bytes/s", None)];
-    for rate in [1000, 2000, 4000].map(Some) {
-        points.extend(["produce_latency_p50", "produce_latency_p99"].map(|it| (it, "ns", rate)));
-        points.push(("server_cpu_per_gb", "CPU s/GB", rate));
-    }
+const LOADS: [&str; 3] = ["keyed", "large", "retention"];
+
+/// Figures of `loads` on a machine whose speed changes from round to round. An engine's factor is
+/// how much better it is in everything.
+fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     let mut all = Vec::new();
-    for (tier, round) in (0..rounds).flat_map(|it| [("device", it), ("page-cache", it)]) {
-        for (engine, factor) in [("uring", factor), ("plain-file", 1.0)] {
-            all.extend(points.iter().map(|(figure, unit, rate)| {
-                json!({"experiment": "end-to-end", "engine": engine, "tier": tier, "round": round,
-                    "file_system": file_system, "figure": figure, "unit": unit, "better": "lower",
-                    "parameters": {"load": "produce", "varied": "nothing", "fixed_rate": rate},
-                    "value": 1e6 * factor * f64::from(round + 1)})
-            }));
+    for (round, (engine, factor)) in
+        (0..rounds).flat_map(|at| engines.iter().map(move |it| (at, it)))
+    {
+        let speed = factor * f64::from(8 + round) / 10.0;
+        let mut add = |parameters: Value, figure: &str, unit: &str, value: f64| {
+            all.push(json!({"experiment": "loads", "engine": engine, "tier": "device",
+                "round": round, "file_system": "xfs", "figure": figure, "unit": unit,
+                "better": "lower", "parameters": parameters, "value": value}));
+        };
+        for load in LOADS {
+            add(json!({"load": load}), "throughput", "bytes/s", 1e8 * speed);
+            add(json!({"load": load}), "cpu_per_gb", "CPU s/GB", 6.0 / speed);
+        }
+        for (rate, p99) in [(5e7, 1e6), (1e8, 777e6)] {
+            let at = json!({"load": "keyed", "rate": rate});
+            add(at.clone(), "achieved", "bytes/s", f64::min(rate, 1e8 * speed));
+            add(at, "p99", "ns", p99 / speed);
         }
     }
     all
 }
 
-/// Records the figures as a run, and returns its page.
-fn page(run: &Path, figures: &[Value]) -> String {
-    let machine = json!({"host": "h", "kernel": "k", "processor": "p", "cores": 2, "seed": 1,
-        "cores_usable": 2, "memory_bytes": 1, "file_systems": [], "io_uring": "yes", "rounds": 5,
+fn record(run: &Path, figures: &[Value], (command, cells): (&str, Value)) {
+    let rounds = figures.iter().filter_map(|it| it["round"].as_u64()).max().map_or(1, |it| it + 1);
+    let disk =
+        json!({"label": "xfs", "kind": "xfs with a journal (rw)", "device": "", "free_bytes": 1});
+    let machine = json!({"host": "h", "kernel": "k", "processor": "<b>|[x](y)\n", "cores": 2,
+        "cores_usable": 2, "memory_bytes": 1, "file_systems": [disk], "io_uring": "yes",
         "version": "0", "revision": "abc1234", "rustc": "r", "build": "release", "java": "none",
-        "date": "", "command": "", "scale": "normal", "load_before": "0"});
-    let state = json!({"state": "complete", "command": "", "started": "", "planned": 0,
-        "cells": [], "skipped": []});
+        "date": "", "command": "", "scale": "normal", "load_before": "0", "rounds": rounds,
+        "seed": 1});
+    let state = json!({"state": "complete", "command": command, "started": "", "planned": 0,
+        "cells": cells, "skipped": []});
     for (name, value) in [("machine", machine), ("run", state), ("results", json!(figures))] {
-        fs::write(run.join(format!("{name}.json")), value.to_string()).expect("a file");
+        put(&run.join(format!("{name}.json")), &value.to_string());
     }
+    let noise =
+        json!({"when": "", "file_system": "xfs", "seconds": 0, "cpu_ns": 1, "sync_ns": 4000});
+    put(&run.join("noise.jsonl"), &format!("{noise}\n"));
+}
+
+fn put(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().expect("it has one")).expect("a folder");
+    fs::write(path, text).expect("a file");
+}
+
+fn page(run: &Path) -> String {
     let output = harness(&["report", text(run)]);
     assert!(output.status.success(), "{}", said(&output));
-    fs::read_to_string(run.join("report.md")).expect("a page").replace('\u{a0}', " ")
+    fs::read_to_string(run.join("report.md")).expect("a page")
 }
 
 #[track_caller]
-fn check(figures: &[Value], parts: &[&str]) {
-    let page = page(folder().path(), figures);
+fn check(figures: &[Value], parts: &[&str]) -> String {
+    let run = folder();
+    record(run.path(), figures, ("", json!([])));
+    let page = page(run.path());
     for part in parts {
         assert!(page.contains(part), "{part} is not in {page}");
     }
+    page
+}
+
+fn of(uring: f64, direct: f64) -> Vec<Value> {
+    let others = [("plain-file", 0.7), ("plain-pool", 1.0), ("kafka", 0.2)];
+    figures(5, &[&[("uring", uring), ("plain-direct", direct)], &others[..]].concat())
 }
 
 #[test]
-fn verdicts_and_titles_follow_the_figures() {
-    let row = "Durable produce: throughput | wins | 6 MB/s | 3 MB/s (plain files) | **2×** ▲";
-    let title = "![Durable produce on xfs: io_uring has 2× the throughput of plain files]";
-    check(&figures("xfs", 5, 2.0), &[row, title, "2000 requests/s: p99 latency | loses"]);
-    check(&figures("xfs", 5, 0.5), &["throughput | loses", "CPU per GB | wins", "in 6 of 8"]);
-    check(&figures("xfs", 5, 1.01), &["throughput | level", "are level in throughput"]);
-    check(&figures("xfs", 1, 2.0), &["throughput | ahead", "Few rounds"]);
-    check(&[figures("xfs", 5, 2.0), figures("ext4", 5, 0.5)].concat(), &["throughput | mixed"]);
+fn a_win_is_split_into_direct_writes_and_the_rest() {
+    let parts = [
+        "throughput is higher in 3 of 3 loads (4×); at 50 MB/s of small keyed batches, io_uring's \
+         p99 is 0.25× that of plain files.",
+        "about 50 %; against plain files that also write directly",
+        "CPU time per GB is lower in 3 of 3 loads (0.25×); its memory is not known",
+        "| small keyed batches; 1 MB batches; retention deleting | `uring` | `plain-direct` |",
+        "| 1 MB batches | 400 MB/s | 100 MB/s | **4×** (4 to 4) | 200 MB/s |",
+        "xfs with a journal, where appending 4 KiB and syncing took 4 us",
+        "It loses 0 of",
+    ];
+    check(&of(4.0, 2.0), &parts);
+    check(&of(2.0, 2.0), &["all that the rounds can show", "| `uring` or `plain-direct` |"]);
+    check(&of(2.0, 1.0), &["none that the rounds can show"]);
 }
 
 #[test]
-fn the_ring_meets_the_best_alternative_of_each_file_system() {
-    let mut all = Vec::new();
-    for (file_system, values) in [("xfs", [8, 4, 1]), ("ext4", [90, 10, 30])] {
-        for (engine, value) in ["splice", "sendfile", "mmap-send"].into_iter().zip(values) {
-            all.push(json!({"experiment": "uring", "engine": engine, "tier": "none", "round": 0,
-                "file_system": file_system, "figure": "read_throughput", "unit": "bytes/s",
-                "parameters": {"sweep": "connections", "cache": "cold", "connections": 16},
-                "better": "higher", "value": value}));
-        }
-    }
-    check(&all, &["4 B/s (sendfile) | **2×** ▲ | **3×** ▲"]);
+fn a_loss_and_a_tie_are_called_that() {
+    let parts = [
+        "throughput is lower in 3 of 3 loads (0.5×)",
+        "no gain in throughput is shown",
+        "| `plain-pool` | `plain-pool` |",
+        "`plain-pool` is `--engine plain-file --set uringlog.plain.syncs=pool`.",
+        "| CPU time, 1 MB batches | plain files | 12 s/GB | 6 s/GB | **2×** (2 to 2) |",
+    ];
+    check(&of(0.5, 0.8), &parts);
+    let either = "| `uring` or `plain-pool` or `plain-direct` |";
+    check(&of(1.04, 1.0), &["throughput is level in 3 of 3 loads (within 4 %)", either]);
 }
 
 #[test]
-fn every_point_of_the_grid_is_held_against_plain_files() {
-    let mut all = Vec::new();
-    for (records, ours) in [(1, 200), (10, 96), (100, 50)] {
-        for (engine, value) in [("uring", ours), ("plain-file", 100)] {
-            all.extend((0..5).map(|round| {
-                json!({"experiment": "end-to-end", "engine": engine, "tier": "device",
-                    "round": round, "file_system": "xfs", "figure": "maximum_throughput",
-                    "parameters": {"load": "produce", "varied": "batch_records",
-                        "batch_records": records},
-                    "unit": "bytes/s", "better": "higher", "value": value})
-            }));
-        }
-    }
-    let finding =
-        "below 0.97 in 2 of 3 cells; the verdict is against io_uring in 1, and for it in 1";
-    check(&all, &[finding, "produce, 1 record a batch | **2×** ▲", "10 records a batch | 0.96×"]);
-}
+fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
+    check(&[], &["this run has no figures"]);
+    check(&figures(5, &[("uring", 1.0)]), &["throughput is not known", "not enough to recommend"]);
+    let two = figures(2, &[("uring", 2.0), ("plain-file", 1.0)]);
+    let page = check(&two, &["Few rounds", "undecided in 3 of 3", "2×, may be noise"]);
+    assert!(!page.contains("loses") && !page.contains("| choose |"), "{page}");
 
-#[test]
-fn engines_in_turns_are_judged_for_each_number_of_partitions() {
-    let mut all = Vec::new();
-    for (partitions, ours) in [(1, 200), (64, 50)] {
-        for (engine, value) in [("uring", ours), ("plain-file", 20), ("plain-pool", 100)] {
-            for (figure, value) in [("throughput", value), ("server_cpu_per_gb", 1000 / value)] {
-                all.extend((0..5).map(|round| {
-                    json!({"experiment": "grid", "engine": engine, "tier": "device",
-                        "round": round, "file_system": "xfs", "figure": figure,
-                        "parameters": {"load": "produce", "batch_records": 50,
-                            "partitions": partitions},
-                        "unit": "bytes/s", "better": "higher", "value": value})
-                }));
+    let mut all = of(4.0, 2.0);
+    for it in all.iter_mut().filter(|it| it["engine"] == "plain-direct") {
+        match it["figure"].as_str() {
+            Some("p99") => it["better"] = "none".into(),
+            Some("cpu_per_gb") => {
+                it["value"] = (1_u64 << it["round"].as_u64().expect("one")).into()
             }
+            _ => {}
         }
     }
-    let one = "50 records a batch, 1 partition | **2×** ▲ (2..2) | 2.00 ± 0.00 | 0.50 ± 0.00 |";
-    check(&all, &["below 0.97 in 1 of 2 cells", one, "64 partitions | **0.5×** ▼"]);
+    let parts = [
+        "| p99 at 100 MB/s | 194 ms |  |  |\n",
+        "reached in every round: p99 at 50 MB/s (Kafka); p99 at 100 MB/s (plain files)",
+        "Too few samples for the percentile: p99 at 50 MB/s (plain files with direct I/O)",
+        "factor of three: CPU time, small keyed batches (plain files with direct I/O)",
+    ];
+    assert!(!check(&all, &parts).contains("777"));
 }
 
 #[test]
-fn what_was_not_measured_is_not_judged() {
-    check(&[], &["There is no verdict"]);
-    let mut all = figures("xfs", 5, 2.0);
-    all.retain(|it| it["engine"] == "uring" || it["round"] != 0);
-    check(&all, &["throughput | ahead", "(2..2) | 4 |"]);
-    all.retain(|it| it["engine"] == "uring");
-    check(&all, &["There is no verdict", "6 MB/s (2 MB/s to 10 MB/s)", "6 ms at 4000 requests/s"]);
-    let mut beyond = all.pop().expect("the greatest rate");
-    (beyond["figure"], beyond["tier"]) = ("rate_beyond_maximum".into(), "device".into());
-    all.push(beyond);
-    check(&all, &["6 ms at 2000 requests/s](pictures/durable-latency.svg)"]);
+fn a_failed_round_does_not_count() {
+    let run = folder();
+    let failed = json!([{"experiment": "loads", "engine": "uring", "tier": "device", "round": 0,
+        "file_system": "xfs", "state": "failed", "reason": "records were lost", "seconds": 1}]);
+    record(run.path(), &of(4.0, 2.0), ("", failed));
+    let page = page(run.path());
+    assert!(page.contains("| 1 MB batches | 420 MB/s |"), "{page}");
+    assert!(page.contains("Rounds that failed: loads on uring (records were lost)"), "{page}");
 }
 
 #[test]
 fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     let (run, out) = (folder(), folder());
-    page(run.path(), &figures("<b>|[x](y)\n", 5, 2.0));
+    record(run.path(), &of(4.0, 2.0), ("", json!([])));
     let path = out.path().join("all.md");
     let options = ["report", "--note", "<script>", "--out", text(&path)];
     let output = harness(&[&options[..], &[text(run.path()); 40]].concat());
     let page = fs::read_to_string(&path).unwrap_or_else(|_| panic!("{}", said(&output)));
-    assert!(page.lines().count() <= 300 && page.contains("the appendix has all"));
+    assert!(page.lines().count() <= 300);
     let html = fs::read_to_string(path.with_extension("html")).expect("it is beside it");
-    assert_eq!((html.matches("src=").count(), html.matches("src=\"data:").count()), (7, 7));
-    assert!(html.contains("<th>&lt;b&gt;|[x](y)</th>"), "{page}");
+    assert_eq!((html.matches("src=").count(), html.matches("src=\"data:").count()), (2, 2));
+    assert!(html.contains("&lt;b&gt;|[x](y)"), "{page}");
     assert!(!html.contains("href") && !html.contains("<script"));
     for picture in files(out.path(), ".svg") {
         let svg = fs::read_to_string(picture).expect("a picture");
         assert!(svg.contains("abc1234") && !svg.contains("<b>") && !svg.contains("NaN"), "{svg}");
-        assert!(3 <= svg.matches("\"middle x\"").count(), "{svg}");
+        assert!(2 <= svg.matches("\"middle x\"").count(), "{svg}");
     }
     let output = harness(&["report", text(run.path()), "--without", "misspelt"]);
     assert!(said(&output).contains("--without misspelt: no run has that"));
+}
+
+/// `figures` on a run that is complete, so that it only publishes.
+fn publish(out: &Path, figures: &[Value]) -> String {
+    let name = out.file_name().expect("it has one").to_string_lossy();
+    let command = format!("bench-harness figures --quick --without-kafka --out {name}");
+    record(&out.join("run-figures"), figures, (&command, json!([])));
+    let lines = [2, 3, 4].map(|it| {
+        let place = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": it,
+            "file_system": "xfs", "title": "TLS", "columns": ["case", "MB/s"], "text": "TLS: So.",
+            "rows": [["on", it.to_string()]]});
+        ["table", "note"].map(|kind| format!("{{\"kind\":{kind:?},{}\n", &place.to_string()[1..]))
+    });
+    put(&out.join("run-figures/costs/record.jsonl"), &lines.concat().concat());
+    said(&harness(&["figures", "--quick", "--without-kafka", "--out", text(out), "--resume"]))
+}
+
+#[test]
+fn publishing_replaces_earlier_sets_and_nothing_else() {
+    let folder = folder();
+    let out = folder.path();
+    let earlier =
+        ["old/report.md", "old/pictures/a.svg", "old/a/run.json", "old/a/results.json.xz"];
+    let foreign =
+        ["differ.md", "old/mine.txt", "mine/report.md", "mine/run.json", "journal/turns.md"];
+    earlier.iter().chain(&foreign).for_each(|it| put(&out.join(it), "text"));
+    put(&out.join("figures/figures.md"), "# How fast and how lean\n");
+    let told = publish(out, &of(4.0, 2.0));
+    assert!(told.contains("published: "), "{told}");
+    assert!(earlier.iter().chain(&["figures", "old/a"]).all(|it| !out.join(it).exists()));
+    let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
+    let (report, further) = (read("report.md"), read("figures.md"));
+    assert!(further.contains("| throughput, 1 MB batches | 400 MB/s | 20 MB/s |"), "{further}");
+    assert!(further.contains("## TLS\n\nSo.\n") && further.contains("| on | 3 (2 to 4) |"));
+    fs::remove_file(out.join("report.md")).expect("it was there");
+    assert_eq!((page(out), read("figures.md")), (report, further));
+
+    put(&out.join("pictures/mine.svg"), "text");
+    put(&out.join("data/files.txt"), &(read("data/files.txt") + "differ.md\ndata/../differ.md\n"));
+    assert!(publish(out, &[]).contains("published: "));
+    assert_eq!(files(&out.join("pictures"), ".svg"), [out.join("pictures/mine.svg")]);
+    assert!(foreign.iter().all(|it| out.join(it).exists()));
+}
+
+#[test]
+fn figures_refuses_what_would_spoil_a_folder_before_it_measures() {
+    let out = folder();
+    let figures = |options: &[&str]| {
+        let output = harness(
+            &[&["figures", "--without-kafka", "--out", text(out.path())], options].concat(),
+        );
+        assert_eq!(output.status.code(), Some(1));
+        said(&output)
+    };
+    put(&out.path().join("report.md"), "mine");
+    assert_eq!(figures(&[]).contains("this is a debug build"), cfg!(debug_assertions));
+    assert!(figures(&["--quick"]).contains("report.md is no part of a published set"));
+    assert_eq!(files(out.path(), "").len(), 1);
+    put(&out.path().join("run-figures/run.json"), "{}");
+    assert!(figures(&["--quick"]).contains("holds an unpublished run; add --resume"));
 }
 
 #[test]

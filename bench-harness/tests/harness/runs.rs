@@ -46,7 +46,7 @@ fn keep_run_keeps_the_tables_and_the_chosen_pictures() {
         assert!(report.contains("| expected |") && !report.contains("All figures"), "{report}");
         assert!(report.contains("`results.json.xz`") && kept.join("results.json.xz").exists());
         assert_eq!(report.matches("](../pictures/").count(), pictures);
-        assert_eq!((files(&kept, ".svg").len(), files(&kept, ".hlog").len()), (1, 0), "the page's");
+        assert_eq!((files(&kept, ".svg").len(), files(&kept, ".hlog").len()), (pictures, 0));
     }
     assert!(keep("bare", &[]).1.contains("bare exists"));
     for option in ["--pictures", "--runs"] {

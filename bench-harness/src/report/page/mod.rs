@@ -1,182 +1,224 @@
-//! The one page that is read: question, machine, verdicts, pictures. Every part has a limit, so it
-//! stays within 300 lines.
+//! The one page that is read: the answer, the three experiments, the loads, where io_uring loses,
+//! and the method. Every sentence that states a result is computed from the figures.
 
 mod answer;
-mod grid;
-mod pictures;
-mod questions;
-mod table;
+pub mod experiments;
+mod loads;
+pub mod manual;
+mod ratio;
+mod row;
 
-use super::chart::unique;
+use super::chart::{Chart, Scale, unique};
 use super::load::Run;
-use super::markdown::{fenced, plain};
-use super::{Layout, draw};
-use crate::record::Line;
+use super::markdown::{fenced, plain, table};
+use super::{Layout, draw, names};
+use crate::measure::f64_of;
 use crate::record::output::State;
-use crate::registry::EXPERIMENTS;
-use answer::Answer;
-use questions::QUESTIONS;
+use crate::stats::{interval_of, spread};
+use loads::Loads;
+use ratio::ROUNDS_MIN;
+use row::{CONTENDERS, KAFKA, PLAIN, RING, Row, Source};
 
 pub const TITLE: &str = "What does io_uring buy a partition log?";
 
-const PICTURES_MAX: usize = 8;
-/// With fewer of its own, the page borrows pictures from the appendix.
-const PICTURES_MIN: usize = 6;
-/// Further runs are in the appendix only.
-const RUNS_MAX: usize = 7;
-
-const QUESTION: &str = "\
-    The same Kafka log, with io_uring and with ordinary system calls, in turns on one machine. \
-    *Durable* (the device tier) means that a batch is on the device when it is acknowledged; Kafka \
-    promises that with `flush.messages=1`. In the *page-cache* tier no acknowledgement waits for \
-    a sync.\n\n";
-
-/// A picture on the page.
-pub struct Shown {
-    /// From the page's folder.
-    pub path: String,
-    pub title: String,
-    pub caption: String,
-    pub svg: String,
+/// The page as it is being written.
+pub struct Page<'a> {
+    /// Markdown.
+    pub text: String,
+    /// Paths from the page's folder, and their SVG.
+    pub pictures: Vec<(String, String)>,
+    layout: &'a Layout,
+    /// All comparisons so far.
+    rows: Vec<Row>,
+    /// Why, and what.
+    left_out: Vec<(&'static str, String)>,
 }
 
-/// The page's Markdown, and the pictures that it shows.
-pub(super) fn of(
-    all: &[Run],
-    layout: &Layout,
-    note: &str,
-    spare: Vec<Shown>,
-) -> (String, Vec<Shown>) {
-    let runs = &all[..all.len().min(RUNS_MAX)];
-    let ask = |question| runs.iter().filter_map(move |run| Answer::of(run, question));
-    let mut answers: Vec<Answer> = QUESTIONS.iter().copied().flat_map(ask).collect();
-    answers.sort_by_cached_key(|it| (it.verdict().is_none(), it.verdict()));
-    let own = pictures::all(runs, &answers).into_iter().take(PICTURES_MAX);
-    let own = own.map(|(name, chart, caption)| {
-        let (path, svg) = (layout.picture(name), draw::svg(&chart));
-        Shown { path, svg, title: chart.title, caption }
-    });
-    let mut shown: Vec<Shown> = own.collect();
-    shown.extend(spare.into_iter().take(PICTURES_MIN.saturating_sub(shown.len())));
-
-    let mut text = format!("# {TITLE}\n\n{QUESTION}");
-    for warning in warnings(all, &answers, note) {
-        text += &format!("> {warning}\n\n");
+/// Of runs that hold finished cells only.
+pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
+    let mut page = Page::new(TITLE, layout);
+    page.warn(runs, note);
+    let loads = Source::of(runs, "loads").map(Loads::of);
+    page.text += &answer::of(loads.as_ref());
+    page.text += &machines(runs);
+    experiments::sections(&mut page, runs);
+    if let Some(loads) = loads {
+        loads.sections(&mut page);
     }
-    text += &table::summary(&answers);
-    text += &machines(runs);
-    text += &table::verdicts(&answers);
-    text += &grid::section(runs);
-    if !shown.is_empty() {
-        text += "## Pictures\n\n";
-    }
-    for it in &shown {
-        text += &format!("![{}]({})\n\n{}\n\n", plain(&it.title), it.path, plain(&it.caption));
-    }
-    text += &appendix(all, layout);
-    let commands: Vec<_> = runs.iter().map(|it| it.state.command.as_str()).collect();
-    (text + "## Commands\n\n" + &fenced(&commands), shown)
+    page.losses();
+    page.method(runs);
+    page
 }
 
-/// What a reader must know before quoting anything.
-fn warnings(runs: &[Run], answers: &[Answer], note: &str) -> Vec<String> {
-    let mut all = Vec::from_iter((!note.is_empty()).then(|| plain(note)));
-    let partial = runs.iter().filter(|it| it.state.state != State::Complete).map(|run| {
-        let cells = &run.state.cells;
-        let done = cells.iter().filter(|it| it.state == "done").count();
-        let failed = cells.iter().find(|it| it.state == "failed").and_then(|it| it.reason.as_ref());
-        let why = failed.map_or(String::new(), |it| format!(" (first failure: {it})"));
-        plain(&format!("run {} finished {done} of {} cells{why}", run.label, run.state.planned))
-    });
-    let partial = partial.collect::<Vec<_>>().join("; ");
-    all.extend((!partial.is_empty()).then(|| format!("**Partial:** {partial}.")));
-    let mut doubts = Vec::new();
-    if runs.iter().any(|it| it.machine.build == "debug" || it.machine.scale == "quick") {
-        doubts.push("**Not for quoting:** the times of a quick run or a debug build say little.");
+impl<'a> Page<'a> {
+    fn new(title: &str, layout: &'a Layout) -> Page<'a> {
+        let text = format!("# {title}\n\n");
+        Page { text, pictures: Vec::new(), layout, rows: Vec::new(), left_out: Vec::new() }
     }
-    if answers.iter().any(|it| it.verdict().is_some() && it.rounds() < super::ranks::PAIRS_MIN) {
-        doubts.push("**Few rounds:** a difference seen in fewer than five may be chance.");
-    }
-    if super::names(runs).iter().any(|it| 0 < checks(runs, it).1) {
-        doubts.push("**Checks failed:** see the appendix.");
-    }
-    all.extend((!doubts.is_empty()).then(|| doubts.join(" ")));
-    if RUNS_MAX < runs.len() {
-        all.push(format!("This page has the first {RUNS_MAX} runs; the appendix has all."));
-    }
-    all
-}
 
-fn machines(runs: &[Run]) -> String {
-    let host = |run: &Run| {
-        let it = &run.machine;
-        let gigabytes = it.memory_bytes / 1_000_000_000;
-        format!("{} cores ({}), {gigabytes} GB, Linux {}", it.cores, it.processor, it.kernel)
-    };
-    let hosts = unique(runs.iter().map(host));
-    let file_systems = unique(runs.iter().flat_map(|it| &it.machine.file_systems).map(|it| {
-        let kind = it.kind.split(' ').next().unwrap_or_default();
-        format!("{} ({kind}, {})", it.label, it.device.split(',').next().unwrap_or_default())
-    }));
-    let mut text = format!(
-        "## Machine\n\n{}. Clients share the machine with the server, which has one shard. File \
-         systems: {}.\n\n| run | date | revision | scale | load before | experiments |\n|{}\n",
-        plain(&hosts.join("; ")),
-        plain(&file_systems.join(", ")),
-        "---|".repeat(6),
-    );
-    for run in runs {
-        let it = &run.machine;
-        let on = if 1 < hosts.len() { format!(", on {}", host(run)) } else { String::new() };
-        let (label, names) = (run.label.clone() + &on, super::names(std::slice::from_ref(run)));
-        let day = it.date.split('T').next().unwrap_or_default();
-        let cells = [&label, day, &it.revision, &it.scale, &it.load_before, &names.join(", ")];
-        text += &format!("| {} |\n", cells.map(plain).join(" | "));
+    fn show(&mut self, name: &str, chart: &Chart, caption: &str) {
+        let path = self.layout.picture(name);
+        self.text += &format!("![{}]({path})\n\n{}\n\n", plain(&chart.title), plain(caption));
+        self.pictures.push((path, draw::svg(chart)));
     }
-    let skipped = runs.iter().flat_map(|it| &it.state.skipped);
-    let skipped = unique(skipped.filter(|it| !it.contains("no such thing")).map(|it| plain(it)));
-    if !skipped.is_empty() {
-        text += &format!("\nSkipped: {}.\n", skipped.join("; "));
-    }
-    text + "\n"
-}
 
-fn appendix(runs: &[Run], layout: &Layout) -> String {
-    let mut text = format!(
-        "## Appendix\n\nOne file for each experiment, and one on [the runs and their noise]({}).\
-         \n\n| experiment | question | checks of behaviour |\n|---|---|---|\n",
-        layout.appendix("runs")
-    );
-    for name in super::names(runs) {
-        let question = EXPERIMENTS.iter().find(|it| it.name == name).map_or("", |it| it.question);
-        let checks = match checks(runs, &name) {
-            (0, _) => "none".to_owned(),
-            (all, 0) => format!("{all} passed"),
-            (all, failed) => format!("**{failed} of {all} failed**"),
-        };
-        let (path, name) = (layout.appendix(&name), plain(&name));
-        text += &format!("| [{name}]({path}) | {question} | {checks} |\n");
+    fn leave_out(&mut self, why: &'static str, what: String) {
+        self.left_out.push((why, what));
     }
-    text + "\n"
-}
 
-/// How many there are, and how many failed.
-fn checks(runs: &[Run], experiment: &str) -> (usize, usize) {
-    runs.iter().flat_map(|it| it.lines(experiment)).fold((0, 0), |(all, failed), it| match it {
-        Line::Check { expected, measured, .. } => {
-            (all + 1, failed + usize::from(expected != measured))
+    /// What a reader must know before quoting anything.
+    fn warn(&mut self, runs: &[Run], note: &str) {
+        let mut all = Vec::from_iter((!note.is_empty()).then(|| plain(note)));
+        for run in runs {
+            let (cells, planned) = (&run.state.cells, run.state.planned);
+            if run.state.state != State::Complete {
+                let done = cells.iter().filter(|it| it.state == "done").count();
+                let label = plain(&run.label);
+                all.push(format!(
+                    "**Partial:** {label} finished {done} of {planned} measurements."
+                ));
+            }
+            if run.machine.build == "debug" || run.machine.scale == "quick" {
+                all.push("**Not for quoting:** a quick run or a debug build is too rough.".into());
+            }
+            if rounds(run) < ROUNDS_MIN {
+                all.push(
+                    "**Few rounds:** one or two show the behaviour and the size of a figure, but \
+                     can't tell a difference between engines from noise. Use `--rounds 5` for that."
+                        .to_owned(),
+                );
+            }
         }
-        _ => (all, failed),
-    })
+        self.text.extend(unique(all.into_iter()).iter().map(|it| format!("> {it}\n\n")));
+    }
+
+    fn losses(&mut self) {
+        let pairs = self.rows.iter().flat_map(|row| (PLAIN..=KAFKA).map(move |at| (row, at)));
+        let ratios = pairs.filter_map(|(row, at)| Some((row, at, row.ratio(RING, at)?)));
+        let judged: Vec<_> = ratios.filter(|it| it.2.verdict != ratio::Verdict::Open).collect();
+        if judged.is_empty() {
+            return;
+        }
+        let lost = judged.iter().filter(|it| it.0.loses(RING, it.1)).map(|(row, at, ratio)| {
+            let [ours, theirs] = [RING, *at].map(|it| row.shown(it).unwrap_or_default());
+            vec![row.what.clone(), CONTENDERS[*at].name.to_owned(), ours, theirs, ratio.shown()]
+        });
+        let lost: Vec<_> = lost.collect();
+        let (count, all) = (lost.len(), judged.len());
+        self.text += "## Where io_uring loses\n\n";
+        self.text += &format!("It loses {count} of the {all} comparisons on this page.\n\n");
+        self.text += &table(&["figure", "against", "io_uring", "the other", "ratio"], lost);
+    }
+
+    fn method(&mut self, runs: &[Run]) {
+        let rounds = runs.iter().map(rounds).min().unwrap_or_default();
+        let sure = match rounds {
+            ..ROUNDS_MIN => String::new(),
+            _ => format!(
+                " With {rounds} rounds it holds the true median with {:.0} % confidence, whatever \
+                 the distribution of the noise; it is not corrected for the number of \
+                 comparisons.",
+                100.0 * interval_of(rounds).1
+            ),
+        };
+        self.text += &format!(
+            "## Method\n\n\
+             - The contenders alternate within each round. A figure is the median of its rounds.\n\
+             - A ratio is taken within each round. Its interval, in brackets, is that of the sign \
+             test.{sure}\n\
+             - *Level, within N %* means that the interval includes 1 or that the medians differ \
+             by less than 10 %. N is the far end of the interval.\n\
+             - *Plain files* are uringlog with ordinary system calls, writing through the page \
+             cache. Where both were run, the better of syncs on the shard's thread and syncs on a \
+             pool of threads counts, for each load on its own.\n"
+        );
+        self.text += &notes(runs, "loads");
+        let commands = unique(runs.iter().map(|it| it.state.command.as_str()));
+        self.text += &format!("\n{}\n", fenced(&commands));
+        self.omissions(runs);
+        if self.layout.is_published {
+            self.text += "[Further figures](figures.md) has what other features cost.\n";
+        } else {
+            let link = |it: &str| format!("[{}]({})", plain(it), self.layout.appendix(it));
+            let links: Vec<_> =
+                names(runs).iter().map(|it| link(it)).chain([link("runs")]).collect();
+            self.text +=
+                &format!("The appendix has all checks and figures: {}.\n", links.join(", "));
+        }
+    }
+
+    fn omissions(&mut self, runs: &[Run]) {
+        let mut all = std::mem::take(&mut self.left_out);
+        for row in &self.rows {
+            all.extend(row.left_out().map(|(why, who)| (why, format!("{} ({who})", row.what))));
+        }
+        for run in runs {
+            let skipped = run.state.skipped.iter().filter(|it| !it.contains("no such thing"));
+            all.extend(skipped.map(|it| ("Not run", plain(it))));
+            for cell in run.state.cells.iter().filter(|it| it.state != "done") {
+                let (place, why) = (&cell.place, cell.reason.as_deref().unwrap_or_default());
+                let what = plain(&format!("{} on {} ({why})", place.experiment, place.engine));
+                all.push((
+                    if cell.state == "skipped" { "Not run" } else { "Rounds that failed" },
+                    what,
+                ));
+            }
+        }
+        let all = unique(all.into_iter());
+        let list = unique(all.iter().map(|it| it.0)).into_iter().map(|why| {
+            let what: Vec<_> =
+                all.iter().filter(|it| it.0 == why).map(|it| it.1.as_str()).collect();
+            format!("- {why}: {}.\n", what.join("; "))
+        });
+        if !all.is_empty() {
+            self.text += &format!("Left out:\n\n{}\n", list.collect::<String>());
+        }
+    }
 }
 
-/// Names the run where another one answers the same question.
-fn which_run(answer: &Answer, all: &[Answer]) -> String {
-    let key = |it: &Answer| (it.question.work, it.question.figure);
-    let is_alone = all.iter().filter(|it| key(it) == key(answer)).count() == 1;
-    if is_alone { String::new() } else { format!(" (run {})", answer.run.label) }
+fn rounds(run: &Run) -> usize {
+    crate::measure::usize_of(run.machine.rounds.into())
 }
 
-fn rounds(count: usize) -> String {
-    if count == 1 { "1 round".to_owned() } else { format!("{count} rounds") }
+/// What an experiment says of its method, as items of a list.
+fn notes(runs: &[Run], experiment: &str) -> String {
+    let lines = runs.iter().flat_map(|it| it.lines(experiment));
+    let notes = lines.filter_map(|it| match it {
+        crate::record::Line::Note { text, .. } => Some(format!("- {text}\n")),
+        _ => None,
+    });
+    unique(notes).concat()
+}
+
+/// For a picture that is passed on alone.
+fn setting(source: &Source) -> String {
+    let (machine, place) = (&source.run.machine, source.place);
+    let mode = if place.tier == "page-cache" { "page-cache" } else { "device" };
+    let (cores, revision) = (machine.cores, &machine.revision);
+    format!("{mode} mode, {}, {cores} cores, revision {revision}", place.file_system)
+}
+
+/// The machine and its disk, in a line for each run.
+fn machines(runs: &[Run]) -> String {
+    let line = |run: &Run| {
+        let it = &run.machine;
+        let disk = it.file_systems.first().map_or_else(String::new, |disk| {
+            let here = run.noise.iter().filter(|it| it.file_system == disk.label);
+            let syncs = spread(&here.map(|it| f64_of(it.sync_ns)).collect::<Vec<_>>());
+            let syncs = syncs.map_or_else(String::new, |it| {
+                let [median, min, max] =
+                    [it.median, it.min, it.max].map(|it| Scale::Time.shown(it));
+                format!(", where appending 4 KiB and syncing took {median} ({min} to {max})")
+            });
+            format!(" The disk has {}{syncs}.", disk.kind.split(" (").next().unwrap_or_default())
+        });
+        let (day, gigabytes) = (it.date.split('T').next(), it.memory_bytes / 1_000_000_000);
+        let (day, revision) = (day.unwrap_or_default(), &it.revision);
+        plain(&format!(
+            "Measured on {day} at revision {revision}, on {} cores ({}) that the clients share, \
+             with {gigabytes} GB and Linux {}.{disk}",
+            it.cores, it.processor, it.kernel
+        )) + "\n\n"
+    };
+    unique(runs.iter().map(line)).concat()
 }

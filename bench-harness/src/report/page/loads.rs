@@ -1,0 +1,154 @@
+//! The experiment `loads`: throughput against p99, and CPU per GB, of the four contenders.
+
+use serde_json::Value;
+
+use super::Page;
+use super::answer::summed;
+use super::row::{CONTENDERS, PLAIN, RING, Row, Source, amount, compared};
+use crate::report::chart::{Axis, Bar, Chart, Curve, Panel, Point, Scale, unique};
+use crate::stats::middle_half;
+
+/// Names in the figures, and on the page.
+const LOADS: [(&str, &str); 7] = [
+    ("keyed", "small keyed batches"),
+    ("large", "1 MB batches"),
+    ("tail-1", "one consumer at the tail"),
+    ("tail-3", "three consumers at the tail"),
+    ("backlog", "draining a backlog"),
+    ("retention", "retention deleting"),
+    ("keyed-all-shards", "small keyed batches on all shards"),
+];
+/// A server that takes less of the offered rate is saturated: its p99 grows with the run's length.
+const ACHIEVED_MIN: f64 = 0.95;
+
+/// The first three have a row for each of [`LOADS`].
+pub struct Loads<'a> {
+    pub throughput: Vec<Row>,
+    pub cpu: Vec<Row>,
+    pub memory: Vec<Row>,
+    /// The p99 at each offered rate, the lowest first.
+    sweep: Vec<(f64, Row)>,
+    backlog_p99: Row,
+    source: Source<'a>,
+}
+
+fn only(load: &str, rate: Value) -> [(String, Value); 2] {
+    [("load".to_owned(), load.into()), ("rate".to_owned(), rate)]
+}
+
+impl<'a> Loads<'a> {
+    pub fn of(source: Source<'a>) -> Loads<'a> {
+        let throughput = LOADS.map(|(load, what)| {
+            let name = if load == "backlog" { "drain_throughput" } else { "throughput" };
+            source.row(what, name, &only(load, Value::Null))
+        });
+        let like = |at: usize, what: &str, name: &str, rate: Value| {
+            source.row_like(&throughput[at], what, name, &only(LOADS[at].0, rate))
+        };
+        let each = |name: &str| {
+            Vec::from_iter((0..LOADS.len()).map(|at| like(at, LOADS[at].1, name, Value::Null)))
+        };
+        let achieved = source.figures("achieved", &[("load".to_owned(), "keyed".into())]);
+        let rates = unique(achieved.iter().filter_map(|it| it.parameters.get("rate")));
+        let point = |rate: &Value| {
+            let offered = rate.as_f64()?;
+            let what = format!("p99 at {}", amount(offered, "bytes/s"));
+            let mut p99 = like(0, &what, "p99", rate.clone());
+            let achieved = source.row_like(&p99, "", "achieved", &only("keyed", rate.clone()));
+            for (cell, achieved) in p99.cells.iter_mut().zip(&achieved.cells) {
+                let is_saturated =
+                    achieved.as_ref().is_none_or(|it| it.of.min < ACHIEVED_MIN * offered);
+                if let Some(cell) = cell.as_mut().filter(|_| is_saturated) {
+                    cell.doubt = Some("The offered rate was not reached in every round");
+                }
+            }
+            Some((offered, p99))
+        };
+        let mut sweep: Vec<_> = rates.into_iter().filter_map(point).collect();
+        sweep.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let backlog_p99 = like(4, "producers' p99 beside the backlog", "p99", Value::Null);
+        let (cpu, memory) = (each("cpu_per_gb"), each("memory"));
+        Loads { throughput: throughput.into(), cpu, memory, sweep, backlog_p99, source }
+    }
+
+    /// The p99 at the highest rate at which two contenders can be compared.
+    pub fn p99(&self, rival: usize) -> Option<&(f64, Row)> {
+        self.sweep.iter().rfind(|it| it.1.ratio(RING, rival).is_some())
+    }
+
+    /// What follows "at" in a sentence.
+    pub fn p99_finding(&self) -> Option<String> {
+        let (rate, row) = self.p99(PLAIN)?;
+        let against = row.ratio(RING, PLAIN)?.against("that of plain files");
+        Some(format!("{} of {}, io_uring's p99 is {against}", amount(*rate, "bytes/s"), LOADS[0].1))
+    }
+
+    pub fn sections(self, page: &mut Page) {
+        let setting = super::setting(&self.source);
+        page.text += "## Throughput against p99\n\n";
+        let title =
+            self.p99_finding().map_or("Throughput against p99".into(), |it| format!("At {it}"));
+        let subtitle = format!("Median and middle half of the rounds; {setting}");
+        let chart = Chart { title, subtitle, panels: vec![self.curves()] };
+        if !chart.panels[0].is_empty() {
+            let caption = "All contenders are offered the same rates. A point is drawn only if its \
+                           rate was reached in every round. Lower and further right is better.";
+            page.show("throughput-p99", &chart, caption);
+        }
+        let mut latencies: Vec<Row> = self.sweep.into_iter().map(|it| it.1).collect();
+        latencies.push(self.backlog_p99);
+        page.text += &compared("latency", &latencies);
+        page.rows.extend(latencies);
+        add(page, "throughput", self.throughput);
+
+        page.text += "## CPU per GB\n\n";
+        let title =
+            format!("Against plain files, io_uring's CPU time is {}", summed(&self.cpu, PLAIN));
+        let subtitle = format!("Median and range of the rounds; {setting}");
+        let chart = Chart { title, subtitle, panels: vec![bars(&self.cpu)] };
+        if !chart.panels[0].is_empty() {
+            page.show("cpu-per-gb", &chart, "The server's CPU time. Further left is better.");
+        }
+        add(page, "CPU time", self.cpu);
+        add(page, "memory", self.memory);
+    }
+
+    fn curves(&self) -> Panel {
+        let mut x = Axis::log("throughput", Scale::Throughput);
+        let drawn =
+            self.sweep.iter().filter(|it| (0..CONTENDERS.len()).any(|at| it.1.get(at).is_some()));
+        x.marks = drawn.map(|it| (it.0, amount(it.0, "bytes/s"))).collect();
+        let mut panel =
+            Panel::new(x, Axis::log("p99 of the wait for an acknowledgement", Scale::Time));
+        for (at, contender) in CONTENDERS.iter().enumerate() {
+            let points = self.sweep.iter().filter_map(|(rate, row)| {
+                let of = middle_half(&Vec::from_iter(row.get(at)?.values.values().copied()))?;
+                Some(Point { x: *rate, low: of.min, y: of.median, high: of.max })
+            });
+            let (label, engine) = (contender.name.to_owned(), contender.engines[0].to_owned());
+            panel.curves.push(Curve { label, engine, points: points.collect() });
+        }
+        panel
+    }
+}
+
+/// A table; afterwards its rows are named so that they can stand among others.
+fn add(page: &mut Page, figure: &str, rows: Vec<Row>) {
+    page.text += &compared(figure, &rows);
+    page.rows
+        .extend(rows.into_iter().map(|it| Row { what: format!("{figure}, {}", it.what), ..it }));
+}
+
+fn bars(rows: &[Row]) -> Panel {
+    let y = Axis::log("CPU seconds per GB", Scale::Plain);
+    let mut panel = Panel::new(Axis::linear("", Scale::Plain), y);
+    for row in rows {
+        for (at, contender) in CONTENDERS.iter().enumerate() {
+            let Some(of) = row.get(at).map(|it| it.of) else { continue };
+            let (label, engine) = (contender.name.to_owned(), contender.engines[0].to_owned());
+            let (group, low, high) = (row.what.clone(), of.min, of.max);
+            panel.bars.push(Bar { group, label, engine, low, value: of.median, high });
+        }
+    }
+    panel
+}

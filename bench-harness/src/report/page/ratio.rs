@@ -1,0 +1,138 @@
+//! One figure divided by another within each round, and what that allows to be said.
+
+use std::collections::BTreeMap;
+
+use crate::report::chart::factor;
+use crate::stats::{Spread, median_interval};
+
+/// With fewer rounds, nothing is called higher, lower or level.
+pub const ROUNDS_MIN: usize = 3;
+/// A smaller factor is no difference, however sure it is.
+const DIFFERENCE_MIN: f64 = 1.1;
+/// "Level, within" more than this says nothing.
+const PERCENT_MAX: f64 = 100.0;
+
+/// Where a ratio lies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    Higher,
+    Level,
+    Lower,
+    /// There are too few rounds to tell.
+    Open,
+}
+
+/// The median of the rounds' ratios, with its interval.
+#[derive(Clone, Copy, Debug)]
+pub struct Ratio {
+    pub of: Spread,
+    pub verdict: Verdict,
+}
+
+impl Ratio {
+    /// Of the rounds that both have; `None` if there are none, or if they scatter beyond use.
+    pub fn paired(one: &BTreeMap<u32, f64>, other: &BTreeMap<u32, f64>) -> Option<Ratio> {
+        let ratios = one.iter().filter_map(|(round, it)| Some(it / other.get(round)?));
+        let ratios: Vec<f64> = ratios.filter(|it| it.is_normal()).collect();
+        let of = median_interval(&ratios)?;
+        let verdict = match of {
+            _ if ratios.len() < ROUNDS_MIN => Verdict::Open,
+            _ if 1.0 < of.min && DIFFERENCE_MIN <= of.median => Verdict::Higher,
+            _ if of.max < 1.0 && of.median <= 1.0 / DIFFERENCE_MIN => Verdict::Lower,
+            _ => Verdict::Level,
+        };
+        let ratio = Ratio { of, verdict };
+        (verdict != Verdict::Level || ratio.within() <= PERCENT_MAX).then_some(ratio)
+    }
+
+    /// By how many percent either figure may exceed the other: the far end of the interval.
+    pub fn within(&self) -> f64 {
+        (100.0 * (self.of.max.max(1.0 / self.of.min) - 1.0) - 1e-9).ceil().max(1.0)
+    }
+
+    /// For a table.
+    pub fn shown(&self) -> String {
+        let [median, min, max] = [self.of.median, self.of.min, self.of.max].map(factor);
+        match self.verdict {
+            Verdict::Level => format!("level, within {} %", self.within()),
+            Verdict::Open => format!("{median}×, may be noise"),
+            Verdict::Higher | Verdict::Lower => format!("**{median}×** ({min} to {max})"),
+        }
+    }
+
+    /// What follows "is" in a sentence.
+    pub fn against(&self, other: &str) -> String {
+        let median = factor(self.of.median);
+        match self.verdict {
+            Verdict::Level => format!("level with {other}, within {} %", self.within()),
+            Verdict::Open => format!("{median}× {other} (in too few rounds to be sure)"),
+            Verdict::Higher | Verdict::Lower => format!("{median}× {other}"),
+        }
+    }
+}
+
+/// Of a ratio for each load: "higher in 2 of 7 loads (1.2× to 1.5×) and level in 5 (…)".
+pub fn tally(ratios: &[Ratio]) -> Option<String> {
+    let kinds = [
+        (Verdict::Higher, "higher"),
+        (Verdict::Level, "level"),
+        (Verdict::Lower, "lower"),
+        (Verdict::Open, "undecided"),
+    ];
+    let mut parts = Vec::new();
+    for (verdict, word) in kinds {
+        let mut all: Vec<_> = ratios.iter().filter(|it| it.verdict == verdict).collect();
+        all.sort_by(|one, other| one.of.median.total_cmp(&other.of.median));
+        let (Some(first), Some(last)) = (all.first(), all.last()) else { continue };
+        let [least, most] = [first, last].map(|it| factor(it.of.median));
+        let size = match verdict {
+            Verdict::Level => {
+                format!("within {} %", all.iter().map(|it| it.within()).fold(0.0, f64::max))
+            }
+            _ if least == most => format!("{most}×"),
+            _ => format!("{least}× to {most}×"),
+        };
+        let loads = if ratios.len() == 1 { "load" } else { "loads" };
+        let of = if parts.is_empty() { format!(" of {} {loads}", ratios.len()) } else { "".into() };
+        parts.push(format!("{word} in {}{of} ({size})", all.len()));
+    }
+    let last = parts.pop()?;
+    Some(if parts.is_empty() { last } else { format!("{} and {last}", parts.join(", ")) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// On a machine whose speed doubles from round to round.
+    fn ratio(factors: &[f64]) -> Option<Ratio> {
+        let speed = |round: u32| f64::from(1 << round);
+        let one = (0..).zip(factors).map(|(round, it)| (round, it * speed(round))).collect();
+        Ratio::paired(&one, &(0..20).map(|round| (round, speed(round))).collect())
+    }
+
+    #[test]
+    fn a_ratio_says_no_more_than_its_rounds_allow() {
+        let cases: [(&[f64], Option<&str>); 8] = [
+            (&[1.3, 1.5, 1.4, 1.2, 9.0], Some("**1.4×** (1.2 to 9)")),
+            (&[0.5, 0.6, 0.7], Some("**0.6×** (0.5 to 0.7)")),
+            (&[1.3, 1.5, 1.4, 1.2, 0.99], Some("level, within 50 %")),
+            (&[1.05, 1.06, 1.07, 1.08, 1.121], Some("level, within 13 %")),
+            (&[0.8, 1.0, 1.01], Some("level, within 25 %")),
+            (&[3.0, 3.0], Some("3×, may be noise")),
+            (&[0.3, 1.0, 3.0], None),
+            (&[], None),
+        ];
+        for (factors, expected) in cases {
+            assert_eq!(ratio(factors).map(|it| it.shown()).as_deref(), expected, "{factors:?}");
+        }
+    }
+
+    #[test]
+    fn a_tally_names_every_outcome() {
+        let all = [1.5, 0.5, 1.04, 1.2].map(|it| ratio(&[it; 5]).expect("five rounds"));
+        let expected = "higher in 2 of 4 loads (1.2× to 1.5×), level in 1 (within 4 %) and \
+                        lower in 1 (0.5×)";
+        assert_eq!((tally(&all).as_deref(), tally(&[])), (Some(expected), None));
+    }
+}

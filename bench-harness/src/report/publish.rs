@@ -1,0 +1,195 @@
+//! The published set: the page, `figures.md`, and as much of a run as makes them again.
+//!
+//! The folder may be anybody's, so a file is removed only if the last set lists it as its own, or
+//! if it is recognisably part of a set of an earlier form.
+
+use std::fs;
+use std::io::Write;
+use std::path::{Component, Path, PathBuf};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use super::load::Run;
+use super::page::experiments::logs;
+use crate::failure::{DoingTo, Failure};
+use crate::record::output::{MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE};
+use crate::record::{Line, figure, latency};
+
+/// The set's folder for its run.
+pub const DATA: &str = "data";
+/// The set's files, one a line.
+const LIST: &str = "data/files.txt";
+const TOP: [&str; 5] = ["report.md", "report.html", "figures.md", "pictures", DATA];
+/// What marks a run in a set of the earlier form.
+const PACKED: &str = "results.json.xz";
+/// Earlier sets of a single page, and how it begins.
+const PAGES: [(&str, &str); 2] = [
+    ("figures/figures.md", "# How fast and how lean\n"),
+    ("journal/turns.md", "# The commit journal\n"),
+];
+
+/// Whether a set can go into the folder.
+///
+/// # Errors
+/// Something else has a name that the set needs.
+pub fn check(out: &Path) -> Result<(), Failure> {
+    let own = listed(out);
+    let is_foreign = |name: &&str| {
+        let Ok(found) = out.join(name).symlink_metadata() else { return false };
+        found.is_symlink() || !own.iter().any(|it| it.starts_with(name))
+    };
+    TOP.into_iter().find(is_foreign).map_or(Ok(()), |it| Err(in_the_way(&out.join(it))))
+}
+
+/// Makes the set of a run inside that run's folder, then puts it in place of the sets in `out`.
+///
+/// # Errors
+/// Files that are in the way, or can't be written.
+pub fn replace(run: &Path, out: &Path) -> Result<(), Failure> {
+    check(out)?;
+    let new = tempfile::tempdir_in(run).doing_to("make a folder in", run)?;
+    let new = new.path();
+    condense(&Run::load(run)?, &new.join(DATA))?;
+    super::write(&super::Options { folders: vec![new.to_owned()], ..Default::default() })?;
+    let (names, mut old) = (files(new, Path::new("")), listed(out));
+    if let Some(name) = names.iter().find(|it| out.join(it).exists() && !old.contains(it)) {
+        return Err(in_the_way(&out.join(name)));
+    }
+    // Until all is in place the list has the old files too, so that a kill leaves none unlisted.
+    old.retain(|it| it != Path::new(LIST));
+    list(out, &[&old[..], &names].concat())?;
+    for name in old.into_iter().chain(earlier(out)) {
+        remove(out, &name)?;
+    }
+    for name in &names {
+        let path = out.join(name);
+        put(&path, &fs::read(new.join(name)).doing_to("read", name)?)?;
+    }
+    list(out, &names)
+}
+
+fn in_the_way(path: &Path) -> Failure {
+    let path = path.display();
+    Failure::Usage(format!("{path} is no part of a published set; move it, or name another --out"))
+}
+
+/// All figures, the first round's series, and the page's histograms, each summed over its round.
+fn condense(run: &Run, to: &Path) -> Result<(), Failure> {
+    for name in [RUN_FILE, MACHINE_FILE, NOISE_FILE] {
+        let path = run.folder.join(name);
+        put(&to.join(name), &fs::read(&path).doing_to("read", &path)?)?;
+    }
+    pack(&to.join(RESULTS_FILE), &figure::to_text(&run.figures))?;
+    let logs = logs(run);
+    for log in &logs {
+        put(&to.join(log.path()), latency::summed_log(&log.slices(), log.latency).as_bytes())?;
+    }
+    for (experiment, lines) in &run.lines {
+        let has_logs = logs.iter().any(|it| it.place.experiment == *experiment);
+        let kept = lines.iter().filter(|line| match line {
+            Line::Latency { file, .. } => logs.iter().any(|it| it.file == file),
+            Line::Sample { place, .. } | Line::Event { place, .. } => has_logs && place.round == 0,
+            Line::Counter { .. } => false,
+            Line::Check { .. } | Line::Table { .. } | Line::Note { .. } | Line::Picture { .. } => {
+                true
+            }
+        });
+        let text = kept.map(|it| serde_json::to_string(it).expect("it was read as JSON") + "\n");
+        pack(&to.join(experiment).join(RECORD_FILE), &text.collect::<String>())?;
+    }
+    Ok(())
+}
+
+fn pack(path: &Path, text: &str) -> Result<(), Failure> {
+    let mut packed = GzEncoder::new(Vec::new(), Compression::best());
+    let packed = packed.write_all(text.as_bytes()).and_then(|()| packed.finish());
+    put(&path.with_added_extension("gz"), &packed.doing_to("compress", path)?)
+}
+
+/// Writes a file, with its folder.
+///
+/// # Errors
+/// A full disk, mostly.
+pub fn put(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    let folder = path.parent().expect("it was joined to one");
+    fs::create_dir_all(folder).doing_to("make the folder", folder)?;
+    fs::write(path, bytes).doing_to("write", path)
+}
+
+fn list(out: &Path, names: &[PathBuf]) -> Result<(), Failure> {
+    let lines = names.iter().map(|it| format!("{}\n", it.display()));
+    put(&out.join(LIST), format!("{LIST}\n{}", lines.collect::<String>()).as_bytes())
+}
+
+/// The files of the last set. A list of ours names itself first.
+fn listed(out: &Path) -> Vec<PathBuf> {
+    let text = fs::read_to_string(out.join(LIST)).unwrap_or_default();
+    let is_ours = text.lines().next() == Some(LIST);
+    let is_inside = |it: &PathBuf| {
+        TOP.iter().any(|top| it.starts_with(top))
+            && it.components().all(|part| matches!(part, Component::Normal(_)))
+    };
+    text.lines().map(PathBuf::from).filter(|it| is_ours && is_inside(it)).collect()
+}
+
+/// The files of sets of the earlier form: folders with a page and with packed runs.
+fn earlier(out: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(out).into_iter().flatten().flatten() {
+        let set = PathBuf::from(entry.file_name());
+        let inner = fs::read_dir(entry.path()).into_iter().flatten().flatten();
+        let is_run = |it: PathBuf| it.join(PACKED).is_file() && it.join(RUN_FILE).is_file();
+        let is_folder = entry.file_type().is_ok_and(|it| it.is_dir());
+        if is_folder && inner.map(|it| it.path()).chain([entry.path()]).any(is_run) {
+            found.extend(files(out, &set).into_iter().filter(|it| is_of_a_set(out, it)));
+        }
+    }
+    let begins =
+        |name, head| fs::read_to_string(out.join(name)).is_ok_and(|it| it.starts_with(head));
+    found.extend(PAGES.into_iter().filter(|it| begins(it.0, it.1)).map(|it| PathBuf::from(it.0)));
+    found
+}
+
+fn is_of_a_set(out: &Path, path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    let is_record = |name| [RUN_FILE, MACHINE_FILE, NOISE_FILE, PACKED].contains(&name);
+    // A run that still has its raw data is somebody's work in progress.
+    let is_raw = out.join(path).with_file_name(RESULTS_FILE).exists()
+        && !out.join(path).with_file_name(PACKED).exists();
+    match text.split('/').collect::<Vec<_>>()[1..] {
+        ["report.md" | "report.html"] => true,
+        ["appendix", name] => name.ends_with(".md"),
+        ["pictures", name] => name.ends_with(".svg"),
+        [name] | [_, name] => is_record(name) && !is_raw,
+        _ => false,
+    }
+}
+
+/// The files below a folder of `top`, as paths from `top`. Links are not followed.
+fn files(top: &Path, folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(top.join(folder)).into_iter().flatten().flatten() {
+        let path = folder.join(entry.file_name());
+        match entry.file_type() {
+            Ok(kind) if kind.is_dir() => found.extend(files(top, &path)),
+            Ok(kind) if kind.is_file() => found.push(path),
+            _ => {}
+        }
+    }
+    found.sort();
+    found
+}
+
+/// With the folders that this leaves empty.
+fn remove(out: &Path, name: &Path) -> Result<(), Failure> {
+    let path = out.join(name);
+    if path.is_file() {
+        fs::remove_file(&path).doing_to("remove", &path)?;
+    }
+    for folder in name.ancestors().skip(1).filter(|it| !it.as_os_str().is_empty()) {
+        // One that holds anything refuses, which is what is wanted.
+        drop(fs::remove_dir(out.join(folder)));
+    }
+    Ok(())
+}

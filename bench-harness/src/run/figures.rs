@@ -1,0 +1,148 @@
+//! `figures`: the one run whose results are published.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::cells::Choice;
+use super::resume::without_option;
+use crate::cell::{EngineName, Tier};
+use crate::clock;
+use crate::failure::{DoingTo, Failure};
+use crate::record::Output;
+use crate::record::output::{RUN_FILE, State};
+use crate::report::load::Run;
+use crate::report::publish;
+
+/// The run's folder inside `--out` until it is published.
+const WORK: &str = "run-figures";
+const EXPERIMENTS: [&str; 6] =
+    ["roll-by-size", "sparse-index", "retention", "loads", "costs", "restart"];
+const SETTINGS: [&str; 4] = [
+    "roll-by-size.details=false",
+    "sparse-index.details=false",
+    "retention.details=false",
+    "restart.part=startup",
+];
+const SETTINGS_UNLESS_QUICK: [&str; 3] = [
+    "sparse-index.cold_lookups=1000",
+    "restart.startup_partitions=100",
+    "restart.startup_bytes=500000000",
+];
+
+/// What `figures` takes.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The folder whose published set is replaced; its file system is the one under test [default:
+    /// results, or results/run-quick with --quick].
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Rough figures in a few minutes, to try the command.
+    #[arg(long)]
+    quick: bool,
+    /// How often each measurement is made [default: 1 with --quick, else 5].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: Option<u32>,
+    /// Go on with the run that the same command began and did not publish.
+    #[arg(long)]
+    resume: bool,
+    /// Leave Kafka out.
+    #[arg(long)]
+    without_kafka: bool,
+}
+
+/// Measures, and replaces the published set if all went well.
+///
+/// # Errors
+/// What would spoil the set, before anything runs; afterwards, any measurement that is missing.
+pub fn run(options: &Options) -> Result<(), Failure> {
+    let default = if options.quick { "results/run-quick" } else { "results" };
+    let out = options.out.clone().unwrap_or_else(|| default.into());
+    let work = out.join(WORK);
+    check(options, &work)?;
+    publish::check(&out)?;
+    let is_measured = options.resume
+        && Run::load(&work).is_ok_and(|it| {
+            let command = without_option(&crate::machine::command());
+            it.state.state == State::Complete && it.state.command == command
+        });
+    if !is_measured {
+        let narrowed = |choice: &mut Choice| narrow(choice, options.quick);
+        let measured = super::run_narrowed(of_run(options, &work), &narrowed);
+        let measured = measured.and_then(|()| if options.quick { Ok(()) } else { whole(&work) });
+        if measured.is_err() && work.join(RUN_FILE).exists() {
+            eprintln!("nothing is published; add --resume to go on with {}", work.display());
+        }
+        measured?;
+    }
+    publish::replace(&work, &out)?;
+    let raw =
+        (0..).map(|it| out.join(format!("run-{}-{it}", clock::stamp()))).find(|it| !it.exists());
+    let raw = raw.expect("there are numbers enough");
+    fs::rename(&work, &raw).doing_to("rename", &work)?;
+    println!("published: {}; raw data: {}", out.join("report.md").display(), raw.display());
+    Ok(())
+}
+
+fn check(options: &Options, work: &Path) -> Result<(), Failure> {
+    let why = if cfg!(debug_assertions) && !options.quick {
+        "this is a debug build, whose times say little; build with --release, or add --quick".into()
+    } else if !options.resume && work.exists() {
+        format!("{} holds an unpublished run; add --resume, or remove it", work.display())
+    } else if !options.without_kafka && super::machine::java() == "none" {
+        "Kafka needs java in the path; install it, or add --without-kafka".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Usage(why))
+}
+
+fn of_run(options: &Options, work: &Path) -> super::Options {
+    let engines = EngineName::KNOWN.iter().copied();
+    let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
+    super::Options {
+        names: EXPERIMENTS.map(str::to_owned).into(),
+        engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
+        durability: Tier::ALL.to_vec(),
+        fs: Vec::new(),
+        quick: options.quick,
+        full: false,
+        rounds: options.rounds.or((!options.quick).then_some(5)),
+        out: Some(work.to_owned()),
+        resume: options.resume,
+        seed: 1,
+        set: SETTINGS.iter().chain(more).map(|it| it.parse().expect("key=value")).collect(),
+    }
+}
+
+/// Only the engines and modes that the pages show, and the time of the parts that are run.
+fn narrow(choice: &mut Choice, is_quick: bool) {
+    let experiment = choice.experiments[0];
+    choice.engines.retain(|it| experiment.engines.contains(it));
+    choice.tiers.retain(|it| *it == Tier::Device || experiment.name == "costs");
+    match experiment.name {
+        "loads" | "costs" => {}
+        "restart" => {
+            choice.engines.retain(|it| [EngineName::Uring, EngineName::Kafka].contains(it));
+            choice.rounds = choice.rounds.min(3);
+            choice.seconds = (!is_quick).then_some(50);
+        }
+        _ => {
+            choice.engines.retain(|it| *it != EngineName::Kafka);
+            choice.seconds = (!is_quick).then_some(12);
+        }
+    }
+}
+
+/// A set with a gap is not published. What was skipped counts as failed, so `--resume` repeats it.
+fn whole(work: &Path) -> Result<(), Failure> {
+    let mut state = Run::load(work)?.state;
+    let mut why = None;
+    for cell in state.cells.iter_mut().filter(|it| it.state == "skipped") {
+        "failed".clone_into(&mut cell.state);
+        why = Some(format!("{}: {}", cell.place.shown(), cell.reason.clone().unwrap_or_default()));
+    }
+    let Some(why) = why else { return Ok(()) };
+    state.state = State::Partial;
+    Output::reopen(work).write_state(&state)?;
+    Err(Failure::Skipped(why))
+}

@@ -71,6 +71,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::restart::EXPERIMENT,
     &experiments::uring::EXPERIMENT,
     &experiments::end_to_end::EXPERIMENT,
+    &experiments::loads::EXPERIMENT,
     &experiments::grid::EXPERIMENT,
     &experiments::scale::EXPERIMENT,
     &experiments::costs::EXPERIMENT,

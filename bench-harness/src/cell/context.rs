@@ -68,6 +68,8 @@ pub struct Context {
     pub parameters: Parameters,
     /// How large the run is.
     pub scale: Scale,
+    /// All that the run was asked for, for an experiment that compares them within one cell.
+    pub engines: Vec<EngineName>,
     /// 0 and up.
     pub round: u32,
     /// How many there are.

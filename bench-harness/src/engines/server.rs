@@ -1,6 +1,7 @@
 //! A server of the cell's engine in a process of its own: uringlog (this very program, started as
 //! `serve`), or Apache Kafka by `scripts/kafka`.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Lines};
 use std::net::{Ipv4Addr, TcpListener};
@@ -16,7 +17,7 @@ use uringlog::client::{Client, ClientOptions};
 use crate::cell::{Context, Endings, EngineName, Tier};
 use crate::failure::{Doing, DoingTo, Failure};
 
-/// The setting for more shards than one.
+/// The setting for more shards than one; with an empty value, as many as the server chooses.
 pub const SHARDS: &str = "uringlog.shards";
 
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -40,6 +41,25 @@ pub struct Server {
     /// Whether it was told to end.
     is_told: bool,
     endings: Endings,
+}
+
+/// What a server is started in.
+#[derive(Default)]
+pub struct Confinement {
+    /// The `cgroup.procs` of a cgroup to join.
+    pub cgroup: Option<PathBuf>,
+    /// Options of Kafka's JVM, in the place of its heap size.
+    pub java: Option<String>,
+}
+
+impl Confinement {
+    /// The program joins the cgroup before it starts, so it sees the cap and all it takes counts.
+    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let Some(cgroup) = &self.cgroup else { return Command::new(program) };
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]).arg(cgroup).arg(program);
+        command
+    }
 }
 
 enum Process {
@@ -88,7 +108,7 @@ impl Server {
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
-        Server::launch(context, engine, at, settings)
+        Server::launch(context, (engine, &Confinement::default()), at, settings)
     }
 
     /// The same for a cell that has several engines, each in a folder of its name.
@@ -96,12 +116,25 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub fn start_as(context: &Context, engine: EngineName) -> Result<Server, Failure> {
-        Server::launch(context, engine, (engine.name(), ANY_PORT), &[])
+        Server::start_confined(context, engine, &[], &Confinement::default())
+    }
+
+    /// The same with settings, and confined.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn start_confined(
+        context: &Context,
+        engine: EngineName,
+        settings: &[(&str, &str)],
+        confinement: &Confinement,
+    ) -> Result<Server, Failure> {
+        Server::launch(context, (engine, confinement), (engine.name(), ANY_PORT), settings)
     }
 
     fn launch(
         context: &Context,
-        engine: EngineName,
+        (engine, confinement): (EngineName, &Confinement),
         (name, address): (&str, &str),
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
@@ -110,7 +143,7 @@ impl Server {
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
         let log = context.logs.join(context.file_name(name)).with_added_extension("server.log");
         let tier = context.tier().unwrap_or(Tier::PageCache);
-        let place = Place { engine, tier, folder, log, endings: &context.endings };
+        let place = Place { engine, tier, folder, log, endings: &context.endings, confinement };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
             EngineName::PlainPool | EngineName::PlainDirect => {
@@ -168,13 +201,16 @@ impl Server {
         Ok(())
     }
 
-    /// uringlog does nothing until [`Server::resume`]. System calls under way, such as a sync, are
-    /// waited for.
+    /// It does nothing until [`Server::resume`]. uringlog's system calls under way, such as a sync,
+    /// are waited for.
     ///
     /// # Errors
     /// When its process is gone.
     pub fn pause(&self) -> Result<(), Failure> {
         kill_process(self.pid(), Signal::STOP).doing("pause the server")?;
+        if matches!(self.process, Process::Kafka { .. }) {
+            return Ok(());
+        }
         let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         let wait = || waitid(WaitId::Pid(self.pid()), until).map(drop);
         rustix::io::retry_on_intr(wait).doing("wait for the server to pause")
@@ -301,6 +337,7 @@ struct Place<'a> {
     /// What it says goes here.
     log: PathBuf,
     endings: &'a Endings,
+    confinement: &'a Confinement,
 }
 
 /// A zombie is no longer alive: whoever started it hasn't looked yet.
@@ -315,16 +352,16 @@ fn start_uringlog(
     listen: &str,
     settings: &[(&str, &str)],
 ) -> Result<Server, Failure> {
-    let Place { engine, tier, folder, log, endings } = place;
+    let Place { engine, tier, folder, log, endings, confinement } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
-    let mut command = Command::new(program);
+    let mut command = confinement.command(program);
     command.args(["serve", "--listen", listen]);
     if settings.iter().all(|(name, _)| *name != SHARDS) {
         command.args(["--shards", "1"]);
     }
     command.args(["--engine", engine.name(), "--durability", tier.name(), "--dir"]).arg(&data);
-    for (name, value) in settings {
+    for (name, value) in settings.iter().filter(|it| **it != (SHARDS, "")) {
         command.arg("--set").arg(format!("{name}={value}"));
     }
     let errors = File::create(log).doing_to("write", log)?;
@@ -366,7 +403,8 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, F
         Some(port) => port,
         None => free_port()?,
     };
-    let mut command = Command::new(script);
+    let mut command = place.confinement.command(script);
+    command.envs(place.confinement.java.iter().map(|it| ("KAFKA_HEAP", it)));
     command.arg("start").arg(folder).arg(port.to_string());
     if *tier == Tier::Device {
         command.arg("log.flush.interval.messages=1");

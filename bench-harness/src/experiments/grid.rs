@@ -245,16 +245,9 @@ fn turn(context: &Context, server: &Server, plan: Plan) -> Result<Measured, Fail
     context.check()?;
     server.resume()?;
     let plan = Plan { bootstrap: server.address.clone(), ..plan };
-    let mut measured = block_on(drive(plan, &mut |_, _| context.check()))?;
+    let measured = block_on(drive(plan, &mut |_, _| context.check()))?;
     server.pause()?;
-    measured.broken_off.take().map_or(Ok(()), Err)?;
-    if let Some(error) = measured.tally.first_error() {
-        return Err(Failure::Wrong(format!("a request failed: {error}")));
-    }
-    match measured.tally.open() {
-        0 => Ok(measured),
-        open => Err(Failure::Wrong(format!("{open} requests were not answered"))),
-    }
+    measured.whole()
 }
 
 /// Without a server's address.

@@ -23,7 +23,7 @@ use uringlog::client::Acks;
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, f64_of};
 pub use drive::{Kind, Pace, Plan, Reach};
-pub use send::STAMP_BYTES;
+pub use send::{STAMP_BYTES, keyed_batch};
 pub use tally::{Measured, Tally};
 
 /// Which load.

@@ -7,6 +7,7 @@ pub mod grid;
 pub mod journal;
 pub mod limits;
 pub mod load;
+pub mod loads;
 pub mod offsets;
 pub mod page_cache;
 pub mod partitions;

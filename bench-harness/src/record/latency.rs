@@ -61,6 +61,11 @@ impl Latency {
         self.slices[slice].record(took).expect("it grows by itself");
     }
 
+    /// Adds those of a later measurement, as one slice.
+    pub fn append(&mut self, later: &Latency) {
+        self.slices.push(later.total());
+    }
+
     fn slice_of(&self, at: Duration) -> usize {
         usize::try_from(at.as_nanos() / self.slice.as_nanos()).unwrap_or(usize::MAX)
     }

@@ -31,6 +31,8 @@ const SPACE_MIN: u64 = 2 << 20;
 /// A run under way.
 struct Run {
     options: Options,
+    /// Those of the options that can be had here.
+    engines: Vec<EngineName>,
     places: Vec<Where>,
     output: Output,
     terminal: Terminal,
@@ -90,6 +92,7 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Fa
     uringlog::ring::limits::raise_nofile();
     let run = Run {
         options,
+        engines,
         places,
         output,
         terminal: Terminal::new(),
@@ -244,6 +247,7 @@ impl Run {
         let context = Context {
             parameters,
             scale: self.options.scale(),
+            engines: self.engines.clone(),
             round: cell.round,
             rounds: self.options.rounds(),
             seed: self.options.seed,

@@ -54,6 +54,8 @@ pub enum Reach {
     /// All whose number modulo that of the connections is its own, by turns; at least one. They
     /// need to have the same leader.
     ItsShare,
+    /// All by turns, each connection beginning at another, and records have keys; only to produce.
+    Keyed,
 }
 
 /// What is sent where, how fast and for how long.
@@ -227,7 +229,7 @@ impl Run {
 async fn schedule(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, rate: f64) {
     for (number, queue) in (0..).zip(queues.iter().cycle()) {
         let due = Duration::from_secs_f64(f64_of(number) / rate);
-        if run.length() <= due {
+        if run.length() <= due || run.tally.borrow().is_stopped {
             return;
         }
         run.alarm.until(run.start + due).await;
@@ -268,6 +270,10 @@ fn partitions_of(plan: &Plan, connection: i32) -> Vec<i32> {
     let share =
         (connection..plan.partitions).step_by(usize_of(u64::from(plan.connections.unsigned_abs())));
     match plan.reach {
+        Reach::Keyed => {
+            let first = connection * plan.partitions / plan.connections;
+            (first..plan.partitions).chain(0..first).collect()
+        }
         Reach::ItsShare if connection < plan.partitions => share.collect(),
         Reach::ItsShare | Reach::OnePartition => vec![connection % plan.partitions],
     }
@@ -309,6 +315,10 @@ async fn connect(client: &Client, plan: &Plan, partition: i32) -> Result<Connect
 
 /// Where each partition ends now.
 async fn ends(client: &Client, plan: &Plan) -> Result<Vec<i64>, Failure> {
+    if plan.reach == Reach::Keyed {
+        // Nobody reads them, and asking would add to the server's CPU time.
+        return Ok((0..plan.partitions).map(|_| 0).collect());
+    }
     let mut ends = Vec::new();
     for partition in 0..plan.partitions {
         let found = client.list_offsets(&plan.topic, partition, timestamp::LATEST).await?;
@@ -349,6 +359,7 @@ mod tests {
         };
         assert_eq!(of(5, 2, Reach::ItsShare), [vec![0, 2, 4], vec![1, 3]]);
         assert_eq!(of(2, 3, Reach::ItsShare), [[0], [1], [0]]);
+        assert_eq!(of(4, 2, Reach::Keyed), [[0, 1, 2, 3], [2, 3, 0, 1]]);
         assert_eq!(of(5, 2, Reach::OnePartition), [[0], [1]]);
         assert_eq!(of(1, 3, Reach::OnePartition), [[0], [0], [0]]);
     }

@@ -11,7 +11,7 @@ use uringlog::client::{
 };
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
-use super::drive::{Kind, Run};
+use super::drive::{Kind, Reach, Run};
 
 /// Run and due time in front of a record's value.
 pub const STAMP_BYTES: usize = 16;
@@ -112,10 +112,23 @@ fn batch(run: &Run, due: Duration) -> Bytes {
     let due = u64::try_from(due.as_nanos()).expect("a run is far shorter than 500 years");
     value[..8].copy_from_slice(&run.id.to_be_bytes());
     value[8..STAMP_BYTES].copy_from_slice(&due.to_be_bytes());
+    if run.plan.reach == Reach::Keyed {
+        return keyed_batch(run.plan.batch_records, &value);
+    }
     let mut batch = BatchBuilder::new(Codec::None);
     let now = now();
     for _ in 0..run.plan.batch_records {
         batch.push(&NewRecord::value(now, &value));
+    }
+    batch.build().freeze()
+}
+
+/// Each record has a key of 16 bytes. A broker doesn't look at which partition a key belongs to.
+pub fn keyed_batch(records: usize, value: &[u8]) -> Bytes {
+    let (mut batch, now) = (BatchBuilder::new(Codec::None), now());
+    for number in 0..records {
+        let key = format!("key-{number:012}");
+        batch.push(&NewRecord { key: Some(key.as_bytes()), ..NewRecord::value(now, value) });
     }
     batch.build().freeze()
 }

@@ -23,6 +23,8 @@ pub struct Tally {
     pub latencies: Latency,
     /// From the same time to the acknowledgement, where latencies end at a consumer.
     pub acknowledged: Latency,
+    /// Set by whoever watches, to end a schedule early; open requests are still awaited.
+    pub is_stopped: bool,
     window: Histogram<u64>,
     late: Histogram<u64>,
     scheduled: u64,
@@ -57,6 +59,7 @@ impl Tally {
         Tally {
             latencies: Latency::new(),
             acknowledged: Latency::new(),
+            is_stopped: false,
             window: histogram(),
             late: histogram(),
             scheduled: 0,
@@ -148,6 +151,18 @@ impl Tally {
 }
 
 impl Measured {
+    /// Itself, if it went on to its end and every request was answered without an error.
+    pub fn whole(mut self) -> Result<Measured, Failure> {
+        self.broken_off.take().map_or(Ok(()), Err)?;
+        if let Some(error) = self.tally.first_error() {
+            return Err(Failure::Wrong(format!("a request failed: {error}")));
+        }
+        match self.tally.open() {
+            0 => Ok(self),
+            open => Err(Failure::Wrong(format!("{open} requests were not answered"))),
+        }
+    }
+
     /// The share of its core that the harness needed.
     pub fn busy(&self) -> f64 {
         self.cpu.as_secs_f64() / self.wall.as_secs_f64().max(1e-9)

@@ -1,0 +1,252 @@
+//! What does the ring buy under the loads that operators know, against plain files and Kafka?
+//!
+//! A disk's speed can change threefold within minutes, so a cell has all engines of `--engines`:
+//! their servers start once in a round and take turns of about a second, in changing order. The
+//! [notes](findings::notes) that it records tell the method.
+//!
+//! # Figures
+//!
+//! For each engine and `load`, of all its turns in the round together:
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `throughput` | bytes/s that were produced; of `backlog`, `drain_throughput`: consumed |
+//! | `cpu_per_gb` | of the server's process; of `backlog`, for what was consumed and produced |
+//! | `machine_cpu_per_gb` | the machine's busy time less the clients': with writeback, interrupts |
+//! | `memory`, `memory_with_cache` | the most that was resident; charged to the cgroup at the end |
+//! | `server_busy`, `client_busy` | cores that they kept busy |
+//! | `compiler_share` | of the server's CPU time that Java's compilers took |
+//! | `read_bytes`, `deleted_bytes` | from the device by the server; by retention |
+//! | `uncached_share` | of `large`: of the newest 4 MiB that the page cache doesn't hold |
+//! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
+
+mod contender;
+mod findings;
+mod work;
+
+use std::time::{Duration, Instant};
+
+use uringlog::ring::affinity::allowed_cores;
+
+use super::warm;
+use crate::cell::rounds::order;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::cgroup::{Cgroup, Parent};
+use crate::engines::librdkafka::Librdkafka;
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
+use crate::parameters::{Kind, Parameter, Scaled, number, numbers, scaled};
+use crate::record::{Recorder, unit};
+use contender::{Contender, Cores, Spent};
+use findings::Findings;
+use work::{Load, Work};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "loads",
+    question: "What do durable loads cost through the server, on each engine and on Kafka?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: &[Tier::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 10, normal: 420, full: 1000 },
+    run,
+};
+
+const NAMES: &[&str] =
+    &["all", "keyed", "large", "tail-1", "tail-3", "retention", "backlog", "keyed-all-shards"];
+/// In the order of [`NAMES`], which is that of a round. The last one changes the servers for good.
+const LOADS: [Load; 7] = [
+    Load::Keyed,
+    Load::Tail(0),
+    Load::Tail(1),
+    Load::Tail(3),
+    Load::Retention,
+    Load::Backlog,
+    Load::KeyedOnAllShards,
+];
+const RATES: &[u64] = &[2_000_000, 5_000_000, 10_000_000, 20_000_000, 40_000_000, 80_000_000];
+const MB: u64 = 1_000_000;
+
+const PARAMETERS: &[Parameter] = &[
+    Parameter {
+        name: "load",
+        kind: Kind::Choice { default: "all", of: NAMES },
+        unit: "",
+        help: "which of them",
+    },
+    number(
+        "memory_cap",
+        scaled(1 << 30, 2 << 30, 2 << 30),
+        (128 << 20, 1 << 40),
+        "bytes",
+        "of each server's cgroup; half of it is Kafka's heap",
+    ),
+    number("producers", scaled(4, 32, 32), (1, 1000), "", "of keyed batches"),
+    number("keyed_partitions", scaled(8, 128, 128), (1, 10_000), "", "that each of them writes to"),
+    numbers(
+        "keyed_rates",
+        Scaled { quick: &[MB, 2 * MB], normal: RATES, full: RATES },
+        (100_000, 10_000 * MB),
+        "bytes/s",
+        "that they offer",
+    ),
+    number(
+        "backlog_rate",
+        scaled(MB, 5 * MB, 5 * MB),
+        (100_000, 1000 * MB),
+        "bytes/s",
+        "that they offer while the backlog is drained",
+    ),
+    number("turns", scaled(1, 2, 6), (1, 1000), "", "of each engine at each point"),
+    number("turn_ms", scaled(100, 1200, 1200), (10, 60_000), "ms", "of keyed batches in a turn"),
+    number(
+        "turn_bytes",
+        scaled(8 * MB, 384 * MB, 384 * MB),
+        (8 * MB, 100_000 * MB),
+        "bytes",
+        "of 1 MB batches in a turn; each engine needs 1.75 times that of disk for each turn",
+    ),
+    number("kafka_warm_up_ms", scaled(0, 40_000, 90_000), (0, 600_000), "ms", "in each round"),
+    warm::REST,
+];
+
+/// Bounds the disk space of the warm-up.
+const WARM_UP_TURNS_OF_A_TOPIC: usize = 8;
+/// A server is not offered more than so many times its maximum: the answers would take too long.
+const OVERLOAD_MAX: f64 = 2.0;
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    let chosen = context.parameters.choice("load");
+    let loads = NAMES[1..].iter().copied().zip(LOADS).filter(|it| ["all", it.0].contains(&chosen));
+    let mut loads = Vec::from_iter(loads);
+    let needs_client = loads.iter().any(|it| !it.1.is_keyed());
+    let client = needs_client.then(|| Librdkafka::find(context)).transpose();
+    loads.retain(|it| it.1.is_keyed() || client.is_ok());
+    let work = Work { context, librdkafka: client.as_ref().ok().and_then(Option::as_ref) };
+    warm::keep_heap();
+    let cores = Cores(allowed_cores());
+    // Declared in this order, the servers go first, then their cgroups, then the parent.
+    let parent = Parent::find();
+    let cgroups = cgroups(context, recorder, parent.as_ref());
+    findings::notes(context, recorder, &cores);
+    let measured = measure(&work, recorder, (&cores, &cgroups), &loads);
+    recorder.vary("load", chosen);
+    recorder.forget("rate");
+    for (engine, cgroup) in context.engines.iter().zip(&cgroups) {
+        recorder.as_engine(engine.name());
+        recorder.expect("oom_kills", (cgroup.oom_kills(), 0), "the server fits its cgroup");
+    }
+    measured.and(client.map(drop))
+}
+
+/// One for each engine, or none at all.
+fn cgroups(
+    context: &Context,
+    recorder: &mut Recorder,
+    parent: Result<&Parent, &Failure>,
+) -> Vec<Cgroup> {
+    let cap = context.parameters.number("memory_cap");
+    let cgroups: Result<Vec<Cgroup>, String> = parent.map_err(Failure::to_string).and_then(|it| {
+        let capped = |engine: &EngineName| it.capped(engine.name(), cap);
+        let all: Result<_, Failure> = context.engines.iter().map(capped).collect();
+        all.map_err(|it| it.to_string())
+    });
+    recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
+    match &cgroups {
+        Ok(_) => recorder.note(&format!(
+            "A cgroup caps each server's memory, page cache included, at {} MiB. It is filled with \
+             clean pages beforehand, so that new pages must be reclaimed, as after hours of load.",
+            cap >> 20
+        )),
+        Err(why) => {
+            recorder.note("The servers' memory was not capped: the harness could make no cgroup.");
+            context.tell(&format!(
+                "loads: memory is not capped: {why}; run the harness under `systemd-run --user \
+                 --scope -p Delegate=yes`, or as root"
+            ));
+        }
+    }
+    cgroups.unwrap_or_default()
+}
+
+fn measure(
+    work: &Work<'_>,
+    recorder: &mut Recorder,
+    (cores, cgroups): (&Cores, &[Cgroup]),
+    loads: &[(&str, Load)],
+) -> Result<(), Failure> {
+    let context = work.context;
+    let progress = context.progress(u64_of(loads.len()), "loads");
+    let mut contenders = Vec::new();
+    // Who starts first gets the first blocks of the device for its journal.
+    for at in order(context.engines.len(), context.round) {
+        let contender = Contender::start(context, (context.engines[at], cgroups.get(at)), cores)?;
+        if contender.engine == EngineName::Kafka {
+            warm_up(work, &contender, cores)?;
+        }
+        contenders.push(contender);
+    }
+    contenders.sort_by_key(|it| it.engine);
+    let mut findings = Findings::new(context, recorder)?;
+    for (name, load) in loads.iter().copied() {
+        contenders.iter().try_for_each(|it| work.prepare(it, load))?;
+        if matches!(load, Load::Backlog | Load::KeyedOnAllShards) {
+            // A new process has none of the backlog in its write cache.
+            let restart = |it| Contender::restart(it, context, (cores, load != Load::Backlog));
+            contenders = contenders.into_iter().map(restart).collect::<Result<_, _>>()?;
+        }
+        warm::rest(context);
+        let all = Vec::from_iter(&contenders);
+        let maxima = turns(work, &all, load)?;
+        for (contender, spent) in all.iter().zip(&maxima) {
+            findings.at_full_speed((name, load), contender, spent)?;
+        }
+        let rates = context.parameters.numbers("keyed_rates");
+        for rate in rates.into_iter().filter(|_| load == Load::Keyed) {
+            let copes = |spent: &Spent| f64_of(rate) <= OVERLOAD_MAX * spent.moved.per_second();
+            let able = Vec::from_iter(all.iter().zip(&maxima).filter(|it| copes(it.1)));
+            let able = Vec::from_iter(able.into_iter().map(|it| *it.0));
+            for (contender, spent) in able.iter().zip(turns(work, &able, Load::KeyedAt(rate))?) {
+                findings.at_rate(rate, contender.engine, &spent);
+            }
+        }
+        contenders.iter().try_for_each(|it| work.clear(it, load))?;
+        progress.advance(1);
+    }
+    findings.finish();
+    contenders.into_iter().try_for_each(|it| it.server.kill())
+}
+
+/// What each one's turns add up to.
+fn turns(
+    work: &Work<'_>,
+    contenders: &[&Contender<'_>],
+    load: Load,
+) -> Result<Vec<Spent>, Failure> {
+    let mut all = Vec::from_iter(contenders.iter().map(|_| Spent::default()));
+    let count = work.context.parameters.length("turns") * if load.is_keyed() { 2 } else { 1 };
+    for number in (work.context.round..).take(count) {
+        for at in order(contenders.len(), number) {
+            work.turn(contenders[at], load, &mut all[at])?;
+        }
+    }
+    Ok(all)
+}
+
+/// Java compiles what it runs often, and does so sooner with a core to spare.
+fn warm_up(work: &Work<'_>, kafka: &Contender<'_>, cores: &Cores) -> Result<(), Failure> {
+    let time = Duration::from_millis(work.context.parameters.number("kafka_warm_up_ms"));
+    let large = work.librdkafka.map(|_| (Load::Tail(1), time / 4));
+    let started = Instant::now();
+    for (load, until) in large.into_iter().chain([(Load::Keyed, time)]) {
+        while started.elapsed() < until {
+            work.prepare(kafka, load)?;
+            for _ in (0..WARM_UP_TURNS_OF_A_TOPIC).take_while(|_| started.elapsed() < until) {
+                work.turn(kafka, load, &mut Spent::default())?;
+            }
+            work.clear(kafka, load)?;
+        }
+    }
+    kafka.server.spread_over(cores.of_server())
+}

@@ -1,0 +1,238 @@
+//! An engine's server in its cgroup and on its cores, and what it spends on a piece of work.
+
+use std::fs::{self, File};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::thread::{CpuSet, sched_setaffinity};
+
+use crate::cell::{Context, EngineName};
+use crate::engines::cgroup::Cgroup;
+use crate::engines::server::{Confinement, SHARDS, Server};
+use crate::engines::usage::{Usage, Watcher};
+use crate::experiments::{page_cache, warm};
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::measure::{f64_of, machine_cpu, process_cpu};
+use crate::parameters::Scale;
+use crate::record::Latency;
+
+/// Longer than uringlog waits before it writes out its cache.
+const QUIET: Duration = Duration::from_millis(30);
+const QUIET_AFTER_MAX: Duration = Duration::from_secs(1);
+const MEMORY_EVERY: Duration = Duration::from_millis(200);
+/// A cgroup that lacks less than this is full.
+const BALLAST_BYTES_MIN: u64 = 16 << 20;
+
+const KAFKA: [(&str, &str); 3] = [
+    // Otherwise its controller fences a broker that was paused for 9 s.
+    ("broker.session.timeout.ms", "3600000"),
+    // The kernel sizes the buffers, as it does uringlog's.
+    ("socket.send.buffer.bytes", "-1"),
+    ("socket.receive.buffer.bytes", "-1"),
+];
+
+/// All that the harness may use: the first is the servers', the others are the clients'.
+pub struct Cores(pub Vec<usize>);
+
+/// Its server is paused, except in [`Contender::awake`].
+pub struct Contender<'a> {
+    pub engine: EngineName,
+    pub server: Server,
+    cgroup: Option<&'a Cgroup>,
+}
+
+/// What clients did.
+#[derive(Default)]
+pub struct Moved {
+    pub bytes: u64,
+    pub time: Duration,
+    /// Produced while `bytes` were drained.
+    pub bytes_beside: u64,
+    pub deleted_bytes: u64,
+    /// Of clients that are processes of their own.
+    pub outside_cpu: Duration,
+    pub latency: Latency,
+    /// How late the generator sent one request in a hundred, in nanoseconds.
+    pub late_p99: u64,
+}
+
+/// The sum of a contender's turns at a point.
+#[derive(Default)]
+pub struct Spent {
+    pub moved: Moved,
+    pub cpu: Duration,
+    pub compiler_cpu: Duration,
+    pub machine_cpu: Duration,
+    pub harness_cpu: Duration,
+    pub read_bytes: u64,
+    pub memory: u64,
+    pub memory_with_cache: Option<u64>,
+}
+
+impl Cores {
+    pub fn of_server(&self) -> &[usize] {
+        &self.0[..1]
+    }
+
+    pub fn of_clients(&self) -> &[usize] {
+        &self.0[usize::from(1 < self.0.len())..]
+    }
+}
+
+impl Moved {
+    pub fn per_second(&self) -> f64 {
+        f64_of(self.bytes) / self.time.as_secs_f64()
+    }
+}
+
+impl<'a> Contender<'a> {
+    /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
+    pub fn start(
+        context: &Context,
+        of: (EngineName, Option<&'a Cgroup>),
+        cores: &Cores,
+    ) -> Result<Contender<'a>, Failure> {
+        Contender::launch(context, of, (cores, false))
+    }
+
+    /// A new uringlog on the same files. Kafka stays, or its warm-up would be lost.
+    pub fn restart(
+        self,
+        context: &Context,
+        (cores, has_all): (&Cores, bool),
+    ) -> Result<Contender<'a>, Failure> {
+        if self.engine == EngineName::Kafka {
+            self.server.spread_over(if has_all { &cores.0 } else { cores.of_server() })?;
+            return Ok(self);
+        }
+        self.server.resume()?;
+        self.server.stop()?;
+        Contender::launch(context, (self.engine, self.cgroup), (cores, has_all))
+    }
+
+    fn launch(
+        context: &Context,
+        (engine, cgroup): (EngineName, Option<&'a Cgroup>),
+        (cores, has_all): (&Cores, bool),
+    ) -> Result<Contender<'a>, Failure> {
+        let often = (context.parameters.number("turn_ms") / 2).to_string();
+        let mut settings = vec![
+            ("log.initial.task.delay.ms", "0"),
+            ("log.retention.check.interval.ms", often.as_str()),
+            ("log.segment.delete.delay.ms", often.as_str()),
+        ];
+        let is_kafka = engine == EngineName::Kafka;
+        if is_kafka {
+            settings.extend(KAFKA);
+        } else {
+            // By default a timed probe decides, which could give the engines different write paths.
+            settings.push(("journal.enable", "true"));
+            settings.extend(has_all.then_some((SHARDS, "")));
+        }
+        let heap = context.parameters.number("memory_cap") >> 21;
+        let java =
+            format!("-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:ActiveProcessorCount=1");
+        let confinement = Confinement { cgroup: cgroup.map(Cgroup::processes), java: Some(java) };
+        run_on(if is_kafka || has_all { &cores.0 } else { cores.of_server() })?;
+        let server = Server::start_confined(context, engine, &settings, &confinement)?;
+        run_on(cores.of_clients())?;
+        server.pause()?;
+        let contender = Contender { engine, server, cgroup };
+        contender.fill_memory(context)?;
+        Ok(contender)
+    }
+
+    /// Lets the server run for as long as the work takes.
+    pub fn awake<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+        self.server.resume()?;
+        let done = work()?;
+        self.server.pause()?;
+        Ok(done)
+    }
+
+    /// Adds what the work costs, with whatever the server and the kernel have put off.
+    pub fn count(
+        &self,
+        context: &Context,
+        spent: &mut Spent,
+        work: impl FnOnce(&mut Moved) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let pid = self.server.pid();
+        let clocks = || [self.server.cpu(), self.compiler_cpu(), machine_cpu(), process_cpu()];
+        self.settle(context)?;
+        let memory = Watcher::start(MEMORY_EVERY, move || Some(Usage::of(pid)?.memory_bytes))?;
+        let (before, read) = (clocks(), page_cache::device_bytes_of(pid));
+        work(&mut spent.moved)?;
+        let last = Usage::of(pid).map(|it| it.memory_bytes);
+        spent.memory = memory.read().into_iter().flatten().chain(last).fold(spent.memory, u64::max);
+        spent.memory_with_cache = self.cgroup.map(Cgroup::used_bytes);
+        self.settle(context)?;
+        let Spent { cpu, compiler_cpu, machine_cpu, harness_cpu, .. } = spent;
+        let sums = [cpu, compiler_cpu, machine_cpu, harness_cpu];
+        for (sum, (after, before)) in sums.into_iter().zip(clocks().into_iter().zip(before)) {
+            *sum += after.saturating_sub(before);
+        }
+        spent.read_bytes += page_cache::device_bytes_of(pid).saturating_sub(read);
+        Ok(())
+    }
+
+    /// Waits until the server is idle and the page cache is clean.
+    pub fn settle(&self, context: &Context) -> Result<(), Failure> {
+        let until = Instant::now() + QUIET_AFTER_MAX;
+        loop {
+            context.check()?;
+            let before = self.server.cpu();
+            std::thread::sleep(QUIET);
+            if self.server.cpu().saturating_sub(before) < QUIET / 10 || until < Instant::now() {
+                break;
+            }
+        }
+        // A quick run is not to wait for what other programs have written.
+        if context.scale == Scale::Quick {
+            return Ok(());
+        }
+        let folder = File::open(&context.folder).doing_to("open", &context.folder)?;
+        rustix::fs::syncfs(folder).doing("sync the file system")
+    }
+
+    /// Fills the cgroup with the pages of a sparse file, which costs no disk. That also touches the
+    /// memory: a virtual machine pays tenfold for the first touch of a page.
+    pub fn fill_memory(&self, context: &Context) -> Result<(), Failure> {
+        let Some(cgroup) = self.cgroup else {
+            warm::touch_and_free(2 * context.parameters.number("turn_bytes"));
+            return Ok(());
+        };
+        let missing = context.parameters.number("memory_cap").saturating_sub(cgroup.used_bytes());
+        if missing < BALLAST_BYTES_MIN {
+            return Ok(());
+        }
+        // A new file each time: pages that were read twice would outlast the server's own.
+        let mut builder = tempfile::Builder::new();
+        let ballast = builder.disable_cleanup(true).tempfile_in(&context.folder);
+        let ballast = ballast.doing_to("make a file in", &context.folder)?;
+        ballast.as_file().set_len(missing).doing_to("lengthen", ballast.path())?;
+        let mut cat = Confinement { cgroup: Some(cgroup.processes()), java: None }.command("cat");
+        let status = cat.arg(ballast.path()).stdout(Stdio::null()).status().doing("run cat")?;
+        let failed = || Failure::Wrong(format!("cannot fill the cgroup of {}", self.engine));
+        status.success().then_some(()).ok_or_else(failed)
+    }
+
+    /// Of Java's compiler threads so far, in ticks of 10 ms.
+    fn compiler_cpu(&self) -> Duration {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.server.pid().as_raw_nonzero()));
+        let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
+            let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+            let (_, fields) = stat.rsplit_once(") ").filter(|it| it.0.contains("CompilerThre"))?;
+            let times = fields.split(' ').skip(11).take(2);
+            times.map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+        });
+        Duration::from_millis(10 * ticks.sum::<u64>())
+    }
+}
+
+/// The calling thread, and so whatever it starts.
+fn run_on(cores: &[usize]) -> Result<(), Failure> {
+    let mut set = CpuSet::new();
+    cores.iter().for_each(|it| set.set(*it));
+    sched_setaffinity(None, &set).doing("choose the cores of a thread")
+}

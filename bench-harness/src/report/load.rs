@@ -108,8 +108,20 @@ impl Run {
 
     /// Forgets what was recorded in cells that failed, be it by a check, or were cut short.
     pub fn drop_unfinished(&mut self) {
-        let unfinished = Vec::from_iter(self.state.cells.iter().filter(|it| it.state != "done"));
-        let is_kept = |place: &Place| !unfinished.iter().any(|it| place.is_of(&it.place));
+        // A cell that skips a part keeps the others, and does not fail by their checks.
+        let is_wrong = |cell: &Place| {
+            self.lines(&cell.experiment).iter().any(|it| {
+                matches!(it, Line::Check { place, expected, measured, .. }
+                    if expected != measured && place.is_of(cell))
+            })
+        };
+        let unfinished = self.state.cells.iter().filter(|it| match it.state.as_str() {
+            "done" => false,
+            "skipped" => is_wrong(&it.place),
+            _ => true,
+        });
+        let unfinished = Vec::from_iter(unfinished.map(|it| it.place.clone()));
+        let is_kept = |place: &Place| !unfinished.iter().any(|it| place.is_of(it));
         self.figures.retain(|it| is_kept(&it.place));
         for lines in self.lines.values_mut() {
             lines.retain(|it| it.place().is_none_or(is_kept));

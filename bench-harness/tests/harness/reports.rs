@@ -29,11 +29,12 @@ fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
         for load in LOADS {
             add(json!({"load": load}), "throughput", "bytes/s", 1e8 * speed);
             add(json!({"load": load}), "cpu_per_gb", "CPU s/GB", 6.0 / speed);
+            add(json!({"load": load}), "client_busy", "cores", f64::min(1.0, 0.3 * speed));
         }
         for (rate, p99) in [(5e7, 1e6), (1e8, 777e6)] {
             let at = json!({"load": "keyed", "rate": rate});
             add(at.clone(), "achieved", "bytes/s", f64::min(rate, 1e8 * speed));
-            add(at, "p99", "ns", p99 / speed);
+            add(at, "produce_p99", "ns", p99 / speed);
         }
     }
     all
@@ -96,6 +97,7 @@ fn a_win_is_split_into_direct_writes_and_the_rest() {
         "| 1 MB batches | 400 MB/s | 100 MB/s | **4×** (4 to 4) | 200 MB/s |",
         "xfs with a journal, where appending 4 KiB and syncing took 4 us",
         "It loses 0 of",
+        "able to do more, in: small keyed batches (io_uring); 1 MB batches (io_uring);",
     ];
     check(&of(4.0, 2.0), &parts);
     check(&of(2.0, 2.0), &["all that the rounds can show", "| `uring` or `plain-direct` |"]);
@@ -127,7 +129,7 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     let mut all = of(4.0, 2.0);
     for it in all.iter_mut().filter(|it| it["engine"] == "plain-direct") {
         match it["figure"].as_str() {
-            Some("p99") => it["better"] = "none".into(),
+            Some("produce_p99") => it["better"] = "none".into(),
             Some("cpu_per_gb") => {
                 it["value"] = (1_u64 << it["round"].as_u64().expect("one")).into()
             }

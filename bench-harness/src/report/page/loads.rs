@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use super::Page;
 use super::answer::summed;
-use super::row::{CONTENDERS, PLAIN, RING, Row, Source, amount, compared};
+use super::row::{CONTENDERS, KAFKA, PLAIN, RING, Row, Source, amount, compared};
+use crate::measure::{f64_of, u64_of};
 use crate::report::chart::{Axis, Bar, Chart, Curve, Panel, Point, Scale, unique};
 use crate::stats::middle_half;
 
@@ -21,11 +22,16 @@ const LOADS: [(&str, &str); 7] = [
 /// A server that takes less of the offered rate is saturated: its p99 grows with the run's length.
 const ACHIEVED_MIN: f64 = 0.95;
 
-/// The first three have a row for each of [`LOADS`].
+/// Clients that are busier than this may be what limits the throughput.
+const CLIENTS_BUSY_MAX: f64 = 0.9;
+
+/// Each `Vec<Row>` has a row for each of [`LOADS`].
 pub struct Loads<'a> {
     pub throughput: Vec<Row>,
     pub cpu: Vec<Row>,
     pub memory: Vec<Row>,
+    machine_cpu: Vec<Row>,
+    client_cores: Vec<Row>,
     /// The p99 at each offered rate, the lowest first.
     sweep: Vec<(f64, Row)>,
     backlog_p99: Row,
@@ -53,7 +59,7 @@ impl<'a> Loads<'a> {
         let point = |rate: &Value| {
             let offered = rate.as_f64()?;
             let what = format!("p99 at {}", amount(offered, "bytes/s"));
-            let mut p99 = like(0, &what, "p99", rate.clone());
+            let mut p99 = like(0, &what, "produce_p99", rate.clone());
             let achieved = source.row_like(&p99, "", "achieved", &only("keyed", rate.clone()));
             for (cell, achieved) in p99.cells.iter_mut().zip(&achieved.cells) {
                 let is_saturated =
@@ -66,9 +72,13 @@ impl<'a> Loads<'a> {
         };
         let mut sweep: Vec<_> = rates.into_iter().filter_map(point).collect();
         sweep.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let backlog_p99 = like(4, "producers' p99 beside the backlog", "p99", Value::Null);
-        let (cpu, memory) = (each("cpu_per_gb"), each("memory"));
-        Loads { throughput: throughput.into(), cpu, memory, sweep, backlog_p99, source }
+        let backlog_p99 = like(4, "producers' p99 beside the backlog", "produce_p99", Value::Null);
+        let [cpu, mut memory, machine_cpu, client_cores] =
+            ["cpu_per_gb", "memory", "machine_cpu_per_gb", "client_busy"].map(each);
+        // Kafka's is the heap that the harness gave it.
+        memory.iter_mut().for_each(|it| it.cells[KAFKA] = None);
+        let throughput = throughput.into();
+        Loads { throughput, cpu, memory, machine_cpu, client_cores, sweep, backlog_p99, source }
     }
 
     /// The p99 at the highest rate at which two contenders can be compared.
@@ -84,7 +94,7 @@ impl<'a> Loads<'a> {
     }
 
     pub fn sections(self, page: &mut Page) {
-        let setting = super::setting(&self.source);
+        let (setting, limited) = (super::setting(&self.source), self.limited_by_clients());
         page.text += "## Throughput against p99\n\n";
         let title =
             self.p99_finding().map_or("Throughput against p99".into(), |it| format!("At {it}"));
@@ -100,6 +110,7 @@ impl<'a> Loads<'a> {
         page.text += &compared("latency", &latencies);
         page.rows.extend(latencies);
         add(page, "throughput", self.throughput);
+        page.text += &limited;
 
         page.text += "## CPU per GB\n\n";
         let title =
@@ -110,7 +121,24 @@ impl<'a> Loads<'a> {
             page.show("cpu-per-gb", &chart, "The server's CPU time. Further left is better.");
         }
         add(page, "CPU time", self.cpu);
+        add(page, "CPU time with writeback and interrupts", self.machine_cpu);
         add(page, "memory", self.memory);
+    }
+
+    /// Two servers that both outrun the clients look level.
+    fn limited_by_clients(&self) -> String {
+        let cores = f64_of(u64_of(self.source.run.machine.cores_usable.max(2) - 1));
+        // On all shards the clients have no cores of their own.
+        let limited = self.client_cores[..LOADS.len() - 1].iter().filter_map(|row| {
+            let is_limited =
+                |at: &usize| row.get(*at).is_some_and(|it| CLIENTS_BUSY_MAX * cores < it.of.median);
+            let who =
+                Vec::from_iter((RING..=KAFKA).filter(is_limited).map(|at| CONTENDERS[at].name));
+            (!who.is_empty()).then(|| format!("{} ({})", row.what, who.join("; ")))
+        });
+        let limited = limited.collect::<Vec<_>>().join("; ");
+        let lead = "The clients were over 90 % busy, so the server may be able to do more, in";
+        if limited.is_empty() { limited } else { format!("{lead}: {limited}.\n\n") }
     }
 
     fn curves(&self) -> Panel {

@@ -23,11 +23,10 @@ pub(in crate::report) fn of(runs: &[Run], layout: &Layout) -> String {
     page.text += "From the same run as [the report](report.md). A figure is the median of its \
                   rounds, with their range in brackets.\n\n";
     page.text += &machines(runs);
-    let starts = Source::of(runs, "restart");
     if let Some(loads) = Source::of(runs, "loads").map(Loads::of) {
-        headline(&mut page, &loads, starts.as_ref());
+        headline(&mut page, &loads, runs);
     }
-    if let Some(source) = &starts {
+    if let Some(source) = &Source::of(runs, "restart") {
         start_up(&mut page, source);
     }
     runs.iter().for_each(|run| costs(&mut page, run));
@@ -49,16 +48,19 @@ fn start(source: &Source, (case, what): (&str, &str), (figure, until): (&str, &s
 }
 
 /// The README's table.
-fn headline(page: &mut Page, loads: &Loads, starts: Option<&Source>) {
-    let start = starts.map(|it| start(it, STARTS[0], ("first_ack", "the first acknowledgement")));
+fn headline(page: &mut Page, loads: &Loads, runs: &[Run]) {
+    let only = [("part".to_owned(), "footprint".into())];
+    let idle = Source::of(runs, "costs").map(|it| it.row("memory when idle", "memory", &only));
+    let start = Source::of(runs, "restart")
+        .map(|it| start(&it, STARTS[0], ("first_ack", "the first acknowledgement")));
     let p99 = loads.p99(KAFKA).or_else(|| loads.p99(RING)).map(|it| &it.1);
     let rows = [
         Some(("throughput, ", &loads.throughput[0])),
         Some(("CPU time, ", &loads.cpu[0])),
-        Some(("memory, ", &loads.memory[0])),
         p99.map(|it| ("small keyed batches, ", it)),
         Some(("throughput, ", &loads.throughput[1])),
         Some(("CPU time, ", &loads.cpu[1])),
+        idle.as_ref().map(|it| ("", it)),
         start.as_ref().map(|it| ("", it)),
     ];
     let rows = rows.into_iter().flatten().map(|(figure, row)| {

@@ -157,9 +157,14 @@ impl<'a> Page<'a> {
             all.extend(skipped.map(|it| ("Not run", plain(it))));
             for cell in run.state.cells.iter().filter(|it| it.state != "done") {
                 let (place, why) = (&cell.place, cell.reason.as_deref().unwrap_or_default());
-                let what = plain(&format!("{} on {} ({why})", place.experiment, place.engine));
+                let on = if place.engine == "none" { "all engines" } else { &place.engine };
+                let what = plain(&format!("{} on {on} ({why})", place.experiment));
                 all.push((
-                    if cell.state == "skipped" { "Not run" } else { "Rounds that failed" },
+                    if cell.state == "skipped" {
+                        "Skipped, whole or in part"
+                    } else {
+                        "Rounds that failed"
+                    },
                     what,
                 ));
             }

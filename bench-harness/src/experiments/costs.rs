@@ -20,7 +20,7 @@ use super::warm;
 use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
 use crate::engines::server::Server;
 use crate::failure::{Doing, DoingTo, Failure};
-use crate::parameters::{Kind, Parameter, number, scaled};
+use crate::parameters::{Kind, Parameter, Scale, number, scaled};
 use crate::record::{Recorder, Table, Unit, unit};
 
 /// See the module.
@@ -107,7 +107,7 @@ impl Rows<'_> {
         let mut cells = vec![case.to_owned()];
         for ((name, unit, _, divisor), value) in self.columns.iter().zip(values) {
             self.recorder.figure(name, *value, *unit);
-            cells.push(format!("{:.2}", value / divisor));
+            cells.push(format!("{:.3}", value / divisor));
         }
         self.table.row(cells);
     }
@@ -136,8 +136,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let table = Table::new(part.title, &heads);
         let mut rows = Rows { recorder: &mut *recorder, columns: part.columns, table };
         match (part.run)(context, &mut rows) {
-            // A missing tool does not keep the other parts from running.
-            Err(Failure::Skipped(why)) if asked == "all" => {
+            // A quick run builds no tool, and still checks the other parts.
+            Err(Failure::Skipped(why)) if asked == "all" && context.scale == Scale::Quick => {
                 recorder.note(&format!("{}: left out, because {why}.", part.title));
             }
             outcome => {

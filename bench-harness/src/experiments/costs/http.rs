@@ -21,7 +21,8 @@ pub const AGAINST_KAFKA: Part = Part {
     title: "Records over HTTP",
     method: "Five connections post NDJSON in bodies of 1 MB to one partition, and librdkafka's \
              performance example sends the same records in batches of that size. CPU is the \
-             server's; with small records the example itself may limit its throughput.",
+             server's. The example's time includes its start, and with small records it may be \
+             the limit itself.",
     tiers: &[Tier::Device],
     columns: &[THROUGHPUT, ("cpu_per_gb", unit::CPU_SECONDS_PER_GB, "CPU s/GB", 1.0)],
     run: against_kafka,

@@ -164,7 +164,10 @@ fn with_server(
 ) -> Result<(), Failure> {
     context.check()?;
     let cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
-    let server = Server::start(context, "server", settings)?;
+    // A new server writes its journals in full, which would be most of a quick run.
+    let is_small = context.scale == Scale::Quick && context.engine() != Some(EngineName::Kafka);
+    let journal = is_small.then_some(("journal.bytes", "2097152"));
+    let server = Server::start(context, "server", &[settings, journal.as_slice()].concat())?;
     work(&server)?;
     server.kill()?;
     let folder = context.folder.join("server");

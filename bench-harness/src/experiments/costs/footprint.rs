@@ -16,10 +16,10 @@ use crate::record::unit;
 pub const PART: Part = Part {
     name: "footprint",
     title: "An idle server",
-    method: "The start lasts from launching the process on an empty directory to its first \
-             answer, and memory is what is resident after that; Kafka's directory is formatted \
-             beforehand, and its heap may grow to 512 MB. One client then produces one record of \
-             100 bytes at a time, after five times as many that warm the server up.",
+    method: "The start lasts from launching the process to its first answer, for uringlog with one \
+             shard on an empty directory, and for Kafka with a heap of up to 512 MB on a formatted \
+             one; memory is what is resident then. One client produces one record of 100 bytes at \
+             a time, after five times as many that warm the server up.",
     tiers: Tier::ALL,
     columns: &[
         ("start", unit::SECONDS, "start, s", 1.0),

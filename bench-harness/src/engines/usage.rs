@@ -31,12 +31,16 @@ impl Usage {
     pub fn of(pid: Pid) -> Option<Usage> {
         let folder = format!("/proc/{}", pid.as_raw_nonzero());
         let stat = fs::read_to_string(format!("{folder}/stat")).ok()?;
-        let status = fs::read_to_string(format!("{folder}/status")).ok()?;
         let (cpu, threads) = (crate::sys::cpu::time_of(pid)?, threads(&stat)?);
-        let memory_bytes = resident(&status)?;
+        let memory_bytes = memory_of(pid)?;
         let descriptors = u64_of(fs::read_dir(format!("{folder}/fd")).ok()?.count());
         Some(Usage { at: Instant::now(), cpu, memory_bytes, threads, descriptors })
     }
+}
+
+/// Its resident memory alone, which is cheaper to read.
+pub fn memory_of(pid: Pid) -> Option<u64> {
+    resident(&fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?)
 }
 
 /// Threads of a `/proc/PID/stat`; `None` for a process that has ended. The name in it

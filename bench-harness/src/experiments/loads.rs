@@ -1,7 +1,7 @@
 //! What does the ring buy under the loads that operators know, against plain files and Kafka?
 //!
 //! A disk's speed can change threefold within minutes, so a cell has all engines of `--engines`:
-//! their servers start once in a round and take turns of about a second, in changing order. The
+//! their servers run at once and take turns of about a second, in changing order. The
 //! [notes](findings::notes) that it records tell the method.
 //!
 //! # Figures
@@ -55,7 +55,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 const NAMES: &[&str] =
     &["all", "keyed", "large", "tail-1", "tail-3", "retention", "backlog", "keyed-all-shards"];
-/// In the order of [`NAMES`], which is that of a round. The last one changes the servers for good.
+/// In the order of [`NAMES`], which is that of a round.
 const LOADS: [Load; 7] = [
     Load::Keyed,
     Load::Tail(0),
@@ -178,24 +178,17 @@ fn measure(
 ) -> Result<(), Failure> {
     let context = work.context;
     let progress = context.progress(u64_of(loads.len()), "loads");
-    let mut contenders = Vec::new();
-    // Who starts first gets the first blocks of the device for its journal.
-    for at in order(context.engines.len(), context.round) {
-        let contender = Contender::start(context, (context.engines[at], cgroups.get(at)), cores)?;
-        if contender.engine == EngineName::Kafka {
-            warm_up(work, &contender, cores)?;
-        }
-        contenders.push(contender);
-    }
-    contenders.sort_by_key(|it| it.engine);
     let mut findings = Findings::new(context, recorder)?;
+    let mut kafka = None;
     for (name, load) in loads.iter().copied() {
-        contenders.iter().try_for_each(|it| work.prepare(it, load))?;
-        if matches!(load, Load::Backlog | Load::KeyedOnAllShards) {
-            // A new process has none of the backlog in its write cache.
-            let restart = |it| Contender::restart(it, context, (cores, load != Load::Backlog));
-            contenders = contenders.into_iter().map(restart).collect::<Result<_, _>>()?;
+        let mut contenders = Vec::new();
+        // Who starts first gets the first blocks of the device for its journal.
+        for at in order(context.engines.len(), context.round) {
+            let of = (context.engines[at], cgroups.get(at));
+            let running = kafka.take_if(|_| of.0 == EngineName::Kafka);
+            contenders.push(ready(work, of, running, (cores, load))?);
         }
+        contenders.sort_by_key(|it| it.engine);
         warm::rest(context);
         let all = Vec::from_iter(&contenders);
         let maxima = turns(work, &all, load)?;
@@ -211,11 +204,44 @@ fn measure(
                 findings.at_rate(rate, contender.engine, &spent);
             }
         }
-        contenders.iter().try_for_each(|it| work.clear(it, load))?;
+        for contender in contenders {
+            if contender.engine == EngineName::Kafka {
+                work.clear(kafka.insert(contender), load)?;
+            } else {
+                contender.remove()?;
+            }
+        }
         progress.advance(1);
     }
     findings.finish();
-    contenders.into_iter().try_for_each(|it| it.server.kill())
+    kafka.map_or(Ok(()), Contender::remove)
+}
+
+/// A server with the load's topics. Only Kafka is used again, for its start and warm-up are long.
+fn ready<'a>(
+    work: &Work<'_>,
+    of: (EngineName, Option<&'a Cgroup>),
+    running: Option<Contender<'a>>,
+    (cores, load): (&Cores, Load),
+) -> Result<Contender<'a>, Failure> {
+    let (is_new, has_all) = (running.is_none(), load == Load::KeyedOnAllShards);
+    let start = || Contender::start(work.context, of, (cores, has_all));
+    let contender = running.map_or_else(start, Ok)?;
+    let is_kafka = contender.engine == EngineName::Kafka;
+    if is_kafka {
+        if is_new {
+            warm_up(work, &contender)?;
+        }
+        contender.server.spread_over(if has_all { &cores.0 } else { cores.of_server() })?;
+    }
+    work.prepare(&contender, load)?;
+    if load == Load::Backlog && !is_kafka {
+        // A new process has none of the backlog in its write cache.
+        contender.server.resume()?;
+        contender.server.stop()?;
+        return start();
+    }
+    Ok(contender)
 }
 
 /// What each one's turns add up to.
@@ -235,7 +261,7 @@ fn turns(
 }
 
 /// Java compiles what it runs often, and does so sooner with a core to spare.
-fn warm_up(work: &Work<'_>, kafka: &Contender<'_>, cores: &Cores) -> Result<(), Failure> {
+fn warm_up(work: &Work<'_>, kafka: &Contender<'_>) -> Result<(), Failure> {
     let time = Duration::from_millis(work.context.parameters.number("kafka_warm_up_ms"));
     let large = work.librdkafka.map(|_| (Load::Tail(1), time / 4));
     let started = Instant::now();
@@ -248,5 +274,5 @@ fn warm_up(work: &Work<'_>, kafka: &Contender<'_>, cores: &Cores) -> Result<(), 
             work.clear(kafka, load)?;
         }
     }
-    kafka.server.spread_over(cores.of_server())
+    Ok(())
 }

@@ -1,6 +1,8 @@
 //! An engine's server in its cgroup and on its cores, and what it spends on a piece of work.
 
 use std::fs::{self, File};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -9,7 +11,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use crate::cell::{Context, EngineName};
 use crate::engines::cgroup::Cgroup;
 use crate::engines::server::{Confinement, SHARDS, Server};
-use crate::engines::usage::{Usage, Watcher};
+use crate::engines::usage::{Watcher, memory_of};
 use crate::experiments::{page_cache, warm};
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{f64_of, machine_cpu, process_cpu};
@@ -70,6 +72,12 @@ pub struct Spent {
 }
 
 impl Cores {
+    /// Claims them as uringlog does. Otherwise the first server alone would pin its shards.
+    fn claim(&self) -> Vec<UnixDatagram> {
+        let name = |core: &usize| SocketAddr::from_abstract_name(format!("uringlog/core/{core}"));
+        self.0.iter().filter_map(|it| UnixDatagram::bind_addr(&name(it).ok()?).ok()).collect()
+    }
+
     pub fn of_server(&self) -> &[usize] {
         &self.0[..1]
     }
@@ -89,29 +97,6 @@ impl<'a> Contender<'a> {
     /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
     pub fn start(
         context: &Context,
-        of: (EngineName, Option<&'a Cgroup>),
-        cores: &Cores,
-    ) -> Result<Contender<'a>, Failure> {
-        Contender::launch(context, of, (cores, false))
-    }
-
-    /// A new uringlog on the same files. Kafka stays, or its warm-up would be lost.
-    pub fn restart(
-        self,
-        context: &Context,
-        (cores, has_all): (&Cores, bool),
-    ) -> Result<Contender<'a>, Failure> {
-        if self.engine == EngineName::Kafka {
-            self.server.spread_over(if has_all { &cores.0 } else { cores.of_server() })?;
-            return Ok(self);
-        }
-        self.server.resume()?;
-        self.server.stop()?;
-        Contender::launch(context, (self.engine, self.cgroup), (cores, has_all))
-    }
-
-    fn launch(
-        context: &Context,
         (engine, cgroup): (EngineName, Option<&'a Cgroup>),
         (cores, has_all): (&Cores, bool),
     ) -> Result<Contender<'a>, Failure> {
@@ -127,6 +112,9 @@ impl<'a> Contender<'a> {
         } else {
             // By default a timed probe decides, which could give the engines different write paths.
             settings.push(("journal.enable", "true"));
+            // A start writes the whole journal.
+            settings
+                .extend((context.scale == Scale::Quick).then_some(("journal.bytes", "4194304")));
             settings.extend(has_all.then_some((SHARDS, "")));
         }
         let heap = context.parameters.number("memory_cap") >> 21;
@@ -134,12 +122,20 @@ impl<'a> Contender<'a> {
             format!("-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:ActiveProcessorCount=1");
         let confinement = Confinement { cgroup: cgroup.map(Cgroup::processes), java: Some(java) };
         run_on(if is_kafka || has_all { &cores.0 } else { cores.of_server() })?;
+        let _claims = (has_all && !is_kafka).then(|| cores.claim());
         let server = Server::start_confined(context, engine, &settings, &confinement)?;
         run_on(cores.of_clients())?;
         server.pause()?;
         let contender = Contender { engine, server, cgroup };
         contender.fill_memory(context)?;
         Ok(contender)
+    }
+
+    /// Ends the server, and deletes its records.
+    pub fn remove(self) -> Result<(), Failure> {
+        let data = self.server.data.clone();
+        self.server.kill()?;
+        fs::remove_dir_all(&data).doing_to("remove", &data)
     }
 
     /// Lets the server run for as long as the work takes.
@@ -160,10 +156,10 @@ impl<'a> Contender<'a> {
         let pid = self.server.pid();
         let clocks = || [self.server.cpu(), self.compiler_cpu(), machine_cpu(), process_cpu()];
         self.settle(context)?;
-        let memory = Watcher::start(MEMORY_EVERY, move || Some(Usage::of(pid)?.memory_bytes))?;
+        let memory = Watcher::start(MEMORY_EVERY, move || memory_of(pid))?;
         let (before, read) = (clocks(), page_cache::device_bytes_of(pid));
         work(&mut spent.moved)?;
-        let last = Usage::of(pid).map(|it| it.memory_bytes);
+        let last = memory_of(pid);
         spent.memory = memory.read().into_iter().flatten().chain(last).fold(spent.memory, u64::max);
         spent.memory_with_cache = self.cgroup.map(Cgroup::used_bytes);
         self.settle(context)?;

@@ -155,8 +155,8 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
     recorder.note(&format!(
         "The servers alternate, in changing order, and are paused in between. Each has one core \
          for all its threads, and the clients have {}. On all shards, servers and clients share \
-         all {}. Every batch is durable before it is acknowledged, and a producer has {IN_FLIGHT} \
-         requests in flight.",
+         all {}, and no shard is pinned. Every batch is durable before it is acknowledged, and a \
+         producer has {IN_FLIGHT} requests in flight.",
         if cores.0.len() == 1 { "the same" } else { "the rest" },
         cores.0.len(),
     ));

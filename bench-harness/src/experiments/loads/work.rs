@@ -99,7 +99,7 @@ impl Work<'_> {
         })
     }
 
-    /// Deletes them, and waits until their files are gone.
+    /// Deletes them on a server that stays, and waits until their files are gone.
     pub fn clear(&self, contender: &Contender<'_>, load: Load) -> Result<(), Failure> {
         let server = &contender.server;
         let is_left = |name: &str| load.topics().iter().any(|it| name.starts_with(it));

@@ -103,14 +103,9 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
     for (number, level) in apart(&wanted, (top, bottom)).into_iter().enumerate() {
         let (colour, end) = (colour(panel, &curves[number].engine), ends[number]);
         curve(svg, curves[number], (&x, &y), (&colour, number));
-        let name = &curves[number].label;
-        let is_near = |it: &&At| (it.0 - end.0).abs() < width(name) && (it.1 - end.1).abs() < LINE;
-        // A long leader would read as more of the line, so one that ends early is named in place.
+        // A long leader would read as more of the line; one that ends early is told by its marker.
         if right - end.0 < 2.0 * LEADER {
             svg.path("thin leader faint", &[end, (right, end.1), (right + 14.0, level)]);
-        } else if end.0 + width(name) < right && ends.iter().filter(is_near).count() == 1 {
-            svg.text(&colour, (end.0 + 6.0, end.1 - 11.0), name);
-            continue;
         }
         svg.marker(&colour, (right + 20.0, level), number);
         svg.block(&colour, (right + LEADER, level), &names[number]);
@@ -128,7 +123,8 @@ fn curve(svg: &mut Svg, of: &Curve, (x, y): (&Ruler, &Ruler), (colour, number): 
     }
     let places: Vec<At> = of.points.iter().map(|it| (x.at(it.x), y.at(it.y))).collect();
     svg.path(&format!("line {colour} d{}", number % 4), &places);
-    let has_all = places.len() <= MARKERS_MAX && x.axis.scale != Scale::Percentile;
+    let is_distribution = matches!(x.axis.scale, Scale::Percentile | Scale::Time);
+    let has_all = places.len() <= MARKERS_MAX && !is_distribution;
     for place in places.iter().rev().take(if has_all { MARKERS_MAX } else { 1 }) {
         svg.marker(colour, *place, number);
     }

@@ -121,6 +121,17 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
         let file = drawn.iter().find(|it| it.to_string_lossy().contains(picture)).expect(picture);
         assert!(fs::read_to_string(file).expect("a picture").contains(label), "{picture}");
     }
+    let page = fs::read_to_string(out.join("report.md")).expect("a page");
+    for part in [
+        "## Segment rolling: with io_uring, appends that roll took ",
+        "## The sparse index: by default it takes 0.16 % of the log's size",
+        "## Retention: only whole segments are deleted, so this log keeps 1.48×",
+        "`append_before_pass.*.hlog` in [retention](<retention>)",
+        "Few rounds",
+    ] {
+        assert!(page.contains(part), "{part} is not in {page}");
+    }
+    assert_eq!(page.matches("](pictures/").count(), 6, "{page}");
 }
 
 #[test]
@@ -375,7 +386,8 @@ fn retention_takes_whole_segments_in_two_stages() {
     }
     let report = whole_report(&out);
     assert!(report.contains("00000000000000003015.log.deleted"), "the stages are listed");
-    assert_eq!(files(&out, ".svg").len(), 8, "{:?}", files(&out, ".svg"));
+    let of_appendix = report.matches("](../pictures/").count();
+    assert_eq!(of_appendix, 8, "{:?}", files(&out, ".svg"));
 }
 
 #[test]

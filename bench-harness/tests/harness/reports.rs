@@ -138,7 +138,7 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     }
     let parts = [
         "| p99 at 100 MB/s | 194 ms |  |  |\n",
-        "reached in every round: p99 at 50 MB/s (Kafka); p99 at 100 MB/s (plain files)",
+        "reached in every round: p99 at 50 MB/s (Kafka); p99 at 100 MB/s (plain files, Kafka)",
         "Too few samples for the percentile: p99 at 50 MB/s (plain files with direct I/O)",
         "factor of three: CPU time, small keyed batches (plain files with direct I/O)",
     ];

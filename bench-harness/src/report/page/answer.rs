@@ -3,7 +3,7 @@
 use super::loads::Loads;
 use super::ratio::{Ratio, Verdict, tally};
 use super::row::{CONTENDERS, DIRECT, PLAIN, RING, Row};
-use crate::report::chart::unique;
+use crate::report::chart::{factor, unique};
 use crate::report::markdown::table;
 
 pub fn of(loads: Option<&Loads>) -> String {
@@ -34,8 +34,8 @@ pub fn summed(rows: &[Row], rival: usize) -> String {
 fn gain(loads: &Loads) -> String {
     let p99 = loads.p99_finding().map_or_else(String::new, |it| format!("; at {it}"));
     format!(
-        "**What it buys:** against plain files through the page cache, io_uring's throughput is \
-         {}{p99}.",
+        "**What it buys:** with every batch synced before its acknowledgement, and against plain \
+         files through the page cache, io_uring's throughput is {}{p99}.",
         summed(&loads.throughput, PLAIN)
     )
 }
@@ -44,7 +44,7 @@ fn gain(loads: &Loads) -> String {
 fn share(loads: &Loads) -> String {
     let won = loads.throughput.iter().filter(|it| it.loses(PLAIN, RING));
     let won = won.filter_map(|row| Some((row, row.ratio(RING, PLAIN)?.of.median)));
-    let split = won.max_by(|one, other| one.1.total_cmp(&other.1)).and_then(|(row, _)| {
+    let split = won.max_by(|one, other| one.1.total_cmp(&other.1)).and_then(|(row, gain)| {
         let (direct, ring) = (row.ratio(DIRECT, PLAIN)?, row.ratio(RING, DIRECT)?);
         let part = match [direct, ring].map(|it| it.verdict == Verdict::Higher) {
             [true, true] => {
@@ -55,7 +55,7 @@ fn share(loads: &Loads) -> String {
             [false, true] => "none that the rounds can show".to_owned(),
             [false, false] => "a part that the rounds can't determine".to_owned(),
         };
-        Some(format!("of the greatest gain ({}), {part}", row.what))
+        Some(format!("of the greatest gain ({}×, {}), {part}", factor(gain), row.what))
     });
     let has_gain = loads.throughput.iter().any(|it| it.loses(PLAIN, RING));
     let none = if has_gain { "the rounds can't tell" } else { "no gain in throughput is shown" };

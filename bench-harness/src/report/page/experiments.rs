@@ -3,8 +3,8 @@
 use hdrhistogram::Histogram;
 
 use super::Page;
-use super::ratio::Ratio;
-use super::row::{CONTENDERS, Only, PLAIN, RING, Row, Source, amount, compared};
+use super::ratio::{Ratio, Verdict};
+use super::row::{CONTENDERS, Only, PLAIN, RING, Row, SCATTERED, Source, amount, compared};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -15,7 +15,7 @@ use crate::report::{pictures, select};
 
 /// A percentile is drawn if so many values lie above it.
 const ABOVE_MIN: f64 = 10.0;
-const BINS_A_DECADE: f64 = 16.0;
+const BINS_A_DECADE: f64 = 12.0;
 const COLD: &str = "read_at_offset_cold";
 
 struct Subject {
@@ -68,8 +68,13 @@ fn rolling(source: &Source, _: &Only) -> Option<String> {
     let others = source.row_like(&rolls, "", "wire_other_append_p50", &[]);
     let at = rolls.cells.iter().position(Option::is_some)?;
     let ratio = Ratio::paired(&rolls.get(at)?.values, &others.get(at)?.values)?;
-    let (name, against) = (CONTENDERS[at].name, ratio.against("that of other appends"));
-    Some(format!("with {name}, the median latency of an append that rolls is {against}"))
+    let (name, times) = (CONTENDERS[at].name, factor(ratio.of.median));
+    let found = match ratio.verdict {
+        Verdict::Level => format!("are {}", ratio.against("the others")),
+        Verdict::Open => format!("took {times}× as long as the others in this run"),
+        Verdict::Higher | Verdict::Lower => format!("take {times}× as long as the others"),
+    };
+    Some(format!("with {name}, appends that roll {found}"))
 }
 
 fn index(source: &Source, only: &Only) -> Option<String> {
@@ -136,10 +141,22 @@ fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
     chart.panels[0].title.clear();
     chart.panels[0].curves.retain(|it| it.engine == engine);
     for curve in &mut chart.panels[0].curves {
-        curve.label = curve.label.trim_start_matches(&format!("{engine}, ")).to_owned();
+        curve.label = worded(curve.label.trim_start_matches(&format!("{engine}, ")));
     }
+    chart.panels[0].x.label = worded(&chart.panels[0].x.label);
     chart.subtitle = format!("Read from the files that the engine {engine} wrote");
     Some((picture, chart))
+}
+
+/// The appendix labels lines and axes with the names of figures and parameters.
+fn worded(label: &str) -> String {
+    let words = match label {
+        "sweep index bytes" => "size of the index",
+        "walked bytes mean" => "scanned by a lookup",
+        "intervals, bytes" => "index.interval.bytes",
+        other => other,
+    };
+    words.to_owned()
 }
 
 fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Picture) {
@@ -159,7 +176,9 @@ fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Pict
     let mut histograms = Vec::new();
     for (number, (name, words)) in kinds.iter().enumerate() {
         for at in [RING, PLAIN] {
-            let Some(cell) = rows[number * subject.quantiles.len()].get(at) else { continue };
+            // A histogram of few values claims no percentile, so only scatter keeps it out.
+            let median = rows[number * subject.quantiles.len()].cells[at].as_ref();
+            let Some(cell) = median.filter(|it| it.doubt != Some(SCATTERED)) else { continue };
             let mut files = files(source, name, only);
             files.retain(|it| it.place.engine == cell.engine);
             let slices: Vec<_> = files.iter().flat_map(LatencyFile::slices).collect();
@@ -216,7 +235,9 @@ fn panels(histograms: &[(usize, &str, Histogram<u64>)], first: &str) -> Vec<Pane
                 [edge(number), edge(number + 1.0)].map(|x| Point { x, low: y, y, high: y })
             };
             let bins = (0..).map(|it| from + f64::from(it)).take_while(|it| *it <= to);
-            shares.curves.push(curve(name.to_owned(), bins.flat_map(step).collect()));
+            shares
+                .curves
+                .push(curve(format!("{name} (n = {count})"), bins.flat_map(step).collect()));
         }
     }
     [shares, percentiles].into_iter().filter(|it| !it.is_empty()).collect()

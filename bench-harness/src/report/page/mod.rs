@@ -126,8 +126,8 @@ impl<'a> Page<'a> {
              - The contenders alternate within each round. A figure is the median of its rounds.\n\
              - A ratio is taken within each round. Its interval, in brackets, is that of the sign \
              test.{sure}\n\
-             - *Level, within N %* means that the interval includes 1 or that the medians differ \
-             by less than 10 %. N is the far end of the interval.\n\
+             - *Level, within N %* means that the interval includes 1 or that the difference is \
+             under 10 %. N is the far end of the interval.\n\
              - *Plain files* are uringlog with ordinary system calls, writing through the page \
              cache. Where both were run, the better of syncs on the shard's thread and syncs on a \
              pool of threads counts, for each load on its own.\n"
@@ -150,7 +150,10 @@ impl<'a> Page<'a> {
     fn omissions(&mut self, runs: &[Run]) {
         let mut all = std::mem::take(&mut self.left_out);
         for row in &self.rows {
-            all.extend(row.left_out().map(|(why, who)| (why, format!("{} ({who})", row.what))));
+            all.extend(row.left_out().map(|(why, _)| {
+                let who = Vec::from_iter(row.left_out().filter(|it| it.0 == why).map(|it| it.1));
+                (why, format!("{} ({})", row.what, who.join(", ")))
+            }));
         }
         for run in runs {
             let skipped = run.state.skipped.iter().filter(|it| !it.contains("no such thing"));

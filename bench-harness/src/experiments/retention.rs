@@ -140,7 +140,8 @@ const PARAMETERS: &[Parameter] = &[
     Parameter {
         name: "cost_segments",
         kind: Kind::Numbers {
-            default: Scaled { quick: &[1, 20], normal: &[1, 100, 1000], full: &[1, 100, 10_000] },
+            // A segment goes in about 0.2 ms, and a pass has to outlast many appends.
+            default: Scaled { quick: &[1, 400], normal: &[1, 100, 3000], full: &[1, 100, 10_000] },
             min: 1,
             max: 100_000,
         },

@@ -132,8 +132,8 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "segments to look up in",
     ),
-    number("hot_lookups", scaled(60, 3000, 30_000), (1, 10_000_000), "", "for each point"),
-    number("cold_lookups", scaled(8, 100, 1000), (1, 1_000_000), "", "for each point"),
+    number("hot_lookups", scaled(120, 3000, 30_000), (1, 10_000_000), "", "for each point"),
+    number("cold_lookups", scaled(24, 100, 1000), (1, 1_000_000), "", "for each point"),
     number(
         "search_entries",
         scaled(32_768, 655_360, 1_310_720),

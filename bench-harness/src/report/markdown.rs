@@ -174,12 +174,15 @@ fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
         it.experiment == name && it.tier == setting.tier && it.file_system == setting.file_system
     });
     let rounds = here.map(|it| it.round + 1).max().unwrap_or_default();
+    let mode = match setting.tier.as_str() {
+        "none" => String::new(),
+        tier => format!("{tier} mode; "),
+    };
     format!(
-        "![{title}](../{path})\n\n{see}\n\n*{title}. Tier: {tier}; file system: {file_system}; \
+        "![{title}](../{path})\n\n{see}\n\n*{title}. File system: {file_system}; {mode}\
          rounds: {rounds}*\n\n",
         title = picture.title,
         see = picture.see,
-        tier = setting.tier,
         file_system = plain(&setting.file_system),
     )
 }

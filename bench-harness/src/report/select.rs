@@ -98,7 +98,7 @@ impl Source<'_> {
         };
         match self.setting.tier.as_str() {
             "none" => format!("{what}; {}", self.setting.file_system),
-            tier => format!("{what}; {}, {tier} tier", self.setting.file_system),
+            tier => format!("{what}; {}, {tier} mode", self.setting.file_system),
         }
     }
 
@@ -110,6 +110,7 @@ impl Source<'_> {
         match (name, known.map_or("", |it| it.unit)) {
             ("rate" | "fixed_rate", _) => "offered requests/s".to_owned(),
             ("percent", _) => "percent of the maximum".to_owned(),
+            ("intervals", _) => "index.interval.bytes".to_owned(),
             ("depth", _) => "operations in flight".to_owned(),
             (_, unit) if name.contains(unit) => name.replace('_', " "),
             (_, unit) => format!("{}, {unit}", name.replace('_', " ")),
@@ -340,7 +341,8 @@ fn labels(keys: &[&Key]) -> Vec<String> {
         let mut parts = Vec::new();
         parts.extend(runs.then(|| key.run.clone()));
         parts.extend((key.engine != "none").then(|| key.engine.clone()));
-        parts.extend((named || key.engine == "none").then(|| key.name.replace('_', " ")));
+        let words = key.name.trim_start_matches("sweep_").replace('_', " ");
+        parts.extend((named || key.engine == "none").then_some(words));
         for name in &varied {
             let value = key.parameters.get(*name).map(group_name).unwrap_or_default();
             parts.push(format!("{name}={value}"));

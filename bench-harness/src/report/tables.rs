@@ -158,7 +158,7 @@ pub fn figures(runs: &[Run], name: &str) -> String {
     }
     let mut text = "<details><summary>All figures</summary>\n\n".to_owned();
     text += &constant(&all().map(|it| it.1).collect::<Vec<_>>(), &varied);
-    text += "| figure | with | tier | file system | ";
+    text += "| figure | with | mode | file system | ";
     text += &format!("{} |\n|{}\n", columns.join(" | "), "---|".repeat(4 + columns.len()));
     for (row, cells) in rows {
         let values: Vec<String> = (0..columns.len())

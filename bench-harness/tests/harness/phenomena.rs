@@ -52,7 +52,7 @@ fn roll_by_size_cuts_where_kafka_does() {
     assert_eq!(files(&out, ".hgrm").len(), files(&out, ".hlog").len());
     assert!(2 <= files(&out, ".jsonl").len());
     let report = whole_report(&out);
-    for part in ["1044700", "What differs, and why", "](pictures/", "Tier: device", "Noise"] {
+    for part in ["1044700", "What differs, and why", "](pictures/", "device mode; ", "Noise"] {
         assert!(report.contains(part), "{part} is not in the report");
     }
     for title in report.lines().filter(|it| it.starts_with("**4,000 x 1,024 B after")) {
@@ -100,7 +100,7 @@ fn the_same_run_compares_as_the_same(out: &Path) {
 fn the_three_experiments_give_every_engine_the_same_parameters() {
     let folder = folder();
     let arguments = "roll-by-size sparse-index retention --quick --engines uring,plain-pool \
-                     --durability device --set details=false";
+                     --durability device --set details=false --set cost_segments=20";
     let (out, output) = run(folder.path(), &Vec::from_iter(arguments.split(' ')));
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
@@ -327,7 +327,8 @@ fn retention_through_the_wire_is_set_when_the_log_is_full() {
     let arguments =
         ["retention", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
     // Sooner over than all is appended, if it counted from the beginning.
-    let set = ["--set", "through=wire", "--set", "record_size=1000", "--set", "retention_ms=50"];
+    let set = ["through=wire", "record_size=1000", "retention_ms=50", "cost_segments=20"];
+    let set: Vec<&str> = set.iter().flat_map(|it| ["--set", it]).collect();
     let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
@@ -352,7 +353,8 @@ fn retention_through_the_wire_is_set_when_the_log_is_full() {
 #[test]
 fn retention_takes_whole_segments_in_two_stages() {
     let folder = folder();
-    let arguments = ["retention", "--quick", "--durability", "page-cache"];
+    let arguments =
+        ["retention", "--quick", "--durability", "page-cache", "--set", "cost_segments=1,20"];
     let (out, output) = run(folder.path(), &arguments);
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));

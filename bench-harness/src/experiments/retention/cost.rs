@@ -465,7 +465,8 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64], how: &str) {
     let Some(most) = sweep.iter().max() else { return };
     let see = format!(
         "{how}. One partition gets an append of 1 KB and a fetch of it at fixed intervals, while \
-         retention deletes one-record segments of other partitions on the same shard. An append \
+         retention deletes one-record segments of other partitions on the same shard. The interval \
+         is `cost_interval_us`, or twice the time of both requests if that is longer. An append \
          that is over 2 ms late counts from when it was due."
     );
     recorder.picture(

@@ -120,6 +120,8 @@ pub struct Stages {
     renamed_after: Option<Duration>,
     /// From there until the last one is gone.
     gone_after: Option<Duration>,
+    /// By the rule of size: when `retention.bytes` was set, and to what.
+    limit: Option<(Instant, u64)>,
     /// Bytes that can be read and bytes renamed, whenever they changed, by time.
     bytes: Vec<(Instant, (u64, u64))>,
 }
@@ -146,7 +148,9 @@ pub async fn run(
     } else {
         // So that the picture shows the full log for a while.
         tokio::time::sleep(Duration::from_millis(delay_ms / 3).min(2 * QUIET)).await;
-        sink.set(("retention.bytes", parameters.number("retention_bytes"))).await?;
+        let limit = parameters.number("retention_bytes");
+        watch.seen.limit = Some((Instant::now(), limit));
+        sink.set(("retention.bytes", limit)).await?;
     }
     watch.moved = Instant::now();
     watch.follow(context, (rule, retention_ms)).await
@@ -310,8 +314,7 @@ impl Stages {
             self.check_kafka(&expected, recorder);
         }
         self.tables((rule, workload), recorder);
-        let limit = context.parameters.number("retention_bytes");
-        self.series((rule == Rule::Size).then_some(limit), recorder);
+        self.series(recorder);
         recorder.forget("rule");
     }
 
@@ -414,7 +417,7 @@ impl Stages {
         recorder.table(table);
     }
 
-    fn series(&self, limit: Option<u64>, recorder: &mut Recorder) {
+    fn series(&self, recorder: &mut Recorder) {
         let past = |at: Instant| recorder.elapsed().saturating_sub(at.elapsed());
         let points: Vec<_> = self.bytes.iter().map(|(at, bytes)| (past(*at), *bytes)).collect();
         let renamed = points.iter().find(|it| 0 < it.1.1).map(|it| it.0);
@@ -423,8 +426,11 @@ impl Stages {
             let value = |bytes| (f64_of(bytes), unit::BYTES);
             recorder.sample_at("readable", at, value(readable));
             recorder.sample_at("renamed to .deleted", at, value(deleted));
-            if let Some(limit) = limit {
-                recorder.sample_at("retention.bytes", at, value(limit));
+        }
+        if let (Some((set, limit)), Some((end, _))) = (self.limit, self.bytes.last()) {
+            for at in [set, *end] {
+                let at = recorder.elapsed().saturating_sub(at.elapsed());
+                recorder.sample_at("retention.bytes", at, (f64_of(limit), unit::BYTES));
             }
         }
         for (event, at) in [("renamed", renamed), ("gone", gone)] {

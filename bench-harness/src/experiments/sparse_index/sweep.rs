@@ -66,7 +66,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.table(table);
     recorder.vary("sweep_batches", Value::from(batches.clone()));
     recorder.vary("sweep_intervals", Value::from(intervals.clone()));
-    pictures(recorder, (&batches, &intervals));
+    pictures(recorder, (&batches, &intervals), parameters.number("sweep_segment_bytes") >> 20);
     notes(recorder);
     Ok(())
 }
@@ -204,7 +204,7 @@ fn nearest(list: &[u64], wanted: u64) -> Option<u64> {
     list.iter().copied().min_by_key(|it| it.abs_diff(wanted))
 }
 
-fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64])) {
+fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib: u64) {
     let against = |figures: &[&str], parameter: &str| Kind::Scaling {
         figures: names(figures),
         against: parameter.to_owned(),
@@ -213,7 +213,7 @@ fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64])) {
         recorder.picture(
             Picture::new(
                 "interval-trade",
-                &format!("Index size against scan length, batches of {batch} bytes"),
+                &format!("Index size against scan length: {mib} MiB in batches of {batch} bytes"),
                 "For each index.interval.bytes: the size of a full segment's index, and how far a \
                  lookup of a random offset scans the .log file from its index entry, on average. \
                  Both are read from the files.",

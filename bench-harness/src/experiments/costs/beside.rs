@@ -25,8 +25,8 @@ const COLUMNS: &[Column] = &[P99, LONGEST_WAIT, ("duration", unit::SECONDS, "las
 pub const LONG_WORK: Part = Part {
     name: "long-work",
     title: "Clients beside long work",
-    method: "A client fetches a cached record every millisecond while the only shard does the \
-             work. A wait counts from when the request was due.",
+    method: "Each of 100 connections fetches a cached record ten times a second while the only \
+             shard does the work. A wait counts from when the request was due.",
     tiers: &[Tier::Device],
     columns: COLUMNS,
     run: |context, rows| each(context, rows, &[nothing_to_fetch_beside, creation, compaction]),

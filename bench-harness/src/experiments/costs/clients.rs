@@ -159,7 +159,8 @@ fn paced(server: &Server, kind: Kind) -> Plan {
         topic_settings: Vec::new(),
         partitions: 1,
         pace: Pace::Rate(1000.0),
-        connections: 1,
+        // A connection's fetches are served one after another, so on one they would queue.
+        connections: if kind == Kind::Fetch { 100 } else { 1 },
         reach: Reach::OnePartition,
         in_flight: 64,
         batch_records: 1,

@@ -18,6 +18,7 @@
 //! | `compiler_share` | of the server's CPU time that Java's compilers took |
 //! | `read_bytes`, `deleted_bytes` | from the device by the server; by retention |
 //! | `uncached_share` | of `large`: of the newest 4 MiB that the page cache doesn't hold |
+//! | `shards` | of `keyed-all-shards`: how many uringlog chose |
 //! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
 
 mod contender;

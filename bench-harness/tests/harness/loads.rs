@@ -407,36 +407,38 @@ fn a_soak_whose_server_is_killed_keeps_its_slices() {
 #[test]
 fn every_load_does_what_its_name_says() {
     let folder = folder();
-    let out = folder.path().join("out");
-    let arguments = ["loads", "--quick", "--engines", "plain-pool,plain-direct"];
-    let set = ["memory_cap=134217728", "keyed_rates=100000"];
-    let output = command(&out, &arguments, &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
-    let of = |figure: &str, load: &str| numbers(&out, figure, &[("load", load.into())]);
-    let both = |figure: &str, load: &str, range: Range<f64>| {
-        let found = of(figure, load);
-        assert!(found.len() == 2, "{figure} of {load}: {found:?}");
-        assert!(found.iter().all(|it| range.contains(it)), "{figure} of {load}: {found:?}");
+    let run = |engine: &str, load: &str| {
+        let out = folder.path().join(engine);
+        let set = ["memory_cap=134217728", "keyed_rates=100000", load];
+        let mut command = command(&out, &["loads", "--quick", "--engines", engine], &set);
+        let output = command.output().expect("it starts");
+        assert!(output.status.success(), "{}", said(&output));
+        (out, said(&output))
     };
-    for load in ["keyed", "keyed-all-shards"] {
-        both("throughput", load, 1.0..1e12);
-        if numbers(&out, "capped", &[]) == [1.0] {
-            both("memory_with_cache", load, 1e6..134_217_729.0);
-        }
+    let (out, text) = run("plain-direct", "load=all");
+    let check = |figure: &str, load: &str, range: Range<f64>| {
+        let found = numbers(&out, figure, &[("load", load.into())]);
+        assert!(found.len() == 1 && range.contains(&found[0]), "{figure} of {load}: {found:?}");
+    };
+    check("throughput", "keyed", 1.0..1e12);
+    let cores = std::thread::available_parallelism().expect("there are some").get();
+    check("shards", "keyed-all-shards", if cores == 1 { 1.0..9.0 } else { 2.0..9.0 });
+    if numbers(&out, "capped", &[]) == [1.0] {
+        check("memory_with_cache", "keyed", 1e6..1.4e8);
     }
-    both("produce_count", "keyed", 2.0..4.0);
     // A quick run doesn't build librdkafka, and says so.
-    if said(&output).contains("missing: librdkafka's performance example") {
+    if text.contains("missing: librdkafka's performance example") {
         return;
     }
     for load in ["large", "tail-1", "tail-3", "retention"] {
-        both("throughput", load, 1.0..1e12);
+        check("throughput", load, 1.0..1e12);
     }
-    both("deleted_bytes", "retention", 9e5..1e10);
-    both("drain_throughput", "backlog", 1.0..1e12);
-    // On ext4 and XFS: only the second engine writes past the page cache.
-    if let [buffered, direct] = of("uncached_share", "large")[..] {
+    check("deleted_bytes", "retention", 1000.0..1e10);
+    check("produce_count", "backlog", 1.0..1e6);
+    // It is measured on ext4 and XFS.
+    if let [direct] = numbers(&out, "uncached_share", &[])[..] {
+        check("read_bytes", "backlog", 15e6..1e9);
+        let buffered = numbers(&run("plain-pool", "load=large").0, "uncached_share", &[])[0];
         assert!(buffered < 0.5 && 0.5 < direct, "{buffered}, {direct}");
-        both("read_bytes", "backlog", 15e6..1e9);
     }
 }

@@ -112,6 +112,11 @@ impl<'a> Findings<'a> {
                     self.recorder.expect("is_direct", (0.5 < share, true), source);
                 }
             }
+            Load::KeyedOnAllShards if of.engine != EngineName::Kafka => {
+                let files = files::listing(&of.server.data)?;
+                let journals = files.iter().filter(|it| it.0.ends_with(".journal"));
+                self.recorder.figure("shards", journals.count(), unit::COUNT.told());
+            }
             Load::Tail(_) | Load::Keyed | Load::KeyedAt(_) | Load::KeyedOnAllShards => {}
         }
         Ok(())

@@ -141,22 +141,11 @@ fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
     chart.panels[0].title.clear();
     chart.panels[0].curves.retain(|it| it.engine == engine);
     for curve in &mut chart.panels[0].curves {
-        curve.label = worded(curve.label.trim_start_matches(&format!("{engine}, ")));
+        let label = curve.label.trim_start_matches(&format!("{engine}, "));
+        curve.label = label.replace("walked bytes mean", "bytes that a lookup scans");
     }
-    chart.panels[0].x.label = worded(&chart.panels[0].x.label);
     chart.subtitle = format!("Read from the files that the engine {engine} wrote");
     Some((picture, chart))
-}
-
-/// The appendix labels lines and axes with the names of figures and parameters.
-fn worded(label: &str) -> String {
-    let words = match label {
-        "sweep index bytes" => "size of the index",
-        "walked bytes mean" => "scanned by a lookup",
-        "intervals, bytes" => "index.interval.bytes",
-        other => other,
-    };
-    words.to_owned()
 }
 
 fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Picture) {
@@ -224,8 +213,8 @@ fn panels(histograms: &[(usize, &str, Histogram<u64>)], first: &str) -> Vec<Pane
         let curve =
             |label, points| Curve { label, engine: CONTENDERS[*at].engines[0].into(), points };
         let mut points = select::percentile_points(histogram);
-        // The least value is as much chance as the greatest.
-        points.retain(|it| 1.0 < it.x && it.x * ABOVE_MIN <= count);
+        // The least value is chance, and a line that ends before the median says nothing.
+        points.retain(|it| 1.0 < it.x && it.x.max(2.0) * ABOVE_MIN <= count);
         percentiles.curves.push(curve(format!("{name}, {words}"), points));
         if *words == first {
             let step = |number: f64| {

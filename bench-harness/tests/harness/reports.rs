@@ -110,7 +110,7 @@ fn a_loss_and_a_tie_are_called_that() {
         "throughput is lower in 3 of 3 loads (0.5×)",
         "no gain in throughput is shown",
         "| `plain-pool` | `plain-pool` |",
-        "`plain-pool` is `--engine plain-file --set uringlog.plain.syncs=pool`.",
+        "- `plain-pool`: `--engine plain-file --set uringlog.plain.syncs=pool`\n",
         "| CPU time, 1 MB batches | plain files | 12 s/GB | 6 s/GB | **2×** (2 to 2) |",
     ];
     check(&of(0.5, 0.8), &parts);

@@ -105,11 +105,10 @@ fn choice(loads: &Loads) -> String {
     });
     let engines = CONTENDERS[..=DIRECT].iter().flat_map(|it| it.engines);
     let named = engines.filter(|it| all.iter().any(|of| of.1.concat().contains(*it)));
-    let named: Vec<_> = named.map(|it| format!("`{it}` is `{}`", options(it))).collect();
+    let named: String = named.map(|it| format!("- `{it}`: `{}`\n", options(it))).collect();
     format!(
-        "{}The choice goes by throughput, and by CPU time where that is level. As options of \
-         `uringlog serve`, {}.\n\n",
+        "{}The choice goes by throughput, and by CPU time where that is level. These options of \
+         `uringlog serve` select the engines:\n\n{named}\n",
         table(&["for", "choose", "where io_uring is refused"], rows.collect()),
-        named.join("; ")
     )
 }

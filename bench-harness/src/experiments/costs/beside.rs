@@ -25,8 +25,9 @@ const COLUMNS: &[Column] = &[P99, LONGEST_WAIT, ("duration", unit::SECONDS, "las
 pub const LONG_WORK: Part = Part {
     name: "long-work",
     title: "Clients beside long work",
-    method: "Each of 100 connections fetches a cached record ten times a second while the only \
-             shard does the work. A wait counts from when the request was due.",
+    method: "Each of 100 connections (10 in a quick run) fetches a cached record ten times a \
+             second while the only shard does the work. A wait counts from when the request was \
+             due.",
     tiers: &[Tier::Device],
     columns: COLUMNS,
     run: |context, rows| each(context, rows, &[nothing_to_fetch_beside, creation, compaction]),
@@ -35,9 +36,10 @@ pub const LONG_WORK: Part = Part {
 pub const BACKUP: Part = Part {
     name: "backup",
     title: "Producers beside a backup",
-    method: "A client produces a record every millisecond while `uringlog backup` copies a server \
-             with two shards to the same disk, and a wait counts from when the request was due. \
-             Later backups follow each other without a pause, and their time is that of one.",
+    method: "A client produces 1,000 records a second (100 in a quick run) while `uringlog \
+             backup` copies a server with two shards to the same disk, and a wait counts from \
+             when the request was due. Later backups follow each other without a pause, and their \
+             time is that of one.",
     tiers: &[Tier::Device],
     columns: COLUMNS,
     run: |context, rows| each(context, rows, &[no_backup, large_backup, wide_backup]),

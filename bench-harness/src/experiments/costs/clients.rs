@@ -22,6 +22,7 @@ use crate::experiments::load::drive::drive;
 use crate::experiments::load::{Kind, Pace, Plan, Reach, Tally};
 use crate::failure::{Doing, Failure};
 use crate::measure::f64_of;
+use crate::parameters::Scale;
 
 /// The topic of the load.
 pub const TOPIC: &str = "load";
@@ -109,7 +110,7 @@ pub fn leave_first_core() -> Result<(), Failure> {
     sched_setaffinity(None, &cores).doing("move the client off the shard's core")
 }
 
-/// The latencies of a client that produces or fetches one record of 100 bytes every millisecond,
+/// The latencies of a client that produces or fetches one record of 100 bytes at a steady rate,
 /// from just before the work to just after it; and what the work returns.
 pub fn paced_beside<T>(
     context: &Context,
@@ -125,7 +126,7 @@ pub fn paced_beside<T>(
         };
         topic.append(0, first).await
     })?;
-    let plan = paced(server, kind);
+    let plan = paced(context, server, kind);
     thread::scope(|scope| {
         let ((begin, begun), (working, worked)) = (mpsc::channel(), mpsc::channel::<()>());
         let client = scope.spawn(move || {
@@ -151,16 +152,18 @@ pub fn paced_beside<T>(
     })
 }
 
-fn paced(server: &Server, kind: Kind) -> Plan {
+fn paced(context: &Context, server: &Server, kind: Kind) -> Plan {
+    // A debug build on a busy machine would not keep up with the full rate.
+    let rate: i32 = if context.scale == Scale::Quick { 100 } else { 1000 };
     Plan {
         kind,
         bootstrap: server.address.clone(),
         topic: PACED.to_owned(),
         topic_settings: Vec::new(),
         partitions: 1,
-        pace: Pace::Rate(1000.0),
+        pace: Pace::Rate(rate.into()),
         // A connection's fetches are served one after another, so on one they would queue.
-        connections: if kind == Kind::Fetch { 100 } else { 1 },
+        connections: if kind == Kind::Fetch { rate / 10 } else { 1 },
         reach: Reach::OnePartition,
         in_flight: 64,
         batch_records: 1,

@@ -31,8 +31,9 @@ pub const AGAINST_KAFKA: Part = Part {
 pub const BESIDE: Part = Part {
     name: "beside-http",
     title: "A Kafka producer beside HTTP",
-    method: "A Kafka client produces a record every millisecond while another client posts 1 MB \
-             of NDJSON ten times a second. A wait counts from when the request was due.",
+    method: "A Kafka client produces 1,000 records a second (100 in a quick run) while another \
+             client posts 1 MB of NDJSON ten times a second. A wait counts from when the request \
+             was due.",
     tiers: &[Tier::Device],
     columns: &[P99, LONGEST_WAIT],
     run: beside,

@@ -11,7 +11,7 @@
 //! | figure | holds |
 //! |---|---|
 //! | `throughput` | bytes/s that were produced; of `backlog`, `drain_throughput`: consumed |
-//! | `cpu_per_gb` | of the server's process; of `backlog`, for what was consumed and produced |
+//! | `cpu_per_gb` | of the server's process less Java's compilers; `backlog`: in and out |
 //! | `machine_cpu_per_gb` | the machine's busy time less the clients': with writeback, interrupts |
 //! | `memory`, `memory_with_cache` | the most that was resident; charged to the cgroup at the end |
 //! | `server_busy`, `client_busy` | cores that they kept busy |
@@ -50,7 +50,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     tiers: &[Tier::Device],
     file_systems: true,
-    seconds: Scaled { quick: 10, normal: 420, full: 1000 },
+    seconds: Scaled { quick: 10, normal: 500, full: 1300 },
     run,
 };
 
@@ -108,12 +108,14 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "of 1 MB batches in a turn; each engine needs 1.75 times that of disk for each turn",
     ),
-    number("kafka_warm_up_ms", scaled(0, 40_000, 90_000), (0, 600_000), "ms", "in each round"),
+    number("kafka_warm_up_ms", scaled(0, 100_000, 300_000), (0, 600_000), "ms", "at most"),
     warm::REST,
 ];
 
 /// Bounds the disk space of the warm-up.
 const WARM_UP_TURNS_OF_A_TOPIC: usize = 8;
+/// The warm-up with a load ends early when Java's compilers take less of Kafka's CPU time.
+const WARM_COMPILER_SHARE: f64 = 0.03;
 /// A server is not offered more than so many times its maximum: the answers would take too long.
 const OVERLOAD_MAX: f64 = 2.0;
 
@@ -269,10 +271,14 @@ fn warm_up(work: &Work<'_>, kafka: &Contender<'_>) -> Result<(), Failure> {
     for (load, until) in large.into_iter().chain([(Load::Keyed, time)]) {
         while started.elapsed() < until {
             work.prepare(kafka, load)?;
+            let mut spent = Spent::default();
             for _ in (0..WARM_UP_TURNS_OF_A_TOPIC).take_while(|_| started.elapsed() < until) {
-                work.turn(kafka, load, &mut Spent::default())?;
+                work.turn(kafka, load, &mut spent)?;
             }
             work.clear(kafka, load)?;
+            if spent.compiler_cpu < spent.cpu.mul_f64(WARM_COMPILER_SHARE) {
+                break;
+            }
         }
     }
     Ok(())

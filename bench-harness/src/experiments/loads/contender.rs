@@ -209,6 +209,8 @@ impl<'a> Contender<'a> {
         ballast.as_file().set_len(missing).doing_to("lengthen", ballast.path())?;
         let mut cat = Confinement { cgroup: Some(cgroup.processes()), java: None }.command("cat");
         let status = cat.arg(ballast.path()).stdout(Stdio::null()).status().doing("run cat")?;
+        // Ctrl-C ends `cat` too.
+        context.check()?;
         let failed = || Failure::Wrong(format!("cannot fill the cgroup of {}", self.engine));
         status.success().then_some(()).ok_or_else(failed)
     }

@@ -52,11 +52,15 @@ impl<'a> Findings<'a> {
             |cpu: Duration| cpu.as_secs_f64() * 1e9 / f64_of(moved.bytes + moved.bytes_beside);
         let clients = spent.harness_cpu + moved.outside_cpu;
         let speed = if load == Load::Backlog { "drain_throughput" } else { "throughput" };
-        let machine = spent.machine_cpu.saturating_sub(clients);
+        let machine = spent.machine_cpu.saturating_sub(clients + spent.compiler_cpu);
         let mut row = vec![name.to_owned(), engine.to_string()];
         for (figure, value, unit) in [
             (speed, moved.per_second(), unit::BYTES_PER_SECOND),
-            ("cpu_per_gb", per_gb(spent.cpu), unit::CPU_SECONDS_PER_GB),
+            (
+                "cpu_per_gb",
+                per_gb(spent.cpu.saturating_sub(spent.compiler_cpu)),
+                unit::CPU_SECONDS_PER_GB,
+            ),
             ("machine_cpu_per_gb", per_gb(machine), unit::CPU_SECONDS_PER_GB),
             ("server_busy", spent.cpu.div_duration_f64(moved.time), CORES),
             ("client_busy", clients.div_duration_f64(moved.time), CORES),
@@ -191,8 +195,9 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(
             "Kafka has `flush.messages=1`, socket buffers that the kernel sizes, and a JVM that is \
-             sized for one core, with a heap of {} MiB that is all resident. It is warmed up for \
-             {} s in each round; `compiler_share` tells what its compilers still take.",
+             sized for one core, with a heap of {} MiB that is all resident. In each round it is \
+             warmed up until its compilers are nearly idle, for {} s at most. What they still take \
+             (`compiler_share`) is left out of its CPU time.",
             number("memory_cap") >> 21,
             number("kafka_warm_up_ms") / 1000,
         ));

@@ -54,7 +54,7 @@ pub struct Confinement {
 
 impl Confinement {
     /// The program joins the cgroup before it starts, so it sees the cap and all it takes counts.
-    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+    fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let Some(cgroup) = &self.cgroup else { return Command::new(program) };
         let mut command = Command::new("sh");
         command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]).arg(cgroup).arg(program);

@@ -158,8 +158,8 @@ fn cgroups(
     recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
     match &cgroups {
         Ok(_) => recorder.note(&format!(
-            "A cgroup caps each server's memory, page cache included, at {} MiB. It is filled with \
-             clean pages beforehand, so that new pages must be reclaimed, as after hours of load.",
+            "A cgroup caps each server's memory, page cache included, at {} MiB; the figure \
+             `memory_with_cache` tells how near it came.",
             cap >> 20
         )),
         Err(why) => {

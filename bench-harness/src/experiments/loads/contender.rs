@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -12,7 +11,7 @@ use crate::cell::{Context, EngineName};
 use crate::engines::cgroup::Cgroup;
 use crate::engines::server::{Confinement, SHARDS, Server};
 use crate::engines::usage::{Watcher, memory_of};
-use crate::experiments::{page_cache, warm};
+use crate::experiments::page_cache;
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{f64_of, machine_cpu, process_cpu};
 use crate::parameters::Scale;
@@ -22,8 +21,6 @@ use crate::record::Latency;
 const QUIET: Duration = Duration::from_millis(30);
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(1);
 const MEMORY_EVERY: Duration = Duration::from_millis(200);
-/// A cgroup that lacks less than this is full.
-const BALLAST_BYTES_MIN: u64 = 16 << 20;
 
 const KAFKA: [(&str, &str); 3] = [
     // Otherwise its controller fences a broker that was paused for 9 s.
@@ -126,9 +123,7 @@ impl<'a> Contender<'a> {
         let server = Server::start_confined(context, engine, &settings, &confinement)?;
         run_on(cores.of_clients())?;
         server.pause()?;
-        let contender = Contender { engine, server, cgroup };
-        contender.fill_memory(context)?;
-        Ok(contender)
+        Ok(Contender { engine, server, cgroup })
     }
 
     /// Ends the server, and deletes its records.
@@ -189,30 +184,6 @@ impl<'a> Contender<'a> {
         }
         let folder = File::open(&context.folder).doing_to("open", &context.folder)?;
         rustix::fs::syncfs(folder).doing("sync the file system")
-    }
-
-    /// Fills the cgroup with the pages of a sparse file, which costs no disk. That also touches the
-    /// memory: a virtual machine pays tenfold for the first touch of a page.
-    pub fn fill_memory(&self, context: &Context) -> Result<(), Failure> {
-        let Some(cgroup) = self.cgroup else {
-            warm::touch_and_free(2 * context.parameters.number("turn_bytes"));
-            return Ok(());
-        };
-        let missing = context.parameters.number("memory_cap").saturating_sub(cgroup.used_bytes());
-        if missing < BALLAST_BYTES_MIN {
-            return Ok(());
-        }
-        // A new file each time: pages that were read twice would outlast the server's own.
-        let mut builder = tempfile::Builder::new();
-        let ballast = builder.disable_cleanup(true).tempfile_in(&context.folder);
-        let ballast = ballast.doing_to("make a file in", &context.folder)?;
-        ballast.as_file().set_len(missing).doing_to("lengthen", ballast.path())?;
-        let mut cat = Confinement { cgroup: Some(cgroup.processes()), java: None }.command("cat");
-        let status = cat.arg(ballast.path()).stdout(Stdio::null()).status().doing("run cat")?;
-        // Ctrl-C ends `cat` too.
-        context.check()?;
-        let failed = || Failure::Wrong(format!("cannot fill the cgroup of {}", self.engine));
-        status.success().then_some(()).ok_or_else(failed)
     }
 
     /// Of Java's compiler threads so far, in ticks of 10 ms.

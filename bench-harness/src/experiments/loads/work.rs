@@ -12,7 +12,7 @@ use crate::engines::server::{Server, block_on};
 use crate::engines::{files, topic};
 use crate::experiments::load::drive::{Watch, drive};
 use crate::experiments::load::{Kind, Measured, Pace, Plan, Reach, Tally, keyed_batch};
-use crate::experiments::page_cache;
+use crate::experiments::{page_cache, warm};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of};
 
@@ -117,9 +117,7 @@ impl Work<'_> {
                 std::thread::sleep(Duration::from_millis(20));
             }
             contender.settle(self.context)
-        })?;
-        // At once, before a hypervisor takes the freed pages away.
-        contender.fill_memory(self.context)
+        })
     }
 
     /// A lead-in that doesn't count, then the part that does.
@@ -134,7 +132,13 @@ impl Work<'_> {
         if load == Load::Backlog {
             page_cache::drop_folder(&server.data.join(LARGE_FOLDER))?;
         }
-        contender.fill_memory(self.context)?;
+        warm::touch_and_free(match load {
+            Load::Keyed | Load::KeyedOnAllShards => bytes / 2,
+            Load::KeyedAt(rate) => rate * self.number("turn_ms") / 800,
+            Load::Tail(0) => bytes / 4 * 5,
+            Load::Tail(_) | Load::Backlog => 2 * bytes,
+            Load::Retention => bytes,
+        });
         let lead_in = |moved: &mut Moved| match load {
             Load::Keyed | Load::KeyedOnAllShards => self.flat_out(server, (time / 6, bytes), moved),
             // Their schedules have one.

@@ -94,8 +94,8 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number(
         "backlog_rate",
-        scaled(MB, 5 * MB, 5 * MB),
-        (100_000, 1000 * MB),
+        scaled(50_000, 2 * MB, 2 * MB),
+        (10_000, 1000 * MB),
         "bytes/s",
         "that they offer while the backlog is drained",
     ),

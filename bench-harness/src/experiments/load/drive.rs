@@ -259,7 +259,8 @@ async fn closed(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, request
 }
 
 async fn drain(run: &Run) {
-    let until = Instant::now() + DRAIN;
+    // Keyed producers are offered to servers that may fall far behind, and need every answer.
+    let until = Instant::now() + DRAIN * if run.plan.reach == Reach::Keyed { 12 } else { 1 };
     while 0 < run.tally.borrow().open() && Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -58,7 +58,12 @@ fn keep_run_keeps_the_tables_and_the_chosen_pictures() {
 /// CI relies on these tests: only `scripts/test full` runs `all`.
 #[test]
 fn every_experiment_is_run_by_a_test() {
-    let tests = [include_str!("loads.rs"), include_str!("phenomena.rs"), include_str!("runs.rs")];
+    let tests = [
+        include_str!("costs.rs"),
+        include_str!("loads.rs"),
+        include_str!("phenomena.rs"),
+        include_str!("runs.rs"),
+    ];
     let listing = said(&harness(&["list"]));
     let names = listing.lines().filter_map(|line| line.split(' ').next());
     let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();

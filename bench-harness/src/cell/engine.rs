@@ -14,8 +14,10 @@ pub enum EngineName {
     PlainFile,
     /// The same with syncs on a pool of threads; only as a server.
     PlainPool,
-    /// The same, and segments are written with `O_DIRECT` on other threads.
+    /// With the pool, and segments are written with `O_DIRECT` on other threads.
     PlainDirect,
+    /// With the pool, and each batch goes straight to the page cache, as in Kafka.
+    PlainNoWriteCache,
     /// Apache Kafka, started by `scripts/kafka`.
     Kafka,
 }
@@ -27,6 +29,7 @@ impl EngineName {
         EngineName::PlainFile,
         EngineName::PlainPool,
         EngineName::PlainDirect,
+        EngineName::PlainNoWriteCache,
         EngineName::Kafka,
     ];
     /// Those that most experiments over the wire compare.
@@ -45,7 +48,19 @@ impl EngineName {
             EngineName::PlainFile => "plain-file",
             EngineName::PlainPool => "plain-pool",
             EngineName::PlainDirect => "plain-direct",
+            EngineName::PlainNoWriteCache => "plain-no-write-cache",
             EngineName::Kafka => "kafka",
+        }
+    }
+
+    /// What makes this variant of the plain-file engine.
+    pub fn settings(self) -> &'static [(&'static str, &'static str)] {
+        const POOL: (&str, &str) = ("uringlog.plain.syncs", "pool");
+        match self {
+            EngineName::Uring | EngineName::PlainFile | EngineName::Kafka => &[],
+            EngineName::PlainPool => &[POOL],
+            EngineName::PlainDirect => &[POOL, ("uringlog.plain.writes", "direct")],
+            EngineName::PlainNoWriteCache => &[POOL, ("uringlog.write.cache.bytes.max", "0")],
         }
     }
 
@@ -54,7 +69,10 @@ impl EngineName {
         match self {
             EngineName::Uring => Some((EngineKind::Ring, RuntimeKind::Uring)),
             EngineName::PlainFile => Some((EngineKind::PlainFile, RuntimeKind::Tokio)),
-            EngineName::PlainPool | EngineName::PlainDirect | EngineName::Kafka => None,
+            EngineName::PlainPool
+            | EngineName::PlainDirect
+            | EngineName::PlainNoWriteCache
+            | EngineName::Kafka => None,
         }
     }
 }

@@ -146,10 +146,8 @@ impl Server {
         let place = Place { engine, tier, folder, log, endings: &context.endings, confinement };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
-            EngineName::PlainPool | EngineName::PlainDirect => {
-                let writes = if engine == EngineName::PlainDirect { "direct" } else { "buffered" };
-                let own = [("uringlog.plain.syncs", "pool"), ("uringlog.plain.writes", writes)];
-                let settings = [&own, settings].concat();
+            EngineName::PlainPool | EngineName::PlainDirect | EngineName::PlainNoWriteCache => {
+                let settings = [engine.settings(), settings].concat();
                 let place = Place { engine: EngineName::PlainFile, ..place };
                 start_uringlog(&place, address, &settings)
             }

@@ -3,6 +3,7 @@
 use super::loads::Loads;
 use super::ratio::{Ratio, Verdict, tally};
 use super::row::{CONTENDERS, DIRECT, PLAIN, RING, Row};
+use crate::cell::EngineName;
 use crate::report::chart::{factor, unique};
 use crate::report::markdown::table;
 
@@ -17,12 +18,10 @@ pub fn of(loads: Option<&Loads>) -> String {
 
 /// The options of `uringlog serve` that select an engine of the harness.
 pub fn options(engine: &str) -> String {
-    let pool = "--engine plain-file --set uringlog.plain.syncs=pool";
-    match engine {
-        "plain-pool" => pool.to_owned(),
-        "plain-direct" => format!("{pool} --set uringlog.plain.writes=direct"),
-        _ => format!("--engine {engine}"),
-    }
+    let settings = engine.parse().map_or(&[][..], EngineName::settings);
+    let engine = if settings.is_empty() { engine } else { EngineName::PlainFile.name() };
+    let settings = settings.iter().map(|(name, value)| format!(" --set {name}={value}"));
+    format!("--engine {engine}{}", settings.collect::<String>())
 }
 
 /// How io_uring compares with a rival over all loads.

@@ -129,8 +129,8 @@ impl<'a> Page<'a> {
              - *Level, within N %* means that the interval includes 1 or that the difference is \
              under 10 %. N is the far end of the interval.\n\
              - *Plain files* are uringlog with ordinary system calls, writing through the page \
-             cache. Where both were run, the better of syncs on the shard's thread and syncs on a \
-             pool of threads counts, for each load on its own.\n"
+             cache. For each load the best of the forms that were run counts: syncs on the \
+             shard's thread or on a pool of threads, with uringlog's write cache or without.\n"
         );
         self.text += &notes(runs, "loads");
         let commands = unique(runs.iter().map(|it| it.state.command.as_str()));

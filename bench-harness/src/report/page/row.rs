@@ -20,7 +20,10 @@ pub struct Contender {
 
 pub const CONTENDERS: [Contender; 4] = [
     Contender { name: "io_uring", engines: &["uring"] },
-    Contender { name: "plain files", engines: &["plain-file", "plain-pool"] },
+    Contender {
+        name: "plain files",
+        engines: &["plain-file", "plain-pool", "plain-no-write-cache"],
+    },
     Contender { name: "plain files with direct I/O", engines: &["plain-direct"] },
     Contender { name: "Kafka", engines: &["kafka"] },
 ];

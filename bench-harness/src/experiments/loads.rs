@@ -78,7 +78,7 @@ const PARAMETERS: &[Parameter] = &[
     },
     number(
         "memory_cap",
-        scaled(1 << 30, 2 << 30, 2 << 30),
+        scaled(1 << 30, 1 << 30, 2 << 30),
         (128 << 20, 1 << 40),
         "bytes",
         "of each server's cgroup; half of it is Kafka's heap",
@@ -103,7 +103,7 @@ const PARAMETERS: &[Parameter] = &[
     number("turn_ms", scaled(100, 1200, 1200), (10, 60_000), "ms", "of keyed batches in a turn"),
     number(
         "turn_bytes",
-        scaled(8 * MB, 384 * MB, 384 * MB),
+        scaled(8 * MB, 448 * MB, 448 * MB),
         (8 * MB, 100_000 * MB),
         "bytes",
         "of 1 MB batches in a turn; each engine needs 1.75 times that of disk for each turn",
@@ -158,8 +158,7 @@ fn cgroups(
     recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
     match &cgroups {
         Ok(_) => recorder.note(&format!(
-            "A cgroup caps each server's memory, page cache included, at {} MiB; the figure \
-             `memory_with_cache` tells how near it came.",
+            "A cgroup caps each server's memory, page cache included, at {} MiB.",
             cap >> 20
         )),
         Err(why) => {

@@ -188,16 +188,15 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
     ));
     recorder.note(
         "CPU time is that of the server's process with its kernel workers, until it is idle again. \
-         Writeback and interrupts run outside it: the figure `machine_cpu_per_gb` has the whole \
-         machine's busy time less the clients'. Where `client_busy` is near the number of the \
-         clients' cores, they limit the throughput. Memory is resident memory without page cache.",
+         Writeback and interrupts run outside it, so the figure that includes them is the whole \
+         machine's busy time less the clients'. Memory is resident memory without page cache.",
     );
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(
             "Kafka has `flush.messages=1`, socket buffers that the kernel sizes, and a JVM that is \
              sized for one core, with a heap of {} MiB that is all resident. In each round it is \
              warmed up until its compilers are nearly idle, for {} s at most. What they still take \
-             (`compiler_share`) is left out of its CPU time.",
+             is left out of its CPU time.",
             number("memory_cap") >> 21,
             number("kafka_warm_up_ms") / 1000,
         ));

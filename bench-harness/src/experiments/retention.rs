@@ -201,7 +201,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     } else if parameters.flag("cost") && is_library {
         cost::run(context, None, recorder)?;
     }
-    stages::pictures(recorder, shown_way(context), parameters.flag("numbered"));
+    stages::pictures(context, recorder, shown_way(context));
     notes(recorder);
     Ok(())
 }

@@ -17,13 +17,17 @@ use crate::report::publish;
 const WORK: &str = "run-figures";
 const EXPERIMENTS: [&str; 6] =
     ["roll-by-size", "sparse-index", "retention", "loads", "costs", "restart"];
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 5] = [
     "roll-by-size.details=false",
     "sparse-index.details=false",
     "retention.details=false",
+    "retention.cost_interval_us=10000",
     "restart.part=startup",
 ];
-const SETTINGS_UNLESS_QUICK: [&str; 3] = [
+const SETTINGS_UNLESS_QUICK: [&str; 6] = [
+    "retention.cost_segments=5000",
+    "retention.cost_before_ms=2000",
+    "retention.file_delete_delay_ms=2000",
     "sparse-index.cold_lookups=1000",
     "restart.startup_partitions=100",
     "restart.startup_bytes=500000000",
@@ -124,11 +128,11 @@ fn narrow(choice: &mut Choice, is_quick: bool) {
         "restart" => {
             choice.engines.retain(|it| [EngineName::Uring, EngineName::Kafka].contains(it));
             choice.rounds = choice.rounds.min(3);
-            choice.seconds = (!is_quick).then_some(50);
+            choice.seconds = (!is_quick).then_some(70);
         }
         _ => {
             choice.engines.retain(|it| *it != EngineName::Kafka);
-            choice.seconds = (!is_quick).then_some(12);
+            choice.seconds = (!is_quick).then_some(15);
         }
     }
 }

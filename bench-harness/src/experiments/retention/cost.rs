@@ -105,11 +105,11 @@ pub fn run(
         Some(_) => "Through the server, which in device mode has uringlog's write cache on",
         None => "Through the library, without a write cache",
     };
-    pictures(recorder, &sweep, how);
+    pictures(context, recorder, &sweep, how);
     recorder.vary("cost_segments", Value::from(sweep));
     recorder.note(
         "Segments that a timed pass deletes have one record each and are spread over partitions \
-         of the shard (cost_partitions), as on a broker where many logs expire together.",
+         of the shard, as on a broker where many logs expire together.",
     );
     Ok(())
 }
@@ -299,7 +299,10 @@ impl Busy {
             busy.turn().await?;
         }
         let asked = Duration::from_micros(context.parameters.number("cost_interval_us"));
-        busy.interval = asked.max(started.elapsed() * 2 / WARM_UP);
+        // The page compares engines, so there all get the same load.
+        let is_adapted = context.parameters.flag("details");
+        let needed = started.elapsed() * 2 / WARM_UP;
+        busy.interval = if is_adapted { asked.max(needed) } else { asked };
         busy.due = Instant::now();
         Ok(busy)
     }
@@ -461,13 +464,18 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
     }
 }
 
-fn pictures(recorder: &mut Recorder, sweep: &[u64], how: &str) {
+fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str) {
     let Some(most) = sweep.iter().max() else { return };
+    let interval = Duration::from_micros(context.parameters.number("cost_interval_us"));
+    let longer = match context.parameters.flag("details") {
+        true => ", or at twice the time of both requests if that is longer",
+        false => "",
+    };
     let see = format!(
-        "{how}. One partition gets an append of 1 KB and a fetch of it at fixed intervals, while \
-         retention deletes one-record segments of other partitions on the same shard. The interval \
-         is `cost_interval_us`, or twice the time of both requests if that is longer. An append \
-         that is over 2 ms late counts from when it was due."
+        "{how}. One partition gets an append of 1 KB and a fetch of it every {} ms{longer}. \
+         Meanwhile retention deletes {most} one-record segments of other partitions on the same \
+         shard. An append that is over 2 ms late counts from when it was due.",
+        interval.as_secs_f64() * 1e3
     );
     recorder.picture(
         Picture::new(

@@ -485,12 +485,17 @@ impl Expected {
 }
 
 /// What the stages look like, for the workload that is set.
-pub fn pictures(recorder: &mut Recorder, through: &str, is_numbered: bool) {
+pub fn pictures(context: &Context, recorder: &mut Recorder, through: &str) {
+    let is_numbered = context.parameters.flag("numbered");
+    let [segment, delay] =
+        ["segment_bytes", "file_delete_delay_ms"].map(|it| context.parameters.number(it));
     for (rule, setting) in [(Rule::Time, "retention.ms"), (Rule::Size, "retention.bytes")] {
         let see = format!(
             "Bytes in a partition's .log and .log.deleted files, read from its directory. The log \
-             is filled, and then {setting} is set. The marks are the first renaming and the last \
-             unlinking. The write cache is off, so that the files are current."
+             is filled with segments of {} KiB, and then {setting} is set. The marks are the first \
+             renaming and the last unlinking, with file.delete.delay.ms={delay}. The write cache \
+             is off, so that the files are current.",
+            segment >> 10
         );
         let kind = Kind::Timeline {
             series: names(&["readable", "renamed to .deleted", "retention.bytes"]),

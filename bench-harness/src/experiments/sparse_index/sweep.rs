@@ -166,6 +166,9 @@ async fn hot(context: &Context, filled: &Filled) -> Result<Latency, Failure> {
     Ok(latency)
 }
 
+/// Without `details` the page shows no times of the sweep, and cold lookups are its slowest part.
+const UNSHOWN_LOOKUPS_MAX: u64 = 20;
+
 /// By the engine, nothing of the segment in memory: its files are closed, its index is not loaded,
 /// and the page cache has none of it. With the bytes that the device gave for a lookup.
 async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Failure> {
@@ -174,7 +177,8 @@ async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Fail
         page_cache::sync_file(&contents.log)?;
         page_cache::sync_file(&index(contents))?;
     }
-    let count = context.parameters.number("cold_lookups");
+    let most = if context.parameters.flag("details") { u64::MAX } else { UNSHOWN_LOOKUPS_MAX };
+    let count = context.parameters.number("cold_lookups").min(most);
     let mut latency = Latency::new();
     let before = page_cache::device_bytes();
     let of_first = targets(count, range(&filled.sealed[0], filled), context.seed);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use rustix::process::{Pid, WaitId, WaitIdOptions, setpriority_pgrp, waitid};
 use tempfile::NamedTempFile;
 
 use super::server::script;
@@ -101,6 +101,14 @@ impl Librdkafka {
 }
 
 impl Running {
+    /// From now on it gets only the CPU time that nobody else wants.
+    ///
+    /// # Errors
+    /// When its process is gone.
+    pub fn lower_priority(&self) -> Result<(), Failure> {
+        setpriority_pgrp(Some(Pid::from_child(&self.child)), 19).doing("lower a client's priority")
+    }
+
     /// Whether it has ended, or has had all the time that it gets.
     pub fn is_over(&self) -> bool {
         // It is not reaped here, because its CPU clock goes with it.

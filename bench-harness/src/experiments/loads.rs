@@ -50,7 +50,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     tiers: &[Tier::Device],
     file_systems: true,
-    seconds: Scaled { quick: 10, normal: 500, full: 1300 },
+    seconds: Scaled { quick: 10, normal: 580, full: 1500 },
     run,
 };
 
@@ -158,7 +158,8 @@ fn cgroups(
     recorder.figure("capped", u64::from(cgroups.is_ok()), unit::COUNT.told());
     match &cgroups {
         Ok(_) => recorder.note(&format!(
-            "A cgroup caps each server's memory, page cache included, at {} MiB.",
+            "A cgroup caps each server's memory, page cache included, at {} MiB. That also limits \
+             uringlog's write cache to an eighth of it.",
             cap >> 20
         )),
         Err(why) => {
@@ -253,7 +254,12 @@ fn turns(
     load: Load,
 ) -> Result<Vec<Spent>, Failure> {
     let mut all = Vec::from_iter(contenders.iter().map(|_| Spent::default()));
-    let count = work.context.parameters.length("turns") * if load.is_keyed() { 2 } else { 1 };
+    let turns = work.context.parameters.length("turns");
+    let count = match load {
+        Load::Keyed | Load::KeyedOnAllShards => 2 * turns,
+        Load::KeyedAt(_) => turns.div_ceil(2),
+        Load::Tail(_) | Load::Retention | Load::Backlog => turns,
+    };
     for number in (work.context.round..).take(count) {
         for at in order(contenders.len(), number) {
             work.turn(contenders[at], load, &mut all[at])?;

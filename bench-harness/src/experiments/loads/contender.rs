@@ -22,12 +22,16 @@ const QUIET: Duration = Duration::from_millis(30);
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(1);
 const MEMORY_EVERY: Duration = Duration::from_millis(200);
 
-const KAFKA: [(&str, &str); 3] = [
+const KAFKA: [(&str, &str); 5] = [
     // Otherwise its controller fences a broker that was paused for 9 s.
     ("broker.session.timeout.ms", "3600000"),
     // The kernel sizes the buffers, as it does uringlog's.
     ("socket.send.buffer.bytes", "-1"),
     ("socket.receive.buffer.bytes", "-1"),
+    // Each waits for its own sync, so Kafka gets as many as the pool of plain files has.
+    ("num.io.threads", "32"),
+    // Nothing is compacted here, and the default takes 128 MiB of the heap.
+    ("log.cleaner.dedupe.buffer.size", "2097152"),
 ];
 
 /// All that the harness may use: the first is the servers', the others are the clients'.
@@ -115,8 +119,11 @@ impl<'a> Contender<'a> {
             settings.extend(has_all.then_some((SHARDS, "")));
         }
         let heap = context.parameters.number("memory_cap") >> 21;
-        let java =
-            format!("-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:ActiveProcessorCount=1");
+        // In smaller regions each request of 1 MB would be a humongous object.
+        let java = format!(
+            "-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:G1HeapRegionSize=4m \
+             -XX:ActiveProcessorCount=1"
+        );
         let confinement = Confinement { cgroup: cgroup.map(Cgroup::processes), java: Some(java) };
         run_on(if is_kafka || has_all { &cores.0 } else { cores.of_server() })?;
         let _claims = (has_all && !is_kafka).then(|| cores.claim());

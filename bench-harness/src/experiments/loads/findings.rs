@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use super::contender::{Contender, Cores, Spent};
-use super::work::{IN_FLIGHT, KEYED_RECORDS, LARGE_FOLDER, Load, keyed_batch_bytes};
+use super::work::{IN_FLIGHT, KEYED_RECORDS, LARGE_FOLDER, Load, at_rate, keyed_batch_bytes};
 use crate::cell::{Context, EngineName};
 use crate::engines::files;
 use crate::experiments::page_cache;
@@ -95,10 +95,10 @@ impl<'a> Findings<'a> {
     /// Whether the load was what its name says.
     fn check(&mut self, load: Load, of: &Contender<'_>, spent: &Spent) -> Result<(), Failure> {
         let bytes = unit::BYTES.told();
+        self.recorder.figure("read_bytes", spent.read_bytes, bytes);
         match load {
             Load::Backlog => {
                 self.latencies(spent);
-                self.recorder.figure("read_bytes", spent.read_bytes, bytes);
                 if self.is_checked {
                     let is_read = spent.moved.bytes / 100 * 98 <= spent.read_bytes;
                     let source = "the server read the backlog from the device";
@@ -171,32 +171,35 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
     ));
     recorder.note(&format!(
         "Keyed batches: {} producers each write to all {} partitions, one batch of \
-         {KEYED_RECORDS} records and {} bytes in a request, for {} ms at a time. They are the \
-         harness's own, because librdkafka's example has one key and no schedule. A latency counts \
-         from when the request was due. No server is offered more than twice its maximum.",
+         {KEYED_RECORDS} records and {} bytes in a request, for {} ms at a time, or {} ms at a \
+         fixed rate. They are the harness's own, because librdkafka's example has one key and no \
+         schedule. A latency counts from when the request was due. No server is offered more than \
+         twice its maximum.",
         number("producers"),
         number("keyed_partitions"),
         keyed_batch_bytes(),
         number("turn_ms"),
+        at_rate(Duration::from_millis(number("turn_ms"))).as_millis(),
     ));
     recorder.note(&format!(
         "1 MB batches: librdkafka's performance example moves {megabytes} MB of 1,000-byte records \
          at a time through one partition, and the slowest client's time counts. Retention looks \
          every {often} ms, beside twice that amount. The backlog is twice that amount too, and is \
-         dropped from the caches; meanwhile the keyed producers write {} MB/s to their topic.",
+         dropped from the caches; meanwhile the keyed producers write {} MB/s to their topic, \
+         and their CPU time counts too.",
         f64_of(number("backlog_rate")) / 1e6,
     ));
     recorder.note(
         "CPU time is that of the server's process with its kernel workers, until it is idle again. \
          Writeback and interrupts run outside it, so the figure that includes them is the whole \
-         machine's busy time less the clients'. Memory is resident memory without page cache.",
+         machine's busy time less the clients'. Memory is what is resident in the process.",
     );
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(
-            "Kafka has `flush.messages=1`, socket buffers that the kernel sizes, and a JVM that is \
-             sized for one core, with a heap of {} MiB that is all resident. In each round it is \
-             warmed up until its compilers are nearly idle, for {} s at most. What they still take \
-             is left out of its CPU time.",
+            "Kafka has `flush.messages=1`, 32 I/O threads, socket buffers that the kernel sizes, \
+             and a JVM that is sized for one core, with a heap of {} MiB that is all resident. In \
+             each round it is warmed up until its compilers are nearly idle, for {} s at most. \
+             What they still take is left out of its CPU time, but not of its throughput and p99.",
             number("memory_cap") >> 21,
             number("kafka_warm_up_ms") / 1000,
         ));

@@ -134,22 +134,23 @@ impl Work<'_> {
         }
         warm::touch_and_free(match load {
             Load::Keyed | Load::KeyedOnAllShards => bytes / 2,
-            Load::KeyedAt(rate) => rate * self.number("turn_ms") / 800,
-            Load::Tail(0) => bytes / 4 * 5,
-            Load::Tail(_) | Load::Backlog => 2 * bytes,
-            Load::Retention => bytes,
+            Load::KeyedAt(rate) => 2 * rate,
+            // More would go back to the host, which stalls the disk, before the turn has used it.
+            Load::Tail(_) | Load::Backlog | Load::Retention => bytes,
         });
         let lead_in = |moved: &mut Moved| match load {
-            Load::Keyed | Load::KeyedOnAllShards => self.flat_out(server, (time / 6, bytes), moved),
-            // Their schedules have one.
-            Load::KeyedAt(_) | Load::Backlog => Ok(()),
+            Load::Keyed | Load::KeyedOnAllShards | Load::Backlog => {
+                self.flat_out(server, (time / 6, bytes), moved)
+            }
+            // Its schedule has one.
+            Load::KeyedAt(_) => Ok(()),
             Load::Tail(0) | Load::Retention => self.produce(server, (bytes / 4, 0), moved),
             // With consumers uringlog's write cache grows to its full size first.
             Load::Tail(consumers) => self.produce(server, (bytes / 4 * 3, consumers), moved),
         };
         let counted = |moved: &mut Moved| match load {
             Load::Keyed | Load::KeyedOnAllShards => self.flat_out(server, (time, bytes), moved),
-            Load::KeyedAt(rate) => self.at_rate(server, (time, rate), moved),
+            Load::KeyedAt(rate) => self.at_rate(server, (at_rate(time), rate), moved),
             Load::Tail(consumers) => self.produce(server, (bytes, consumers), moved),
             Load::Retention => self.produce_beside_retention(server, 2 * bytes, moved),
             Load::Backlog => self.drain(server, 2 * bytes, moved),
@@ -247,11 +248,9 @@ impl Work<'_> {
         let mut consumer: Option<Running> = None;
         let mut watch = |elapsed: Duration, tally: &mut Tally| {
             if consumer.is_none() && self.lead_in() <= elapsed {
-                consumer = Some(self.client().consume(
-                    (server.address.as_str(), LARGE),
-                    (0, records),
-                    "",
-                )?);
+                let from = (server.address.as_str(), LARGE);
+                // It shares a core with the producers, whose lateness would count as latency.
+                consumer.insert(self.client().consume(from, (0, records), "")?).lower_priority()?;
             }
             tally.is_stopped = consumer.as_ref().is_some_and(Running::is_over);
             self.context.check()
@@ -308,6 +307,11 @@ impl Work<'_> {
     fn small(&self, name: &str) -> i32 {
         i32::try_from(self.number(name)).expect("bounded by the table")
     }
+}
+
+/// A turn at a fixed rate has to outlast uringlog's interval of background syncs.
+pub fn at_rate(turn: Duration) -> Duration {
+    turn * 5 / 2
 }
 
 pub fn keyed_batch_bytes() -> u64 {

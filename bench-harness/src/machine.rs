@@ -5,36 +5,45 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+
 use crate::failure::{Doing, Failure};
 use crate::measure;
 
 /// A file system under test.
-pub struct Machine {
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FileSystem {
+    /// As `--fs` names it.
     pub label: String,
     /// Its type, with the mount's options.
-    pub file_system: String,
+    pub kind: String,
     /// Below it.
     pub device: String,
+    pub free_bytes: u64,
 }
 
-impl Machine {
+/// What `journal` and `replay` call it.
+pub type Machine = FileSystem;
+
+impl FileSystem {
     /// Looks where a folder lies.
-    pub fn of(path: &Path, label: &str) -> Result<Machine, Failure> {
+    pub fn of(path: &Path, label: &str) -> Result<FileSystem, Failure> {
         let path = path.canonicalize().doing("find the folder")?;
         let mounts = fs::read_to_string("/proc/self/mountinfo").doing("read the mounts")?;
         let mount = mounts.lines().filter_map(Mount::parse).filter(|it| path.starts_with(&it.at));
         let mount = mount.max_by_key(|it| it.at.as_os_str().len());
         let mount = mount.ok_or_else(|| Failure::Wrong("no mount holds the folder".to_owned()))?;
-        Ok(Machine {
+        Ok(FileSystem {
             label: label.to_owned(),
-            file_system: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
+            kind: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
             device: device(&mount),
+            free_bytes: rustix::fs::statvfs(&path).map_or(0, |it| it.f_bavail * it.f_frsize),
         })
     }
 
     /// A line of the report.
     pub fn line(&self) -> String {
-        format!("- **{}**: {}; {}", self.label, self.file_system, self.device)
+        format!("- **{}**: {}; {}", self.label, self.kind, self.device)
     }
 }
 
@@ -98,37 +107,23 @@ fn read(path: &Path) -> String {
 
 /// Processor, memory and kernel, in a line.
 pub fn host() -> String {
-    let Host { cores, processor, memory_bytes, kernel } = Host::here();
-    let gigabytes = memory_bytes / 1_000_000_000;
-    format!("{cores} cores ({processor}), {gigabytes} GB, Linux {kernel}")
+    let (cores, gigabytes) = (measure::cores(), memory_bytes() / 1_000_000_000);
+    format!("{cores} cores ({}), {gigabytes} GB, Linux {}", processor(), kernel())
 }
 
-/// The machine without its file systems.
-pub struct Host {
-    pub cores: usize,
-    pub processor: String,
-    pub memory_bytes: u64,
-    pub kernel: String,
+/// Its model; "?" where the kernel doesn't say.
+pub fn processor() -> String {
+    measure::proc_field(&read(Path::new("/proc/cpuinfo")), "model name").unwrap_or("?").to_owned()
 }
 
-impl Host {
-    /// This one; "?" where the kernel doesn't say.
-    pub fn here() -> Host {
-        let field = |file: &str, name: &str| {
-            let text = read(Path::new(file));
-            let line = text.lines().find(|line| line.starts_with(name)).map(str::to_owned);
-            let value = line.and_then(|line| Some(line.split_once(':')?.1.trim().to_owned()));
-            value.unwrap_or_else(|| "?".to_owned())
-        };
-        let kib = field("/proc/meminfo", "MemTotal");
-        let kib: u64 = kib.trim_end_matches(" kB").parse().unwrap_or(0);
-        Host {
-            cores: measure::cores(),
-            processor: field("/proc/cpuinfo", "model name"),
-            memory_bytes: kib * 1024,
-            kernel: read(Path::new("/proc/sys/kernel/osrelease")),
-        }
-    }
+/// All of the machine's memory.
+pub fn memory_bytes() -> u64 {
+    measure::proc_bytes(&read(Path::new("/proc/meminfo")), "MemTotal").unwrap_or(0)
+}
+
+/// The kernel's release.
+pub fn kernel() -> String {
+    read(Path::new("/proc/sys/kernel/osrelease"))
 }
 
 /// The revision that the program is built from, as far as git in this folder knows.

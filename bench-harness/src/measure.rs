@@ -1,6 +1,6 @@
 //! Clocks, cores, kernel workers, tracepoints.
 
-use std::fs::{self};
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +9,19 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::failure::{Doing, Failure};
 use crate::sys::TraceCount;
+
+pub use uringlog::units::{u64_of, usize_of};
+
+/// The value of a line `NAME: VALUE`, as files in `/proc` have them.
+pub fn proc_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
+    pairs.find(|it| it.0.trim() == name).map(|it| it.1.trim())
+}
+
+/// The same for a value in kB, as bytes.
+pub fn proc_bytes(text: &str, name: &str) -> Option<u64> {
+    Some(proc_field(text, name)?.strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
 
 /// Threads of this process that the kernel runs for its rings.
 pub fn kernel_workers() -> usize {
@@ -146,19 +159,17 @@ pub fn f64_of(count: u64) -> f64 {
     number
 }
 
-/// A length as a 64-bit count.
-pub fn u64_of(length: usize) -> u64 {
-    u64::try_from(length).expect("usize is 64 bits")
-}
-
-/// A 64-bit count as a length.
-pub fn usize_of(length: u64) -> usize {
-    usize::try_from(length).expect("usize is 64 bits")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fields_are_read_after_any_name() {
+        let status = "Name:\tThreads: 1\nVmRSS:\t    1234 kB\nThreads:\t7\n";
+        assert_eq!(proc_field(status, "Threads"), Some("7"));
+        assert_eq!(proc_bytes(status, "VmRSS"), Some(1234 << 10));
+        assert_eq!(proc_bytes("Name:\ta\n", "VmRSS"), None);
+    }
 
     #[test]
     fn exactly_the_calls_between_are_counted() {

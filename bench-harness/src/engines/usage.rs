@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Pid;
 
 use crate::failure::{Doing, Failure};
-use crate::measure::u64_of;
+use crate::measure::{proc_bytes, proc_field, u64_of};
 
 /// What a process takes at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,9 +30,11 @@ impl Usage {
     /// Of a process that runs; `None` when it has ended, waited for or not.
     pub fn of(pid: Pid) -> Option<Usage> {
         let folder = format!("/proc/{}", pid.as_raw_nonzero());
-        let stat = fs::read_to_string(format!("{folder}/stat")).ok()?;
-        let (cpu, threads) = (crate::sys::cpu::time_of(pid)?, threads(&stat)?);
-        let memory_bytes = memory_of(pid)?;
+        let status = fs::read_to_string(format!("{folder}/status")).ok()?;
+        // A zombie has no such line.
+        let memory_bytes = proc_bytes(&status, "VmRSS")?;
+        let threads = proc_field(&status, "Threads")?.parse().ok()?;
+        let cpu = crate::sys::cpu::time_of(pid)?;
         let descriptors = u64_of(fs::read_dir(format!("{folder}/fd")).ok()?.count());
         Some(Usage { at: Instant::now(), cpu, memory_bytes, threads, descriptors })
     }
@@ -40,24 +42,8 @@ impl Usage {
 
 /// Its resident memory alone, which is cheaper to read.
 pub fn memory_of(pid: Pid) -> Option<u64> {
-    resident(&fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?)
-}
-
-/// Threads of a `/proc/PID/stat`; `None` for a process that has ended. The name in it
-/// may hold anything, so fields count from its closing parenthesis.
-fn threads(stat: &str) -> Option<u64> {
-    const THREADS: usize = 17;
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
-    if ["Z", "X"].contains(fields.first()?) {
-        return None;
-    }
-    fields.get(THREADS)?.parse().ok()
-}
-
-/// `VmRSS` of a `/proc/PID/status`, in bytes.
-fn resident(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
+    let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
+    proc_bytes(&status, "VmRSS")
 }
 
 /// Looks at something again and again, on a thread of its own, until it is dropped.
@@ -115,16 +101,6 @@ impl<T> Drop for Watcher<T> {
 mod tests {
     use super::*;
     use std::process::Command;
-
-    #[test]
-    fn fields_are_read_behind_any_name() {
-        let stat = "42 (a) b) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 7 0 100";
-        assert_eq!(threads(stat), Some(7));
-        assert_eq!(threads(&stat.replace(" S ", " Z ")), None);
-        assert_eq!(threads("42 (a) S 1"), None);
-        assert_eq!(resident("Name:\ta\nVmRSS:\t    1234 kB\n"), Some(1234 << 10));
-        assert_eq!(resident("Name:\ta\n"), None);
-    }
 
     #[test]
     fn this_process_is_there_and_an_ended_one_is_not() {

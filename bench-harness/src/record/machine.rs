@@ -2,18 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A file system under test.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FileSystem {
-    /// As `--fs` names it.
-    pub label: String,
-    /// Its type, with the mount's options.
-    pub kind: String,
-    /// Below it.
-    pub device: String,
-    /// Bytes that are free.
-    pub free_bytes: u64,
-}
+use crate::machine::FileSystem;
 
 /// The record of a machine and a configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use super::{Options, Where};
-use crate::clock;
 use crate::failure::Failure;
-use crate::machine::{self, Host, Machine};
-use crate::record::machine::{FileSystem, MachineRecord};
+use crate::machine::{self, FileSystem};
+use crate::record::machine::MachineRecord;
+use crate::{clock, measure};
 
 impl MachineRecord {
     /// Of this machine.
@@ -14,21 +14,20 @@ impl MachineRecord {
     /// # Errors
     /// When a file system can't be looked at.
     pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, Failure> {
-        let host = Host::here();
-        let file_systems: Result<Vec<_>, Failure> = places.iter().map(file_system).collect();
+        let file_systems = places.iter().map(|it| FileSystem::of(&it.path, &it.label));
         let probed = uringlog::ring::probe::probe();
         Ok(MachineRecord {
-            host: first_line(&["uname", "-n"]),
-            kernel: host.kernel,
-            processor: host.processor,
-            cores: host.cores,
+            host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            kernel: machine::kernel(),
+            processor: machine::processor(),
+            cores: measure::cores(),
             cores_usable: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_bytes: host.memory_bytes,
-            file_systems: file_systems?,
+            memory_bytes: machine::memory_bytes(),
+            file_systems: file_systems.collect::<Result<_, _>>()?,
             io_uring: probed.ring.map_or_else(|why| why.to_string(), |_| "yes".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             revision: machine::revision(),
-            rustc: first_line(&["rustc", "--version"]),
+            rustc: first_line("rustc", "--version").unwrap_or_else(|| "unknown".to_owned()),
             build: if cfg!(debug_assertions) { "debug" } else { "release" }.to_owned(),
             java: if options.wants_kafka() { java() } else { "not asked".to_owned() },
             date: clock::now(),
@@ -41,33 +40,17 @@ impl MachineRecord {
     }
 }
 
-fn file_system(place: &Where) -> Result<FileSystem, Failure> {
-    let machine = Machine::of(&place.path, &place.label)?;
-    let free = rustix::fs::statvfs(&place.path).map_or(0, |it| it.f_bavail * it.f_frsize);
-    Ok(FileSystem {
-        label: machine.label,
-        kind: machine.file_system,
-        device: machine.device,
-        free_bytes: free,
-    })
-}
-
 /// What a program says first, on either channel.
-fn first_line(command: &[&str]) -> String {
-    let said = Command::new(command[0]).args(&command[1..]).output().ok().and_then(|output| {
-        let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
-        let text = String::from_utf8_lossy(&text).into_owned();
-        output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
-    });
-    said.unwrap_or_else(|| "unknown".to_owned())
+fn first_line(program: &str, argument: &str) -> Option<String> {
+    let output = Command::new(program).arg(argument).output().ok()?;
+    let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
+    let line = String::from_utf8_lossy(text).lines().next().unwrap_or_default().to_owned();
+    output.status.success().then_some(line)
 }
 
 /// Java's version line, or "none".
 pub fn java() -> String {
-    match first_line(&["java", "-version"]) {
-        unknown if unknown == "unknown" => "none".to_owned(),
-        version => version,
-    }
+    first_line("java", "-version").unwrap_or_else(|| "none".to_owned())
 }
 
 #[cfg(test)]
@@ -76,8 +59,8 @@ mod tests {
 
     #[test]
     fn programs_say_their_line_or_nothing() {
-        assert_eq!(first_line(&["echo", "one"]), "one");
-        assert_eq!(first_line(&["false"]), "unknown");
-        assert_eq!(first_line(&["/no/such/program"]), "unknown");
+        assert_eq!(first_line("echo", "one").as_deref(), Some("one"));
+        assert_eq!(first_line("false", "one"), None);
+        assert_eq!(first_line("/no/such/program", "one"), None);
     }
 }

@@ -311,13 +311,7 @@ mod tests {
 
     fn figures(name: &str, values: &[impl Into<Value> + Clone], unit: Unit) -> Vec<Figure> {
         let figure = |(round, value): (u32, &Value)| Figure {
-            place: Place {
-                experiment: "test".to_owned(),
-                engine: "uring".to_owned(),
-                tier: "device".to_owned(),
-                file_system: "ext4".to_owned(),
-                round,
-            },
+            place: Place::example("uring", round),
             parameters: BTreeMap::new(),
             figure: name.to_owned(),
             value: value.clone(),

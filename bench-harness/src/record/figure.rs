@@ -113,15 +113,8 @@ mod tests {
 
     #[test]
     fn figures_are_a_list_and_come_back() {
-        let place = Place {
-            experiment: "roll-by-size".to_owned(),
-            engine: "uring".to_owned(),
-            tier: "device".to_owned(),
-            file_system: "ext4".to_owned(),
-            round: 2,
-        };
         let figure = Figure {
-            place,
+            place: Place::example("uring", 2),
             parameters: BTreeMap::from([("record_size".to_owned(), 1024.into())]),
             figure: "base_offsets".to_owned(),
             value: vec![0, 1028].into(),
@@ -129,7 +122,7 @@ mod tests {
             better: unit::OFFSET.better,
         };
         let text = to_text(&[figure.clone(), figure.clone()]);
-        let expected = "[\n{\"experiment\":\"roll-by-size\",\"engine\":\"uring\",\
+        let expected = "[\n{\"experiment\":\"test\",\"engine\":\"uring\",\
                         \"tier\":\"device\",\"file_system\":\"ext4\",\"round\":2,\
                         \"parameters\":{\"record_size\":1024},\"figure\":\"base_offsets\",\
                         \"value\":[0,1028],\"unit\":\"offset\",\"better\":\"exact\"},\n";

@@ -35,6 +35,18 @@ impl Place {
         let Place { experiment, engine, tier, file_system, round } = self;
         format!("{experiment}, {engine}, {tier}, {file_system}, round {round}")
     }
+
+    /// Some cell, for tests.
+    #[cfg(test)]
+    pub fn example(engine: &str, round: u32) -> Place {
+        Place {
+            experiment: "test".to_owned(),
+            engine: engine.to_owned(),
+            tier: "device".to_owned(),
+            file_system: "ext4".to_owned(),
+            round,
+        }
+    }
 }
 
 /// One line.

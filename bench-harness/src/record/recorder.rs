@@ -336,13 +336,7 @@ mod tests {
     use super::*;
 
     fn place() -> Place {
-        Place {
-            experiment: "test".to_owned(),
-            engine: "uring".to_owned(),
-            tier: "device".to_owned(),
-            file_system: "ext4 (root)".to_owned(),
-            round: 1,
-        }
+        Place { file_system: "ext4 (root)".to_owned(), ..Place::example("uring", 1) }
     }
 
     fn recorder(folder: &std::path::Path) -> Recorder {

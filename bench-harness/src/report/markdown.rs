@@ -220,14 +220,8 @@ mod tests {
 
     #[test]
     fn a_mark_says_of_which_cell_it_is() {
-        let place = Place {
-            experiment: "soak".to_owned(),
-            engine: "uring".to_owned(),
-            tier: "device".to_owned(),
-            file_system: "xfs".to_owned(),
-            round: 1,
-        };
-        assert_eq!(of_cell("Mark: slow", &place), "Mark: uring, device, xfs, round 1: slow");
+        let place = Place::example("uring", 1);
+        assert_eq!(of_cell("Mark: slow", &place), "Mark: uring, device, ext4, round 1: slow");
         assert_eq!(of_cell("All the same", &place), "All the same");
     }
 }

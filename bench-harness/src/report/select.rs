@@ -476,10 +476,7 @@ mod tests {
         let mut figures = Vec::new();
         for (engine, ms) in LATENCY_MS {
             for round in 0..3 {
-                let (experiment, tier) = ("test".to_owned(), "device".to_owned());
-                let (engine, file_system) = (engine.to_owned(), "ext4".to_owned());
-                let place = Place { experiment, engine, tier, file_system, round };
-                let terminal = Terminal::quiet();
+                let (terminal, place) = (Terminal::quiet(), Place::example(engine, round));
                 let mut recorder =
                     Recorder::new(output.clone(), terminal, place, BTreeMap::default());
                 for size in [0, 10, u64::MAX] {

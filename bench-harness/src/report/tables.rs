@@ -226,13 +226,7 @@ mod tests {
 
     fn figure(round: u32, value: impl Into<Value>, unit: &str) -> Figure {
         Figure {
-            place: Place {
-                experiment: "test".to_owned(),
-                engine: "uring".to_owned(),
-                tier: "device".to_owned(),
-                file_system: "ext4".to_owned(),
-                round,
-            },
+            place: Place::example("uring", round),
             parameters: BTreeMap::from([("size".to_owned(), round.into())]),
             figure: "f".to_owned(),
             value: value.into(),

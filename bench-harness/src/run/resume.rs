@@ -130,15 +130,10 @@ mod tests {
         let command = "bench-harness run all --resume --out x";
         assert_eq!(without_option(command), "bench-harness run all --out x");
     }
+
     #[test]
     fn variants_belong_to_the_cell_that_compared_them() {
-        let place = |engine: &str, round| Place {
-            experiment: "uring".to_owned(),
-            engine: engine.to_owned(),
-            tier: "none".to_owned(),
-            file_system: "ext4".to_owned(),
-            round,
-        };
+        let place = Place::example;
         let (whole, engine) = (place("none", 0), place("uring", 0));
         assert!(is_of(&place("linked", 0), &[&whole]));
         assert!(!is_of(&place("linked", 1), &[&whole]));

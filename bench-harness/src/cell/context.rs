@@ -11,6 +11,7 @@ use uringlog::Durability;
 use super::{EngineName, Tier};
 use crate::failure::{Doing, Failure};
 use crate::parameters::{Parameters, Scale};
+use crate::record::output::file_name;
 use crate::terminal::{Task, Terminal};
 
 /// Set by Ctrl-C and SIGTERM; a second one ends the program at once.
@@ -111,9 +112,7 @@ impl Context {
     pub fn file_name(&self, name: &str) -> String {
         let engine = self.engine.map_or("none", EngineName::name);
         let tier = self.tier.map_or("none", Tier::name);
-        let text = format!("{name}.{engine}.{tier}.{}.r{}", self.file_system, self.round);
-        let keeps = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-        text.chars().map(|it| if keeps(it) { it } else { '-' }).collect()
+        file_name(&format!("{name}.{engine}.{tier}.{}.r{}", self.file_system, self.round))
     }
 
     /// The cell's tier as the library takes it; `device` where the experiment has none.

@@ -11,7 +11,7 @@ use crate::cell::Interrupt;
 use crate::clock;
 use crate::failure::{DoingTo, Failure};
 use crate::record::Output;
-use crate::record::output::{MACHINE_FILE, NOISE_FILE, State};
+use crate::record::output::{MACHINE_FILE, NOISE_FILE, State, json_line};
 use crate::report::load::Run;
 
 /// Two runs are pairs when this file is the same in both.
@@ -132,9 +132,8 @@ fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
 }
 
 fn write(run: &Run, output: &Output, mark: &str) -> Result<(), Failure> {
-    let noise = run.noise.iter().map(|it| format!("{}\n", serde_json::json!(it)));
-    output.write(NOISE_FILE, &noise.collect::<String>())?;
-    output.write(MACHINE_FILE, &format!("{:#}\n", serde_json::json!(run.machine)))?;
+    output.write(NOISE_FILE, &run.noise.iter().map(json_line).collect::<String>())?;
+    output.write_json(MACHINE_FILE, &run.machine)?;
     output.write(PAIRS_FILE, mark)?;
     output.write_figures(&run.figures)?;
     output.write_state(&run.state)

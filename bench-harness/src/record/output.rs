@@ -121,8 +121,13 @@ impl Output {
     /// # Errors
     /// A full disk, mostly.
     pub fn write_state(&self, state: &RunState) -> Result<(), Failure> {
-        let text = serde_json::to_string_pretty(state).expect("strings and numbers only");
-        self.write(RUN_FILE, &(text + "\n"))
+        self.write_json(RUN_FILE, state)
+    }
+
+    /// Writes a file of indented JSON.
+    pub fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+        let text = serde_json::to_string_pretty(value).expect("strings and numbers only");
+        self.write(name, &(text + "\n"))
     }
 
     /// Writes a file as a whole: a kill leaves the old one or the new one.
@@ -145,6 +150,16 @@ impl Output {
         let file = File::options().create(true).append(true).open(&path);
         file.and_then(|mut file| file.write_all(text.as_bytes())).doing_to("write to", &path)
     }
+}
+
+/// A line of a `.jsonl` file.
+pub fn json_line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("strings and numbers only") + "\n"
+}
+
+/// The text with hyphens for whatever is awkward in a file's name.
+pub fn file_name(text: &str) -> String {
+    text.replace(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it), "-")
 }
 
 #[cfg(test)]

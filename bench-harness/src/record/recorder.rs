@@ -1,6 +1,7 @@
 //! What an experiment hands its findings to.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -8,9 +9,9 @@ use serde_json::Value;
 use super::figure::{self, Figure, Unit, unit};
 use super::latency::{self, Latency};
 use super::line::{Line, Place};
-use super::output::{Output, RECORD_FILE, SERIES_FILE};
+use super::output::{Output, RECORD_FILE, SERIES_FILE, file_name, json_line};
 use super::picture::Picture;
-use crate::failure::Failure;
+use crate::failure::{DoingTo, Failure};
 use crate::measure::f64_of;
 use crate::terminal::Terminal;
 
@@ -74,12 +75,7 @@ impl Recorder {
         parameters: BTreeMap<String, Value>,
     ) -> Recorder {
         let folder = output.folder().join(&place.experiment);
-        let made = std::fs::create_dir_all(&folder);
-        let broken = made.err().map(|source| Failure::Path {
-            doing: "make the folder",
-            path: folder,
-            source,
-        });
+        let broken = std::fs::create_dir_all(&folder).doing_to("make the folder", &folder).err();
         Recorder {
             output,
             terminal,
@@ -174,7 +170,7 @@ impl Recorder {
             count: total.len(),
             file,
         });
-        self.figure(&format!("{name}_count"), total.len(), Unit { ..unit::COUNT }.told());
+        self.figure(&format!("{name}_count"), total.len(), unit::COUNT.told());
         if total.is_empty() {
             return;
         }
@@ -190,9 +186,7 @@ impl Recorder {
         self.histograms += 1;
         let number = self.histograms;
         let Place { engine, tier, file_system, round, .. } = &self.place;
-        let parts = format!("{name}.{engine}.{tier}.{file_system}.r{round}.{number}");
-        let keeps = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-        parts.chars().map(|it| if keeps(it) { it } else { '-' }).collect()
+        file_name(&format!("{name}.{engine}.{tier}.{file_system}.r{round}.{number}"))
     }
 
     /// A value of a series, now.
@@ -202,7 +196,7 @@ impl Recorder {
 
     /// A value of a series at a time since the cell began.
     pub fn sample_at(&mut self, series: &str, at: Duration, (value, unit): (f64, Unit)) {
-        self.series_line(Line::Sample {
+        self.line(Line::Sample {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
             series: series.to_owned(),
@@ -214,7 +208,7 @@ impl Recorder {
 
     /// Something happened at a time since the cell began: a roll, a retention pass.
     pub fn event_at(&mut self, event: &str, at: Duration, label: &str) {
-        self.series_line(Line::Event {
+        self.line(Line::Event {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
             event: event.to_owned(),
@@ -225,7 +219,7 @@ impl Recorder {
 
     /// What a counter stands at now.
     pub fn counter(&mut self, counter: &str, value: u64) {
-        self.series_line(Line::Counter {
+        self.line(Line::Counter {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
             counter: counter.to_owned(),
@@ -260,16 +254,12 @@ impl Recorder {
     }
 
     fn line(&mut self, line: Line) {
-        push(&mut self.record, &line);
-        self.flush_if_due();
-    }
-
-    fn series_line(&mut self, line: Line) {
-        push(&mut self.series, &line);
-        self.flush_if_due();
-    }
-
-    fn flush_if_due(&mut self) {
+        match line {
+            Line::Sample { .. } | Line::Event { .. } | Line::Counter { .. } => {
+                self.series += &json_line(&line);
+            }
+            _ => self.record += &json_line(&line),
+        }
         let held = self.record.len() + self.series.len();
         if HELD_BYTES_MAX <= held || HELD_MAX <= self.flushed.elapsed() {
             self.flush();
@@ -279,9 +269,8 @@ impl Recorder {
     /// Writes what is held back. Long cells call it now and then, so that a kill costs little.
     pub fn flush(&mut self) {
         self.flushed = Instant::now();
-        for (name, is_series) in [(RECORD_FILE, false), (SERIES_FILE, true)] {
-            let held = if is_series { &mut self.series } else { &mut self.record };
-            let text = std::mem::take(held);
+        let held = [(RECORD_FILE, take(&mut self.record)), (SERIES_FILE, take(&mut self.series))];
+        for (name, text) in held {
             if !text.is_empty() {
                 let written =
                     self.output.append(&format!("{}/{name}", self.place.experiment), &text);
@@ -306,11 +295,6 @@ impl Recorder {
         };
         (self.figures, outcome)
     }
-}
-
-fn push(held: &mut String, line: &Line) {
-    *held += &serde_json::to_string(line).expect("lines hold strings and numbers only");
-    held.push('\n');
 }
 
 /// The table as text, its columns aligned; numbers to the right.

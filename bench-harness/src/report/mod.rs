@@ -18,7 +18,7 @@ use std::fs;
 use std::path::{self, Path, PathBuf};
 
 use crate::failure::{DoingTo, Failure};
-use crate::record::output::RUN_FILE;
+use crate::record::output::{RUN_FILE, file_name};
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::Run;
@@ -207,9 +207,4 @@ fn pictures(runs: &[Run], experiment: &str) -> Vec<Picture> {
         }
     }
     pictures
-}
-
-fn file_name(text: &str) -> String {
-    let keeps = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-    text.chars().map(|it| if keeps(it) { it } else { '-' }).collect()
 }

@@ -18,7 +18,7 @@ use crate::failure::{Doing, DoingTo, Failure};
 use crate::noise::{self, Noise};
 use crate::parameters::{Parameters, Scale, check_keys};
 use crate::record::machine::MachineRecord;
-use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State};
+use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State, json_line};
 use crate::record::{Figure, Output, Place, Recorder};
 use crate::terminal::Terminal;
 use crate::{clock, registry, report};
@@ -110,8 +110,7 @@ fn begin(
     machine: &MachineRecord,
     (planned, skipped): (usize, Vec<String>),
 ) -> Result<(Output, Begun), Failure> {
-    let text = serde_json::to_string_pretty(machine).expect("strings and numbers only");
-    output.write(MACHINE_FILE, &(text + "\n"))?;
+    output.write_json(MACHINE_FILE, machine)?;
     let state = RunState {
         state: State::Running,
         command: machine.command.clone(),
@@ -193,8 +192,7 @@ impl Run {
                 cpu_ns,
                 sync_ns,
             };
-            let line = serde_json::to_string(&noise).expect("strings and numbers only");
-            self.output.append(NOISE_FILE, &(line + "\n"))
+            self.output.append(NOISE_FILE, &json_line(&noise))
         });
         if let Err(failure) = written {
             self.terminal.tell(&format!("calibration: {}", explained(&failure)));

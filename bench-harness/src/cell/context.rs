@@ -1,7 +1,5 @@
 //! What an experiment gets to know of the cell that it is to carry out.
 
-#![expect(dead_code, reason = "what no experiment has needed yet; goes with the last such item")]
-
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -73,8 +71,6 @@ pub struct Context {
     pub engines: Vec<EngineName>,
     /// 0 and up.
     pub round: u32,
-    /// How many there are.
-    pub rounds: u32,
     /// Of everything random.
     pub seed: u64,
     /// Label of the file system under test.

@@ -1,7 +1,5 @@
 //! A figure: the one thing that is compared and quoted.
 
-#![expect(dead_code, reason = "what no experiment has needed yet; goes with the last such item")]
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -57,8 +55,6 @@ pub mod unit {
     pub const SECONDS: Unit = Unit { name: "s", better: Better::Lower };
     /// Rates.
     pub const RECORDS_PER_SECOND: Unit = Unit { name: "records/s", better: Better::Higher };
-    /// Rates.
-    pub const BATCHES_PER_SECOND: Unit = Unit { name: "batches/s", better: Better::Higher };
     /// Rates.
     pub const BYTES_PER_SECOND: Unit = Unit { name: "bytes/s", better: Better::Higher };
     /// Costs.

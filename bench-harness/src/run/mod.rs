@@ -247,7 +247,6 @@ impl Run {
             scale: self.options.scale(),
             engines: self.engines.clone(),
             round: cell.round,
-            rounds: self.options.rounds(),
             seed: self.options.seed,
             file_system: place.label.clone(),
             folder: folder.path().to_owned(),

@@ -27,11 +27,25 @@ enum Command {
     /// Make the report anew from recorded data; with several folders, side by side.
     Report(report::Options),
     /// What differs between two runs, by a rank test; fails on a regression beyond the noise.
-    Compare(Compare),
+    Compare {
+        /// Folder of the run before.
+        #[arg(value_name = "DIR_A")]
+        before: PathBuf,
+        /// Folder of the run after.
+        #[arg(value_name = "DIR_B")]
+        after: PathBuf,
+        /// Judge only figures whose name holds this text; may be repeated.
+        #[arg(long, value_name = "TEXT")]
+        only: Vec<String>,
+    },
     /// Run two builds in interleaved pairs and compare them: for a busy machine.
     Pairs(compare::pairs::Options),
     /// Whether the histograms show a delay that is known: the same as `run self-test`.
-    SelfTest(SelfTest),
+    SelfTest {
+        /// A new folder for raw data and report [default: results/run-DATE].
+        #[arg(long, value_name = "DIR")]
+        out: Option<PathBuf>,
+    },
     /// Turns of one shard that are durable on the device: the commit journal against linked syncs
     /// and plain files.
     Journal(journal::Options),
@@ -54,26 +68,6 @@ struct Replaced {
     _arguments: Vec<String>,
 }
 
-#[derive(clap::Args)]
-struct Compare {
-    /// Folder of the run before.
-    #[arg(value_name = "DIR_A")]
-    before: PathBuf,
-    /// Folder of the run after.
-    #[arg(value_name = "DIR_B")]
-    after: PathBuf,
-    /// Judge only figures whose name holds this text; may be repeated.
-    #[arg(long, value_name = "TEXT")]
-    only: Vec<String>,
-}
-
-#[derive(clap::Args)]
-struct SelfTest {
-    /// A new folder for raw data and report [default: results/run-DATE].
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-}
-
 /// Does what the command line says.
 ///
 /// # Errors
@@ -91,9 +85,9 @@ pub fn execute(arguments: Arguments) -> Result<(), Failure> {
             println!("report: {}", written.display());
             Ok(())
         }
-        Command::Compare(options) => compare::run(&options.before, &options.after, &options.only),
+        Command::Compare { before, after, only } => compare::run(&before, &after, &only),
         Command::Pairs(options) => compare::pairs::run(&options),
-        Command::SelfTest(options) => run::run(self_test(options)),
+        Command::SelfTest { out } => run::run(self_test(out)),
         Command::Chains(_) => Err(replaced("chains", "socket")),
         Command::Journal(options) => journal::run(&options),
         Command::Load(load) => load::run(&load),
@@ -108,14 +102,9 @@ fn replaced(command: &str, part: &str) -> Failure {
     ))
 }
 
-fn self_test(options: SelfTest) -> run::Options {
-    let mut words = vec!["bench-harness".into(), "run".into(), "self-test".into()];
-    if let Some(out) = options.out {
-        words.extend(["--out".into(), out.into_os_string()]);
-    }
-    words.push("--quick".into());
-    match Arguments::parse_from(words).command {
-        Command::Run(options) => options,
+fn self_test(out: Option<PathBuf>) -> run::Options {
+    match Arguments::parse_from(["bench-harness", "run", "self-test", "--quick"]).command {
+        Command::Run(options) => run::Options { out, ..options },
         _ => unreachable!("the second word is run"),
     }
 }

@@ -25,9 +25,7 @@ pub struct Terminal {
 impl Terminal {
     /// Standard output and standard error.
     pub fn new() -> Terminal {
-        let bars = std::io::stderr()
-            .is_terminal()
-            .then(|| MultiProgress::with_draw_target(ProgressDrawTarget::stderr()));
+        let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
         Terminal { bars, is_quiet: false, tables: Arc::default() }
     }
 
@@ -39,15 +37,8 @@ impl Terminal {
 
     /// Prints text to standard output, for whoever keeps it.
     pub fn print(&self, text: &str) {
-        if self.is_quiet {
-            return;
-        }
         // A closed pipe at the other end is no reason to stop measuring.
-        let write = || drop(writeln!(std::io::stdout(), "{text}"));
-        match &self.bars {
-            Some(bars) => bars.suspend(write),
-            None => write(),
-        }
+        self.above_bars(|| drop(writeln!(std::io::stdout(), "{text}")));
     }
 
     /// Prints a table, unless one with the same body was printed before.
@@ -61,12 +52,13 @@ impl Terminal {
 
     /// Tells the user something.
     pub fn tell(&self, text: &str) {
-        if self.is_quiet {
-            return;
-        }
-        let write = || eprintln!("{text}");
+        self.above_bars(|| eprintln!("{text}"));
+    }
+
+    fn above_bars(&self, write: impl FnOnce()) {
         match &self.bars {
             Some(bars) => bars.suspend(write),
+            None if self.is_quiet => {}
             None => write(),
         }
     }
@@ -78,14 +70,8 @@ impl Terminal {
         let style = ProgressStyle::with_template(style).expect("the template is a constant");
         bar.set_style(style.progress_chars("=> "));
         bar.set_message(what.to_owned());
-        Task {
-            terminal: self.clone(),
-            bar,
-            started: Instant::now(),
-            told: Cell::new(Instant::now()),
-            is_shown: Cell::new(false),
-            what: what.to_owned(),
-        }
+        let (told, is_shown) = (Cell::new(Instant::now()), Cell::new(false));
+        Task { terminal: self.clone(), bar, told, is_shown }
     }
 }
 
@@ -93,10 +79,8 @@ impl Terminal {
 pub struct Task {
     terminal: Terminal,
     bar: ProgressBar,
-    started: Instant,
     told: Cell<Instant>,
     is_shown: Cell<bool>,
-    what: String,
 }
 
 impl Task {
@@ -105,7 +89,7 @@ impl Task {
         self.bar.inc(steps);
         match &self.terminal.bars {
             Some(bars) => {
-                if !self.is_shown.get() && SHOWN_AFTER <= self.started.elapsed() {
+                if !self.is_shown.get() && SHOWN_AFTER <= self.bar.elapsed() {
                     self.is_shown.set(true);
                     bars.add(self.bar.clone());
                     self.bar.tick();
@@ -121,8 +105,8 @@ impl Task {
         }
         self.told.set(Instant::now());
         let (done, total) = (self.bar.position(), self.bar.length().unwrap_or_default());
-        let left = self.bar.eta().as_secs();
-        self.terminal.tell(&format!("  {}: {done} of {total}, about {left} s left", self.what));
+        let (what, left) = (self.bar.message(), self.bar.eta().as_secs());
+        self.terminal.tell(&format!("  {what}: {done} of {total}, about {left} s left"));
     }
 }
 

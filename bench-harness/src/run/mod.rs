@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 pub use options::{Options, Where};
 
 use cells::{Cell, Choice};
-use resume::Begun;
 
 use crate::cell::{Context, Endings, EngineName, Interrupt};
 use crate::failure::{Doing, DoingTo, Failure};
@@ -79,16 +78,19 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Fa
         return Err(Failure::Usage(format!("nothing is left to run: {}", skipped.join("; "))));
     }
     let folder = options.folder();
-    let created = match options.resume {
-        true => resume::check(&folder).map(|()| None)?,
-        false => Some(Output::create(&folder)?),
+    let output = match options.resume {
+        true => resume::check(&folder).map(|()| Output::reopen(&folder))?,
+        false => Output::create(&folder)?,
     };
     let places = options.places(&folder)?;
     let machine = MachineRecord::here(&options, &places)?;
-    let (output, begun) = match created {
-        Some(output) => begin(output, &machine, (cells.len(), skipped))?,
-        None => resume::reopen(&folder, &machine)?,
+    let (state, figures) = if options.resume {
+        resume::reopen(&output, &machine)?
+    } else {
+        output.write_json(MACHINE_FILE, &machine)?;
+        (begun(machine, cells.len(), skipped), Vec::new())
     };
+    output.write_state(&state)?;
     uringlog::ring::limits::raise_nofile();
     let run = Run {
         options,
@@ -98,30 +100,23 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Fa
         terminal: Terminal::new(),
         interrupt: Interrupt::listen()?,
         started: Instant::now(),
-        state: begun.state,
-        figures: begun.figures,
+        state,
+        figures,
     };
     run.all(&cells)
 }
 
-/// Writes what is known before anything runs.
-fn begin(
-    output: Output,
-    machine: &MachineRecord,
-    (planned, skipped): (usize, Vec<String>),
-) -> Result<(Output, Begun), Failure> {
-    output.write_json(MACHINE_FILE, machine)?;
-    let state = RunState {
+/// What is known before anything runs.
+fn begun(machine: MachineRecord, planned: usize, skipped: Vec<String>) -> RunState {
+    RunState {
         state: State::Running,
-        command: machine.command.clone(),
-        started: machine.date.clone(),
+        command: machine.command,
+        started: machine.date,
         ended: None,
         planned,
         cells: Vec::new(),
         skipped,
-    };
-    output.write_state(&state)?;
-    Ok((output, Begun { state, figures: Vec::new() }))
+    }
 }
 
 /// Those that can be had here, and a sentence for each that can't.
@@ -221,12 +216,10 @@ impl Run {
             Err(failure) => ("failed", Some(explained(failure))),
         };
         let seconds = started.elapsed().as_secs_f64();
-        let (shown, state) = (place.shown(), state.to_owned());
-        self.state.cells.push(CellState { place, state: state.clone(), reason, seconds });
-        let why = self.state.cells.last().and_then(|it| it.reason.clone());
-        let why = why.map_or(String::new(), |why| format!(": {why}"));
-        let left = about(estimate(left, self.options.scale()));
+        let why = reason.as_ref().map_or(String::new(), |why| format!(": {why}"));
+        let (shown, left) = (place.shown(), about(estimate(left, self.options.scale())));
         self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
+        self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds });
         self.output.write_figures(&self.figures)?;
         self.output.write_state(&self.state)
     }

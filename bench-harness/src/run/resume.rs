@@ -15,20 +15,14 @@ use crate::report::load::whole;
 /// The option, which is no part of the command that is gone on with.
 pub const OPTION: &str = "--resume";
 
-/// What a folder holds of a run: how it stands, and its figures.
-pub struct Begun {
-    /// With the cells that needn't be run again.
-    pub state: RunState,
-    /// Theirs.
-    pub figures: Vec<Figure>,
-}
-
-/// Opens the folder of a run that is not complete, and leaves only what belongs to finished cells.
+/// Leaves in the folder of an incomplete run only what belongs to finished cells, and returns those
+/// cells and their figures.
 ///
 /// # Errors
 /// A folder with a complete run; one that was made by another command, or on
 /// another machine or revision.
-pub fn reopen(folder: &Path, now: &MachineRecord) -> Result<(Output, Begun), Failure> {
+pub fn reopen(output: &Output, now: &MachineRecord) -> Result<(RunState, Vec<Figure>), Failure> {
+    let folder = output.folder();
     let refuse = |why: String| Err(Failure::Usage(format!("{}: {why}", folder.display())));
     let mut state: RunState = whole(&folder.join(RUN_FILE))?;
     let before: MachineRecord = whole(&folder.join(MACHINE_FILE))?;
@@ -56,12 +50,10 @@ pub fn reopen(folder: &Path, now: &MachineRecord) -> Result<(Output, Begun), Fai
     let kept: Vec<&Place> = state.cells.iter().map(|it| &it.place).collect();
     let mut figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
     figures.retain(|it| is_of(&it.place, &kept));
-    let output = Output::reopen(folder);
-    prune(&output, &kept)?;
+    prune(output, &kept)?;
     remove_cells(folder)?;
     output.write_figures(&figures)?;
-    output.write_state(&state)?;
-    Ok((output, Begun { state, figures }))
+    Ok((state, figures))
 }
 
 /// There is a run to go on with.

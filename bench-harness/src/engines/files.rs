@@ -1,6 +1,7 @@
 //! A partition's directory, read back from disk: uringlog's and Kafka's look the same.
 
-use std::fs::{self, DirEntry};
+use std::collections::BTreeMap;
+use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -39,14 +40,12 @@ pub struct Segment {
 /// # Errors
 /// A directory that can't be read.
 pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
-    let mut segments: Vec<Segment> = Vec::new();
-    for entry in fs::read_dir(directory).doing_to("list", directory)? {
-        let entry = entry.doing_to("list", directory)?;
-        let name = entry.file_name();
-        let file = name.to_str().and_then(SegmentFile::parse);
-        let Some(file) = file.filter(|it| it.suffix == Suffix::None) else { continue };
-        let Some(size) = size_of(&entry)? else { continue };
-        let segment = of_base(&mut segments, file.base.0);
+    let mut segments = BTreeMap::new();
+    for (name, size) in listing(directory)? {
+        let file = SegmentFile::parse(&name).filter(|it| it.suffix == Suffix::None);
+        let Some(file) = file else { continue };
+        let base = file.base.0;
+        let segment = segments.entry(base).or_insert(Segment { base, ..Segment::default() });
         match file.kind {
             FileKind::Log => segment.log = Some(size),
             FileKind::Index => segment.index = Some(size),
@@ -54,29 +53,7 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
             FileKind::TxnIndex | FileKind::Snapshot => {}
         }
     }
-    segments.retain(|it| it.log.is_some());
-    segments.sort_by_key(|it| it.base);
-    Ok(segments)
-}
-
-/// `None` when it has been renamed or removed since it was listed.
-fn size_of(entry: &DirEntry) -> Result<Option<Size>, Failure> {
-    match entry.metadata() {
-        Ok(metadata) => {
-            let allocated = metadata.blocks() * STAT_BLOCK_BYTES;
-            Ok(Some(Size { bytes: metadata.len(), allocated }))
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).doing_to("look at", &entry.path()),
-    }
-}
-
-fn of_base(segments: &mut Vec<Segment>, base: u64) -> &mut Segment {
-    let at = segments.iter().position(|it| it.base == base).unwrap_or_else(|| {
-        segments.push(Segment { base, ..Segment::default() });
-        segments.len() - 1
-    });
-    &mut segments[at]
+    Ok(segments.into_values().filter(|it| it.log.is_some()).collect())
 }
 
 /// Names and sizes of all files, as `ls -l` lists them.
@@ -87,7 +64,12 @@ pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, Failure> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).doing_to("list", directory)? {
         let entry = entry.doing_to("list", directory)?;
-        let Some(size) = size_of(&entry)? else { continue };
+        let metadata = match entry.metadata() {
+            // It has been renamed or removed since it was listed.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            other => other.doing_to("look at", &entry.path())?,
+        };
+        let size = Size { bytes: metadata.len(), allocated: metadata.blocks() * STAT_BLOCK_BYTES };
         files.push((entry.file_name().to_string_lossy().into_owned(), size));
     }
     files.sort();

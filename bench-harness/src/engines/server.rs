@@ -3,11 +3,11 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -64,7 +64,7 @@ impl Confinement {
 
 enum Process {
     /// uringlog, a child of ours; its pipe stays open, so that it can say more.
-    Child { child: Child, _said: Lines<BufReader<ChildStdout>> },
+    Child(Child),
     /// Kafka, a child of the script that has ended.
     Kafka { pid: Pid, folder: PathBuf },
 }
@@ -166,7 +166,7 @@ impl Server {
     /// Its process.
     pub fn pid(&self) -> Pid {
         match &self.process {
-            Process::Child { child, .. } => Pid::from_child(child),
+            Process::Child(child) => Pid::from_child(child),
             Process::Kafka { pid, .. } => *pid,
         }
     }
@@ -226,23 +226,15 @@ impl Server {
     /// the last thing that it said.
     pub fn ending(&mut self, patience: Duration) -> Option<String> {
         let pid = self.pid();
-        let until = Instant::now() + patience;
-        while is_alive(pid) {
-            if until <= Instant::now() {
-                return None;
-            }
-            std::thread::sleep(LOOK_EVERY);
+        if !ends_within(pid, patience) {
+            return None;
         }
-        let how = match &mut self.process {
+        let (status, log) = match &mut self.process {
             // Its last threads may still be about to end.
-            Process::Child { child, .. } => child.wait().ok().map(|status| status.to_string()),
-            Process::Kafka { .. } => None,
+            Process::Child(child) => (child.wait().ok(), self.log.clone()),
+            Process::Kafka { folder, .. } => (None, folder.join("server.log")),
         };
-        let how = how.map_or(String::new(), |how| format!(": {how}"));
-        let log = match &self.process {
-            Process::Child { .. } => self.log.clone(),
-            Process::Kafka { folder, .. } => folder.join("server.log"),
-        };
+        let how = status.map_or(String::new(), |status| format!(": {status}"));
         let log = fs::read_to_string(log).unwrap_or_default();
         let last = log.lines().rfind(|line| !line.trim().is_empty());
         let last = last.map_or(String::new(), |line| format!("; it last said: {}", line.trim()));
@@ -258,26 +250,16 @@ impl Server {
         if let Some(how) = self.ending(Duration::ZERO) {
             return Err(Failure::Wrong(how));
         }
-        let pid = self.pid();
-        kill_process(pid, Signal::TERM).doing("stop the server")?;
-        let until = Instant::now() + STOP_MAX;
-        while Instant::now() < until {
-            match &mut self.process {
-                Process::Child { child, .. } => {
-                    if let Some(status) = child.try_wait().doing("wait for the server")? {
-                        let text = format!("the server's stop was not clean: {status}");
-                        return if status.success() { Ok(()) } else { Err(Failure::Wrong(text)) };
-                    }
-                }
-                Process::Kafka { .. } => {
-                    if !is_alive(pid) {
-                        return Ok(());
-                    }
-                }
-            }
-            std::thread::sleep(LOOK_EVERY);
+        kill_process(self.pid(), Signal::TERM).doing("stop the server")?;
+        if !ends_within(self.pid(), STOP_MAX) {
+            let seconds = STOP_MAX.as_secs();
+            return Err(Failure::Wrong(format!("the server did not stop within {seconds} s")));
         }
-        Err(Failure::Wrong(format!("the server did not stop within {} s", STOP_MAX.as_secs())))
+        let Process::Child(child) = &mut self.process else { return Ok(()) };
+        match child.wait().doing("wait for the server")? {
+            status if status.success() => Ok(()),
+            status => Err(Failure::Wrong(format!("the server's stop was not clean: {status}"))),
+        }
     }
 
     /// SIGKILL, and its end is awaited: what it had only in its memory is gone.
@@ -291,16 +273,14 @@ impl Server {
 
     fn end(&mut self) -> std::io::Result<()> {
         match &mut self.process {
-            Process::Child { child, .. } => {
+            Process::Child(child) => {
                 child.kill()?;
                 child.wait()?;
             }
             Process::Kafka { pid, .. } => {
                 // It may have ended by itself.
                 let _ = kill_process(*pid, Signal::KILL);
-                while is_alive(*pid) {
-                    std::thread::sleep(LOOK_EVERY);
-                }
+                ends_within(*pid, Duration::MAX);
             }
         }
         Ok(())
@@ -338,6 +318,24 @@ struct Place<'a> {
     confinement: &'a Confinement,
 }
 
+impl Place<'_> {
+    fn server(&self, address: String, process: Process) -> Server {
+        let (data, log) = (self.folder.join("data"), self.log.clone());
+        Server { address, data, log, process, is_told: false, endings: self.endings.clone() }
+    }
+}
+
+fn ends_within(pid: Pid, patience: Duration) -> bool {
+    let started = Instant::now();
+    while is_alive(pid) {
+        if patience <= started.elapsed() {
+            return false;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    true
+}
+
 /// A zombie is no longer alive: whoever started it hasn't looked yet.
 fn is_alive(pid: Pid) -> bool {
     let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
@@ -350,7 +348,7 @@ fn start_uringlog(
     listen: &str,
     settings: &[(&str, &str)],
 ) -> Result<Server, Failure> {
-    let Place { engine, tier, folder, log, endings, confinement } = place;
+    let Place { engine, tier, folder, log, confinement, .. } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
     let mut command = confinement.command(program);
@@ -366,21 +364,12 @@ fn start_uringlog(
     // A group of its own: Ctrl-C is the harness's, which then stops its servers.
     command.stdout(Stdio::piped()).stderr(errors).stdin(Stdio::null()).process_group(0);
     let mut child = command.spawn().doing("start the server")?;
-    let mut said = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    let mut address = None;
-    for line in said.by_ref() {
+    for line in BufReader::new(child.stdout.as_mut().expect("it is piped")).lines() {
         let line = line.doing("read what the server says")?;
-        address = line
-            .strip_prefix("ready: broker ")
-            .and_then(|rest| Some(rest.split_once(" on ")?.1.split_once(',')?.0.to_owned()));
-        if address.is_some() {
-            break;
+        let ready = line.strip_prefix("ready: broker ");
+        if let Some((address, _)) = ready.and_then(|it| it.split_once(" on ")?.1.split_once(',')) {
+            return Ok(place.server(address.to_owned(), Process::Child(child)));
         }
-    }
-    if let Some(address) = address {
-        let process = Process::Child { child, _said: said };
-        let (log, endings) = (log.clone(), Endings::clone(endings));
-        return Ok(Server { address, data, log, process, is_told: false, endings });
     }
     // It has closed its output, so it has ended or is about to.
     let status = child.wait().doing("wait for the server")?;
@@ -424,14 +413,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, F
     let pid = fs::read_to_string(folder.join("pid")).unwrap_or_default();
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| failed("it left no process number"))?;
-    Ok(Server {
-        address: format!("127.0.0.1:{port}"),
-        data: folder.join("data"),
-        process: Process::Kafka { pid, folder: folder.into() },
-        log: log.clone(),
-        is_told: false,
-        endings: Endings::clone(place.endings),
-    })
+    Ok(place.server(format!("127.0.0.1:{port}"), Process::Kafka { pid, folder: folder.into() }))
 }
 
 /// A script of the project, by its path there: in the folder that the harness is run in or one
@@ -486,15 +468,13 @@ mod tests {
     fn one_that_ends(folder: &Path, endings: &Endings) -> Server {
         let log = folder.join("said.log");
         let mut command = Command::new("sh");
-        command.args(["-c", "echo its last words >&2; exit 3"]).stdout(Stdio::piped());
+        command.args(["-c", "echo its last words >&2; exit 3"]);
         command.stderr(File::create(&log).expect("a file"));
-        let mut child = command.spawn().expect("it starts");
-        let said = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         Server {
             address: String::new(),
             data: folder.join("server/data"),
             log,
-            process: Process::Child { child, _said: said },
+            process: Process::Child(command.spawn().expect("it starts")),
             is_told: false,
             endings: endings.clone(),
         }

@@ -152,6 +152,23 @@ impl Run {
     }
 }
 
+/// The lines of an experiment in all runs, each with its run.
+pub fn lines_of<'a>(
+    runs: &'a [Run],
+    experiment: &'a str,
+) -> impl Iterator<Item = (&'a Run, &'a Line)> {
+    runs.iter().flat_map(move |run| run.lines(experiment).iter().map(move |line| (run, line)))
+}
+
+/// The same for its figures.
+pub fn figures_of<'a>(
+    runs: &'a [Run],
+    experiment: &'a str,
+) -> impl Iterator<Item = (&'a Run, &'a Figure)> {
+    let all = runs.iter().flat_map(|run| run.figures.iter().map(move |it| (run, it)));
+    all.filter(move |it| it.1.place.experiment == experiment)
+}
+
 /// A published set has its large files compressed.
 fn read(path: &Path) -> io::Result<String> {
     match File::open(path.with_added_extension("gz")) {

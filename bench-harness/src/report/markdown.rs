@@ -1,11 +1,11 @@
 //! The text of the appendix, and how any text is kept from becoming markup.
 
-use std::collections::BTreeSet;
+use itertools::Itertools;
 
-use super::Drawn;
 use super::chart::{Scale, digits};
-use super::load::Run;
-use super::tables;
+use super::load::{Run, lines_of};
+use super::{Drawn, grouped, tables};
+use crate::measure::f64_of;
 use crate::noise::Noise;
 use crate::record::machine::MachineRecord;
 use crate::record::output::State;
@@ -37,13 +37,19 @@ pub fn fenced(commands: &[&str]) -> String {
 /// Without the columns and rows that are empty but for their heads.
 pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
     rows.retain(|row| row[1..].iter().any(|it| !it.is_empty()));
+    if rows.is_empty() {
+        return String::new();
+    }
     let used = (0..heads.len()).filter(|at| rows.iter().any(|it| !it[*at].is_empty()));
     let used: Vec<usize> = used.collect();
-    let line = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
-    let mut text = line(used.iter().map(|at| heads[*at]).collect());
-    text += &format!("|{}\n", "---|".repeat(used.len()));
-    text.extend(rows.iter().map(|row| line(used.iter().map(|at| &*row[*at]).collect())));
-    if rows.is_empty() { String::new() } else { text + "\n" }
+    let rows = rows.iter().map(|row| used.iter().map(|at| row[*at].clone()).collect_vec());
+    whole_table(&used.iter().map(|at| heads[*at]).collect_vec(), rows)
+}
+
+/// With all its columns and rows.
+pub fn whole_table(heads: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let rows: String = rows.map(|row| format!("| {} |\n", row.join(" | "))).collect();
+    format!("| {} |\n|{}\n{rows}\n", heads.join(" | "), "---|".repeat(heads.len()))
 }
 
 /// What was run on what, what is missing, and how noisy it was.
@@ -120,31 +126,18 @@ fn machine(machine: &MachineRecord) -> String {
 
 /// What the same work took before, between and after the cells.
 fn noise(noise: &[Noise]) -> String {
-    let mut rows = Vec::new();
-    let mut file_systems: Vec<&str> = noise.iter().map(|it| it.file_system.as_str()).collect();
-    file_systems.sort_unstable();
-    file_systems.dedup();
-    let cpu: Vec<f64> = noise.iter().map(|it| f64_of(it.cpu_ns)).collect();
-    rows.push(("fixed arithmetic".to_owned(), cpu));
-    for label in file_systems {
-        let here = noise.iter().filter(|it| it.file_system == label);
-        let syncs = here.map(|it| f64_of(it.sync_ns)).collect();
-        rows.push((format!("4 KiB and fdatasync on {}", plain(label)), syncs));
-    }
-    let mut text =
-        "Noise: what the same work took before, between and after the cells.\n\n".to_owned();
-    text += "| work | median | least | most | spread |\n|---|---|---|---|---|\n";
-    for (what, values) in rows {
-        let Some(of) = spread(&values) else { continue };
+    let cpu = noise.iter().map(|it| ("fixed arithmetic".to_owned(), f64_of(it.cpu_ns)));
+    let syncs = noise.iter().sorted_by_key(|it| it.file_system.clone()).map(|it| {
+        (format!("4 KiB and fdatasync on {}", plain(&it.file_system)), f64_of(it.sync_ns))
+    });
+    let rows = grouped(cpu.chain(syncs)).into_iter().filter_map(|(what, values)| {
+        let of = spread(&values)?;
         let [median, min, max] = [of.median, of.min, of.max].map(|it| Scale::Time.shown(it));
         let percent = digits(100.0 * (of.max - of.min) / of.median);
-        text += &format!("| {what} | {median} | {min} | {max} | {percent} % |\n");
-    }
-    text + "\n"
-}
-
-fn f64_of(count: u64) -> f64 {
-    crate::measure::f64_of(count)
+        Some(vec![what, median, min, max, format!("{percent} %")])
+    });
+    let table = whole_table(&["work", "median", "least", "most", "spread"], rows);
+    format!("Noise: what the same work took before, between and after the cells.\n\n{table}")
 }
 
 /// One experiment: checks, tables, pictures, notes, all figures.
@@ -189,16 +182,11 @@ fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
 
 /// Each text once, with the cells that say it when not all do.
 fn notes(runs: &[Run], name: &str) -> String {
-    let mut said: BTreeSet<String> = BTreeSet::new();
-    let mut text = String::new();
-    for line in runs.iter().flat_map(|it| it.lines(name)) {
-        let Line::Note { place, text: note } = line else { continue };
-        let note = of_cell(note, place);
-        if !said.contains(&note) {
-            text += &format!("- {note}\n");
-            said.insert(note);
-        }
-    }
+    let notes = lines_of(runs, name).filter_map(|(_, line)| match line {
+        Line::Note { place, text } => Some(format!("- {}\n", of_cell(text, place))),
+        _ => None,
+    });
+    let text: String = notes.unique().collect();
     if text.is_empty() { text } else { format!("What differs, and why:\n\n{text}\n") }
 }
 

@@ -15,13 +15,17 @@ mod svg;
 mod tables;
 
 use std::fs;
+use std::hash::Hash;
 use std::path::{self, Path, PathBuf};
+
+use indexmap::IndexMap;
+use itertools::Itertools;
 
 use crate::failure::{DoingTo, Failure};
 use crate::record::output::{RUN_FILE, file_name};
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
-use load::Run;
+use load::{Run, lines_of};
 
 /// What `report` takes.
 #[derive(clap::Args, Default)]
@@ -140,8 +144,7 @@ fn data_of(folder: &Path) -> PathBuf {
 
 fn runs(options: &Options) -> Result<Vec<Run>, Failure> {
     let runs = options.folders.iter().map(|it| Run::load(&data_of(it)));
-    let runs: Result<Vec<Run>, Failure> = runs.collect();
-    let mut runs = runs?;
+    let mut runs = runs.collect::<Result<Vec<Run>, Failure>>()?;
     tell_apart(&mut runs);
     for what in &options.without {
         let (label, name) = what.rsplit_once('/').unwrap_or(("", what));
@@ -175,11 +178,9 @@ fn tell_apart(runs: &mut [Run]) {
 
 /// Experiments of the runs, in the registry's order; those that it doesn't know any more are last.
 fn names(runs: &[Run]) -> Vec<String> {
-    let mut there: Vec<String> = runs.iter().flat_map(Run::experiments).cloned().collect();
+    let there = runs.iter().flat_map(Run::experiments).cloned().unique();
     let place = |name: &String| EXPERIMENTS.iter().position(|it| it.name == name);
-    there.sort_by_key(|name| (place(name).unwrap_or(usize::MAX), name.clone()));
-    there.dedup();
-    there
+    there.sorted_by_key(|name| (place(name).unwrap_or(usize::MAX), name.clone())).collect()
 }
 
 fn draw_all(runs: &[Run], experiment: &str, layout: &Layout) -> Result<Vec<Drawn>, Failure> {
@@ -198,13 +199,18 @@ fn draw_all(runs: &[Run], experiment: &str, layout: &Layout) -> Result<Vec<Drawn
 
 /// Each declared one once, by its name.
 fn pictures(runs: &[Run], experiment: &str) -> Vec<Picture> {
-    let mut pictures: Vec<Picture> = Vec::new();
-    for line in runs.iter().flat_map(|it| it.lines(experiment)) {
-        if let Line::Picture { picture, .. } = line
-            && pictures.iter().all(|it| it.name != picture.name)
-        {
-            pictures.push(picture.clone());
-        }
+    let declared = lines_of(runs, experiment).filter_map(|(_, line)| match line {
+        Line::Picture { picture, .. } => Some(picture),
+        _ => None,
+    });
+    declared.unique_by(|it| it.name.clone()).cloned().collect()
+}
+
+/// Values by key, in the order in which the keys come first.
+fn grouped<K: Hash + Eq, T>(keyed: impl Iterator<Item = (K, T)>) -> IndexMap<K, Vec<T>> {
+    let mut groups: IndexMap<K, Vec<T>> = IndexMap::new();
+    for (key, value) in keyed {
+        groups.entry(key).or_default().push(value);
     }
-    pictures
+    groups
 }

@@ -1,12 +1,15 @@
 //! From recorded lines and a declared picture to charts: which data, in which curve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hdrhistogram::Histogram;
+use indexmap::IndexMap;
+use itertools::Itertools;
 use serde_json::Value;
 
-use super::chart::{Axis, Bar, Chart, Curve, Panel, Patch, Point, Scale, unique};
-use super::load::{LatencyFile, Run};
+use super::chart::{Axis, Bar, Chart, Curve, Panel, Patch, Point, Scale};
+use super::grouped;
+use super::load::{LatencyFile, Run, figures_of, lines_of};
 use crate::measure::f64_of;
 use crate::parameters::shown;
 use crate::record::latency::{Slice, total};
@@ -39,8 +42,7 @@ pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting
     let mut drawn = Vec::new();
     for setting in settings(runs, experiment) {
         let source = Source { runs, experiment, picture, setting: &setting };
-        let panels = source.panels();
-        let panels: Vec<Panel> = panels.into_iter().filter(|it| !it.is_empty()).collect();
+        let panels: Vec<Panel> = source.panels().into_iter().filter(|it| !it.is_empty()).collect();
         if !panels.is_empty() {
             let subtitle = source.subtitle();
             drawn.push((setting, Chart { title: picture.title.clone(), subtitle, panels }));
@@ -49,16 +51,12 @@ pub fn charts(runs: &[Run], experiment: &str, picture: &Picture) -> Vec<(Setting
     drawn
 }
 
-fn settings(runs: &[Run], experiment: &str) -> Vec<Setting> {
-    let figures = runs.iter().flat_map(|it| &it.figures).map(|it| &it.place);
-    let lines = runs.iter().flat_map(|it| it.lines(experiment)).filter_map(Line::place);
-    let places = figures.chain(lines).filter(|it| it.experiment == experiment);
+fn settings(runs: &[Run], experiment: &str) -> BTreeSet<Setting> {
+    let figures = figures_of(runs, experiment).map(|it| &it.1.place);
+    let places = figures.chain(lines_of(runs, experiment).filter_map(|it| it.1.place()));
     let setting =
         |it: &Place| Setting { tier: it.tier.clone(), file_system: it.file_system.clone() };
-    let mut settings: Vec<Setting> = places.map(setting).collect();
-    settings.sort();
-    settings.dedup();
-    settings
+    places.map(setting).collect()
 }
 
 /// Where one picture's data comes from.
@@ -70,7 +68,7 @@ struct Source<'a> {
 }
 
 /// What tells a curve from others.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Key {
     run: String,
     engine: String,
@@ -139,25 +137,22 @@ impl Source<'_> {
             let key = key(it.run, it.place, it.latency, it.parameters, &[]);
             (key, total(it.slices().iter().map(|slice| &slice.histogram)))
         });
-        let grouped = grouped(keyed);
-        let labels = labels(&grouped.iter().map(|it| &it.0).collect::<Vec<_>>());
         let x = Axis::log("percentile", Scale::Percentile);
-        let mut panel = Panel::new(x, Axis::log("latency", Scale::Time));
-        panel.title = left_out(grouped.len());
-        for ((key, histograms), label) in grouped.into_iter().zip(labels).take(CURVES_MAX) {
-            let points = percentile_points(&total(histograms.iter()));
-            panel.curves.push(Curve { label, engine: key.engine, points });
+        let panel = Panel::new(x, Axis::log("latency", Scale::Time));
+        with_curves(panel, grouped(keyed), |rounds| percentile_points(&total(rounds.iter())))
+    }
+
+    /// Of the panel that an engine has in a picture over time.
+    fn title(&self, run: &Run, place: &Place) -> String {
+        match self.runs.len() {
+            1 => place.engine.clone(),
+            _ => format!("{}, {}", run.label, place.engine),
         }
-        panel
     }
 
     fn timeline(&self, series: &[String], events: &[String]) -> Vec<Panel> {
-        let mut panels: Vec<(Key, Panel)> = Vec::new();
-        let lines = self
-            .runs
-            .iter()
-            .flat_map(|run| run.lines(self.experiment).iter().map(move |line| (run, line)));
-        for (run, line) in lines.clone() {
+        let mut panels: IndexMap<String, Panel> = IndexMap::new();
+        for (run, line) in lines_of(self.runs, self.experiment) {
             let Line::Sample { place, parameters, series: name, unit, seconds, value } = line
             else {
                 continue;
@@ -165,11 +160,8 @@ impl Source<'_> {
             if place.round != 0 || !series.contains(name) || !self.is_here(place, parameters) {
                 continue;
             }
-            let of_panel = key(run, place, "", &Parameters::new(), &[]);
-            let y = Axis::of_unit(unit);
-            let panel = entry(&mut panels, of_panel, || {
-                Panel::new(Axis::linear("time", Scale::Seconds), y)
-            });
+            let panel = panels.entry(self.title(run, place));
+            let panel = panel.or_insert_with_key(|title| over_time(title, Axis::of_unit(unit)));
             let point = Point { x: *seconds, low: *value, y: *value, high: *value };
             match panel.curves.iter_mut().find(|it| it.label == *name) {
                 Some(curve) => curve.points.push(point),
@@ -179,37 +171,31 @@ impl Source<'_> {
                 }
             }
         }
-        for (run, line) in lines {
+        for (run, line) in lines_of(self.runs, self.experiment) {
             let Line::Event { place, parameters, event, seconds, label } = line else { continue };
             if place.round != 0 || !events.contains(event) || !self.is_here(place, parameters) {
                 continue;
             }
-            let of_panel = key(run, place, "", &Parameters::new(), &[]);
-            if let Some((_, panel)) = panels.iter_mut().find(|it| it.0 == of_panel) {
+            if let Some(panel) = panels.get_mut(&self.title(run, place)) {
                 let label = if label.is_empty() { event } else { label };
                 panel.events.push((*seconds, label.clone()));
             }
         }
-        titled(panels, self.runs.len())
+        panels.into_values().collect()
     }
 
     fn heat_maps(&self, latency: &str) -> Vec<Panel> {
-        let mut panels: Vec<(Key, Panel)> = Vec::new();
-        for file in self.latencies(&[latency.to_owned()]) {
-            let of_panel = key(file.run, file.place, "", &Parameters::new(), &[]);
-            let is_new = panels.iter().all(|it| it.0 != of_panel);
-            if file.place.round == 0 && is_new {
-                let x = Axis::linear("time", Scale::Seconds);
-                let mut panel = Panel::new(x, Axis::log("latency", Scale::Time));
-                panel.patches = patches(&file.slices());
-                panels.push((of_panel, panel));
-            }
-        }
-        titled(panels, self.runs.len())
+        let files = self.latencies(&[latency.to_owned()]);
+        let first = files.iter().filter(|it| it.place.round == 0);
+        let panels = first.unique_by(|it| self.title(it.run, it.place)).map(|it| Panel {
+            patches: patches(&it.slices()),
+            ..over_time(&self.title(it.run, it.place), Axis::log("latency", Scale::Time))
+        });
+        panels.collect()
     }
 
     fn figures(&self, names: &[String]) -> Vec<(&Run, &Figure)> {
-        let all = self.runs.iter().flat_map(|run| run.figures.iter().map(move |it| (run, it)));
+        let all = figures_of(self.runs, self.experiment);
         all.filter(|(_, it)| self.is_here(&it.place, &it.parameters) && names.contains(&it.figure))
             .collect()
     }
@@ -223,19 +209,11 @@ impl Source<'_> {
             let key = key(run, &it.place, &it.figure, &it.parameters, &[against]);
             Some((key, (x_of(it)?, it.number()?)))
         });
-        let grouped = grouped(keyed);
-        let labels = labels(&grouped.iter().map(|it| &it.0).collect::<Vec<_>>());
         let unit = figures.first().map_or("", |it| it.1.unit.as_str());
-        let against = self.worded(against);
-        let x = Axis { marks: stretched.marks(), ..Axis::log(&against, Scale::Plain) };
+        let x = Axis { marks: stretched.marks(), ..Axis::log(&self.worded(against), Scale::Plain) };
         let mut panel = Panel::new(x, Axis::of_unit(unit).logarithmic());
         panel.events = self.marks_within(&xs);
-        panel.title = left_out(grouped.len());
-        for ((key, values), label) in grouped.into_iter().zip(labels).take(CURVES_MAX) {
-            let points = scaling_points(&values, &stretched);
-            panel.curves.push(Curve { label, engine: key.engine, points });
-        }
-        panel
+        with_curves(panel, grouped(keyed), |values| scaling_points(values, &stretched))
     }
 
     /// The picture's marks that lie where there is data.
@@ -261,8 +239,7 @@ impl Source<'_> {
             by.map(|by| key.parameters.remove(by));
             key
         };
-        let keys: Vec<Key> = grouped.iter().map(|it| without(&it.0)).collect();
-        let labels = labels(&keys.iter().collect::<Vec<_>>());
+        let labels = labels(&grouped.keys().map(without).collect_vec());
         let unit = figures.first().map_or("", |it| it.1.unit.as_str());
         let x = Axis::linear(&by.map(|it| self.worded(it) + ":").unwrap_or_default(), Scale::Plain);
         let mut panel = Panel::new(x, Axis::of_unit(unit));
@@ -282,11 +259,24 @@ impl Source<'_> {
     }
 }
 
-fn left_out(curves: usize) -> String {
-    if curves <= CURVES_MAX {
-        return String::new();
+/// Adds a curve through the points of each key's values.
+fn with_curves<T>(
+    mut panel: Panel,
+    values: IndexMap<Key, Vec<T>>,
+    points: impl Fn(&[T]) -> Vec<Point>,
+) -> Panel {
+    if CURVES_MAX < values.len() {
+        panel.title = format!("The first {CURVES_MAX} of {} lines", values.len());
     }
-    format!("The first {CURVES_MAX} of {curves} lines")
+    let labels = labels(&values.keys().cloned().collect_vec());
+    for ((key, values), label) in values.into_iter().zip(labels).take(CURVES_MAX) {
+        panel.curves.push(Curve { label, engine: key.engine, points: points(&values) });
+    }
+    panel
+}
+
+fn over_time(title: &str, y: Axis) -> Panel {
+    Panel { title: title.to_owned(), ..Panel::new(Axis::linear("time", Scale::Seconds), y) }
 }
 
 fn group_name(value: &Value) -> String {
@@ -302,42 +292,17 @@ fn key(run: &Run, place: &Place, name: &str, parameters: &Parameters, without: &
     Key { run: run.label.clone(), engine: place.engine.clone(), name: name.to_owned(), parameters }
 }
 
-fn entry(panels: &mut Vec<(Key, Panel)>, key: Key, make: impl FnOnce() -> Panel) -> &mut Panel {
-    let at = panels.iter().position(|it| it.0 == key).unwrap_or_else(|| {
-        panels.push((key, make()));
-        panels.len() - 1
-    });
-    &mut panels[at].1
-}
-
-/// Values by key, in the order in which the keys come first.
-fn grouped<T>(keyed: impl Iterator<Item = (Key, T)>) -> Vec<(Key, Vec<T>)> {
-    let mut groups: Vec<(Key, Vec<T>)> = Vec::new();
-    for (key, value) in keyed {
-        match groups.iter_mut().find(|it| it.0 == key) {
-            Some(group) => group.1.push(value),
-            None => groups.push((key, vec![value])),
-        }
-    }
-    groups
-}
-
 /// As short as tells them apart: engine, then whatever of run, name and parameters differs.
-fn labels(keys: &[&Key]) -> Vec<String> {
-    let differs =
-        |of: &dyn Fn(&Key) -> String| keys.windows(2).any(|pair| of(pair[0]) != of(pair[1]));
-    let names = unique(keys.iter().flat_map(|it| it.parameters.keys()));
-    let mut varied: Vec<&String> = Vec::new();
-    for name in names {
-        let value = |key: &Key| key.parameters.get(name).map(shown).unwrap_or_default();
+fn labels(keys: &[Key]) -> Vec<String> {
+    let mut varied = keys.iter().flat_map(|it| it.parameters.keys()).unique().collect_vec();
+    varied.retain(|name| {
+        let value = |key: &Key| key.parameters.get(*name).map(shown).unwrap_or_default();
         // What differs only from run to run is told by the run's name.
-        let within = |it: &[&Key]| it[0].run == it[1].run && value(it[0]) != value(it[1]);
-        if keys.windows(2).any(within) {
-            varied.push(name);
-        }
-    }
-    let (runs, named) = (differs(&|it| it.run.clone()), differs(&|it| it.name.clone()));
-    let label = |key: &&Key| {
+        keys.windows(2).any(|it| it[0].run == it[1].run && value(&it[0]) != value(&it[1]))
+    });
+    let runs = !keys.iter().map(|it| &it.run).all_equal();
+    let named = !keys.iter().map(|it| &it.name).all_equal();
+    let label = |key: &Key| {
         let mut parts = Vec::new();
         parts.extend(runs.then(|| key.run.clone()));
         parts.extend((key.engine != "none").then(|| key.engine.clone()));
@@ -350,17 +315,6 @@ fn labels(keys: &[&Key]) -> Vec<String> {
         parts.join(", ")
     };
     keys.iter().map(label).collect()
-}
-
-fn titled(panels: Vec<(Key, Panel)>, runs: usize) -> Vec<Panel> {
-    let titled = panels.into_iter().map(|(key, mut panel)| {
-        panel.title = match runs {
-            1 => key.engine,
-            _ => format!("{}, {}", key.run, key.engine),
-        };
-        panel
-    });
-    titled.collect()
 }
 
 /// Latency at 1/(1-q) from 1 to as many values as there are, and the greatest one there.
@@ -385,15 +339,13 @@ pub fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
 
 /// Median and range at each x, zero and "no limit" at their places.
 fn scaling_points(values: &[(f64, f64)], stretched: &Stretched) -> Vec<Point> {
-    let mut xs: Vec<f64> = values.iter().map(|it| it.0).collect();
-    xs.sort_by(f64::total_cmp);
-    xs.dedup();
-    let point = |x: &f64| {
-        let at: Vec<f64> = values.iter().filter(|it| it.0 == *x).map(|it| it.1).collect();
+    let xs = values.iter().map(|it| it.0).sorted_by(f64::total_cmp).dedup();
+    let point = |x: f64| {
+        let at: Vec<f64> = values.iter().filter(|it| it.0 == x).map(|it| it.1).collect();
         let of = spread(&at).expect("there is one with this x");
-        Point { x: stretched.place(*x), low: of.min, y: of.median, high: of.max }
+        Point { x: stretched.place(x), low: of.min, y: of.median, high: of.max }
     };
-    xs.iter().map(point).collect()
+    xs.map(point).collect()
 }
 
 /// A logarithmic axis has no place for zero and "no limit"; they get one beside the others.

@@ -1,12 +1,12 @@
 //! Tables of the report.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use itertools::Itertools;
 use serde_json::Value;
 
 use super::chart::Scale;
-use super::load::Run;
-use super::markdown::plain;
+use super::grouped;
+use super::load::{Run, figures_of, lines_of};
+use super::markdown::{plain, whole_table};
 use crate::parameters::shown;
 use crate::record::{Figure, Line, Place};
 use crate::stats::spread;
@@ -16,91 +16,62 @@ const LIST_MAX: usize = 8;
 
 /// Figures that must have certain values, and whether they have.
 pub fn checks(runs: &[Run], name: &str) -> String {
-    let mut rows: Vec<([String; 4], Vec<String>)> = Vec::new();
-    for (run, line) in lines(runs, name) {
-        let Line::Check { place, figure, expected, measured, source, .. } = line else { continue };
-        let mark = if expected == measured { "yes" } else { "**no**" };
-        let row = [figure.clone(), brief(expected), brief(measured), format!("{mark} | {source}")];
-        let cell = cell(runs, run, place);
-        match rows.iter_mut().find(|it| it.0 == row) {
-            Some((_, cells)) if !cells.contains(&cell) => cells.push(cell),
-            Some(_) => {}
-            None => rows.push((row, vec![cell])),
-        }
-    }
-    if rows.is_empty() {
+    let checks = grouped(lines_of(runs, name).filter_map(|(run, line)| {
+        let Line::Check { place, figure, expected, measured, source, .. } = line else {
+            return None;
+        };
+        let mark = if expected == measured { "yes" } else { "**no**" }.to_owned();
+        let row = vec![figure.clone(), brief(expected), brief(measured), mark, source.clone()];
+        Some((row, cell(runs, run, place)))
+    }));
+    if checks.is_empty() {
         return String::new();
     }
-    let mut text =
-        "| figure | expected | measured | equal | by | in |\n|---|---|---|---|---|---|\n"
-            .to_owned();
     let all = all_cells(runs, name);
-    for (row, cells) in rows {
-        text += &format!("| {} | {} |\n", row.join(" | "), where_alike(&cells, all));
-    }
-    text + "\n"
+    let rows = checks.into_iter().map(|it| [it.0, vec![where_alike(&it.1, all)]].concat());
+    whole_table(&["figure", "expected", "measured", "equal", "by", "in"], rows)
 }
 
 /// Tables as the experiments show them; what several cells show alike stands there once.
 pub fn recorded(runs: &[Run], name: &str) -> String {
-    type Shown<'a> = (&'a String, &'a Vec<String>, &'a Vec<Vec<String>>);
-    let mut tables: Vec<(Shown<'_>, Vec<String>)> = Vec::new();
-    for (run, line) in lines(runs, name) {
-        let Line::Table { place, title, columns, rows } = line else { continue };
-        if place.round != 0 {
-            continue;
+    let tables = lines_of(runs, name).filter_map(|(run, line)| match line {
+        Line::Table { place, title, columns, rows } if place.round == 0 => {
+            Some(((title, columns, rows), cell(runs, run, place)))
         }
-        let (table, cell) = ((title, columns, rows), cell(runs, run, place));
-        match tables.iter_mut().find(|it| it.0 == table) {
-            // A cell may show the same one twice: by the library and through the wire.
-            Some((_, cells)) if !cells.contains(&cell) => cells.push(cell),
-            Some(_) => {}
-            None => tables.push((table, vec![cell])),
-        }
-    }
+        _ => None,
+    });
     let all = all_cells(runs, name);
     let mut text = String::new();
     let is_later = |line: &Line| matches!(line, Line::Table { place, .. } if place.round != 0);
-    if lines(runs, name).any(|(_, line)| is_later(line)) {
+    if lines_of(runs, name).any(|(_, line)| is_later(line)) {
         text += "These tables are of the first round.\n\n";
     }
-    for ((title, columns, rows), cells) in tables {
+    for ((title, columns, rows), cells) in grouped(tables) {
         text += &format!("**{title}** ({})\n\n", where_alike(&cells, all));
-        text += &format!("| {} |\n|{}\n", columns.join(" | "), "---|".repeat(columns.len()));
-        for row in rows {
-            text += &format!("| {} |\n", row.join(" | "));
-        }
-        text.push('\n');
+        let heads = columns.iter().map(String::as_str).collect_vec();
+        text += &whole_table(&heads, rows.iter().cloned());
     }
     text
 }
 
-fn lines<'a>(runs: &'a [Run], name: &'a str) -> impl Iterator<Item = (&'a Run, &'a Line)> {
-    runs.iter().flat_map(move |run| run.lines(name).iter().map(move |line| (run, line)))
-}
-
 fn cell(runs: &[Run], run: &Run, place: &Place) -> String {
     let Place { engine, tier, file_system, .. } = place;
-    let parts = [engine, tier, file_system].into_iter().filter(|it| *it != "none");
-    let cell = parts.cloned().collect::<Vec<_>>().join(", ");
+    let cell = [engine, tier, file_system].into_iter().filter(|it| *it != "none").join(", ");
     plain(&if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell })
 }
 
 /// How many cells there are that a reader tells apart.
 fn all_cells(runs: &[Run], name: &str) -> usize {
-    let mut cells: Vec<String> = Vec::new();
-    for (run, line) in lines(runs, name) {
-        cells.extend(line.place().map(|place| cell(runs, run, place)));
-    }
-    cells.sort_unstable();
-    cells.dedup();
-    cells.len()
+    let cells = lines_of(runs, name).filter_map(|(run, line)| Some(cell(runs, run, line.place()?)));
+    cells.unique().count()
 }
 
 fn where_alike(cells: &[String], all: usize) -> String {
+    // A cell may show the same thing twice: by the library and through the wire.
+    let cells = cells.iter().unique().collect_vec();
     match cells.len() {
         count if count == all && 2 < count => format!("the same in all {all} cells"),
-        _ => cells.join("; "),
+        _ => cells.iter().join("; "),
     }
 }
 
@@ -112,91 +83,56 @@ fn brief(value: &Value) -> String {
             let (first, last) = (&texts[..LIST_MAX - 2], &texts[texts.len() - 1]);
             format!("{}, ... {last} ({} of them)", first.join(", "), texts.len())
         }
-        Some(list) => list.iter().map(shown).collect::<Vec<_>>().join(", "),
+        Some(list) => list.iter().map(shown).join(", "),
         None => shown(value),
     }
 }
 
-/// What a figure is, without its engine, run and round.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Row<'a> {
-    tier: &'a str,
-    file_system: &'a str,
-    figure: &'a str,
-    parameters: String,
-}
-
 /// All figures, folded away: a column for each engine (and run).
 pub fn figures(runs: &[Run], name: &str) -> String {
-    let all = || {
-        let figures = runs.iter().flat_map(|run| run.figures.iter().map(move |it| (run, it)));
-        figures.filter(|(_, it)| it.place.experiment == name)
-    };
-    let varied = varied(&all().map(|it| it.1).collect::<Vec<_>>());
-    let mut columns: Vec<String> = Vec::new();
-    let mut rows: Vec<(Row<'_>, BTreeMap<usize, Vec<&Figure>>)> = Vec::new();
-    let mut places = BTreeMap::new();
-    for (run, figure) in all() {
-        let engine = &figure.place.engine;
-        let column = match runs.len() {
-            1 => engine.clone(),
-            _ => format!("{}: {engine}", plain(&run.label)),
-        };
-        let at = columns.iter().position(|it| *it == column).unwrap_or_else(|| {
-            columns.push(column);
-            columns.len() - 1
-        });
-        let row = row(figure, &varied);
-        let place = *places.entry(row.clone()).or_insert_with(|| {
-            rows.push((row, BTreeMap::new()));
-            rows.len() - 1
-        });
-        rows[place].1.entry(at).or_default().push(figure);
-    }
-    if rows.is_empty() {
+    let all = figures_of(runs, name).map(|(run, it)| match runs.len() {
+        1 => (it.place.engine.clone(), it),
+        _ => (format!("{}: {}", plain(&run.label), it.place.engine), it),
+    });
+    let (columns, all): (Vec<String>, Vec<&Figure>) = all.unzip();
+    if all.is_empty() {
         return String::new();
     }
-    let mut text = "<details><summary>All figures</summary>\n\n".to_owned();
-    text += &constant(&all().map(|it| it.1).collect::<Vec<_>>(), &varied);
-    text += "| figure | with | mode | file system | ";
-    text += &format!("{} |\n|{}\n", columns.join(" | "), "---|".repeat(4 + columns.len()));
-    for (row, cells) in rows {
-        let values: Vec<String> = (0..columns.len())
-            .map(|at| cells.get(&at).map_or_else(|| "-".to_owned(), |of| value(of)))
-            .collect();
-        let Row { tier, file_system, figure, parameters } = row;
-        let (values, file_system) = (values.join(" | "), plain(file_system));
-        text += &format!("| {figure} | {parameters} | {tier} | {file_system} | {values} |\n");
-    }
-    text + "\n</details>\n\n"
+    let varied = varied(&all);
+    let engines = columns.iter().map(String::as_str).unique().collect_vec();
+    let rows = all.iter().zip(&columns).map(|(it, column)| (row(it, &varied), (column, *it)));
+    let rows = grouped(rows).into_iter().map(|(mut row, figures)| {
+        for engine in &engines {
+            let own = figures.iter().filter(|it| it.0 == *engine).map(|it| it.1);
+            row.push(value(&own.collect_vec()));
+        }
+        row
+    });
+    let heads = [&["figure", "with", "mode", "file system"][..], &engines[..]].concat();
+    let (constant, table) = (constant(&all, &varied), whole_table(&heads, rows));
+    format!("<details><summary>All figures</summary>\n\n{constant}{table}</details>\n\n")
 }
 
-fn row<'a>(figure: &'a Figure, varied: &[String]) -> Row<'a> {
-    let parameters = varied
-        .iter()
-        .filter_map(|name| Some(format!("{name}={}", brief(figure.parameters.get(name)?))));
-    Row {
-        tier: &figure.place.tier,
-        file_system: &figure.place.file_system,
-        figure: &figure.figure,
-        parameters: parameters.collect::<Vec<_>>().join(", "),
-    }
+/// What a figure is, without its engine, run and round.
+fn row(figure: &Figure, varied: &[String]) -> Vec<String> {
+    let with = |name: &String| Some(format!("{name}={}", brief(figure.parameters.get(name)?)));
+    let Place { tier, file_system, .. } = &figure.place;
+    let parameters = varied.iter().filter_map(with).join(", ");
+    vec![figure.figure.clone(), parameters, tier.clone(), plain(file_system)]
 }
 
 /// Parameters that not all figures have alike.
 fn varied(figures: &[&Figure]) -> Vec<String> {
-    let names: BTreeSet<&String> = figures.iter().flat_map(|it| it.parameters.keys()).collect();
-    let differs = |name: &String| {
-        figures.windows(2).any(|it| it[0].parameters.get(name) != it[1].parameters.get(name))
-    };
-    names.into_iter().filter(|it| differs(it)).cloned().collect()
+    let names = figures.iter().flat_map(|it| it.parameters.keys()).unique().sorted();
+    let differs = |name: &String| !figures.iter().map(|it| it.parameters.get(name)).all_equal();
+    names.filter(|it| differs(it)).cloned().collect()
 }
 
 fn constant(figures: &[&Figure], varied: &[String]) -> String {
     let Some(first) = figures.first() else { return String::new() };
     let same = first.parameters.iter().filter(|(name, _)| !varied.contains(name));
-    let texts: Vec<_> = same.map(|(name, value)| format!("{name}={}", brief(value))).collect();
-    if texts.is_empty() { String::new() } else { format!("With {}.\n\n", texts.join(", ")) }
+    let text = same.map(|(name, value)| format!("{name}={}", brief(value))).join(", ");
+    if text.is_empty() { text } else { format!("With {text}.\n\n") }
 }
 
 /// Median and range over the rounds; a list as the first round has it.
@@ -221,6 +157,8 @@ fn value(figures: &[&Figure]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::record::Better;
 
@@ -257,7 +195,7 @@ mod tests {
         let figures = [figure(0, 1, "n"), figure(1, 1, "n")];
         let all: Vec<&Figure> = figures.iter().collect();
         assert_eq!(varied(&all), ["size"]);
-        assert_eq!(row(&figures[1], &varied(&all)).parameters, "size=1");
+        assert_eq!(row(&figures[1], &varied(&all))[1], "size=1");
         assert_eq!(constant(&all, &[]), "With size=0.\n\n");
     }
 }

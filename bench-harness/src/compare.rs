@@ -17,10 +17,13 @@
 //! figures there with the same parameters. What it was not asked for is not lost.
 
 pub mod pairs;
+mod ranks;
 mod shift;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
+
+use itertools::Itertools;
 
 use crate::failure::Failure;
 use crate::measure::f64_of;
@@ -29,8 +32,8 @@ use crate::record::output::CellState;
 use crate::record::{Better, Figure, Place};
 use crate::report::chart::digits;
 use crate::report::load::Run;
-use crate::report::ranks::{LEVEL, cutoff};
-use crate::stats::spread;
+use crate::stats::{middle_half, spread};
+use ranks::{LEVEL, cutoff};
 use shift::Shift;
 
 /// Less than this is no difference, however quiet the machine is.
@@ -130,11 +133,8 @@ fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
     let known =
         others.iter().flat_map(|it| it.parameters.keys().map(|name| (&it.place.experiment, name)));
     let known: HashSet<_> = known.collect();
-    let mut named: BTreeMap<_, Vec<&mut Figure>> = BTreeMap::new();
-    for it in figures {
-        named.entry((it.place.experiment.clone(), it.figure.clone())).or_default().push(it);
-    }
-    for ((experiment, _), mut all) in named {
+    let name = |it: &&mut Figure| (it.place.experiment.clone(), it.figure.clone());
+    for ((experiment, _), mut all) in figures.iter_mut().into_group_map_by(name) {
         for (name, value) in all[0].parameters.clone() {
             let is_new = !known.contains(&(&experiment, &name));
             if is_new && all.iter().all(|it| it.parameters.get(&name) == Some(&value)) {
@@ -156,28 +156,16 @@ fn lonely(compared: &[Compared], verdict: Verdict) -> BTreeMap<&str, usize> {
 
 /// Relative; see the module.
 fn threshold(before: &[Noise], after: &[Noise]) -> f64 {
-    let spread_of = |noise: &[Noise]| {
-        let cpu = middle_half(noise.iter().map(|it| it.cpu_ns));
-        let mut labels: Vec<&str> = noise.iter().map(|it| it.file_system.as_str()).collect();
-        labels.dedup();
-        let syncs = labels.iter().map(|label| {
-            let here = noise.iter().filter(|it| it.file_system == *label);
-            middle_half(here.map(|it| it.sync_ns))
-        });
-        syncs.fold(cpu, f64::max)
-    };
-    (2.0 * spread_of(before).max(spread_of(after))).max(THRESHOLD_MIN)
+    (2.0 * scatter(before).max(scatter(after))).max(THRESHOLD_MIN)
 }
 
-/// What the middle half of the values spans, relative to their median.
-fn middle_half(values: impl Iterator<Item = u64>) -> f64 {
-    let mut values: Vec<f64> = values.map(f64_of).collect();
-    values.sort_by(f64::total_cmp);
-    let quarter = values.len() / 4;
-    match values.get(quarter..values.len() - quarter).and_then(spread) {
-        Some(of) if 0.0 < of.median => (of.max - of.min) / of.median,
-        _ => 0.0,
-    }
+/// What the middle half of a calibration loop's times spans, relative to their median: the most of
+/// the arithmetic and of each file system's syncs.
+fn scatter(noise: &[Noise]) -> f64 {
+    let cpu = noise.iter().map(|it| f64_of(it.cpu_ns)).collect_vec();
+    let syncs = noise.iter().map(|it| (&it.file_system, f64_of(it.sync_ns))).into_group_map();
+    let spreads = syncs.values().chain([&cpu]).filter_map(|it| middle_half(it));
+    spreads.filter(|it| 0.0 < it.median).map(|it| (it.max - it.min) / it.median).fold(0.0, f64::max)
 }
 
 /// The second run.
@@ -192,24 +180,13 @@ impl After<'_> {
     /// Whether a figure of the first run, which this one hasn't, was to be had here.
     fn has_lost(&self, old: &Figure) -> bool {
         let broke = |it: &&CellState| ["failed", "interrupted"].contains(&it.state.as_str());
+        // Any round of the cell counts.
+        let in_round = |round: u32| Place { round, ..old.place.clone() };
         let is_there =
-            |it: &Figure| is_beside(&it.place, &old.place) && it.parameters == old.parameters;
-        self.cells.iter().filter(broke).any(|it| has(&it.place, &old.place))
+            |it: &Figure| it.place == in_round(it.place.round) && it.parameters == old.parameters;
+        self.cells.iter().filter(broke).any(|it| in_round(it.place.round).is_of(&it.place))
             || self.figures.iter().any(is_there)
     }
-}
-
-/// The same cell in any round.
-fn is_beside(one: &Place, other: &Place) -> bool {
-    Place { round: 0, ..one.clone() } == Place { round: 0, ..other.clone() }
-}
-
-/// Whether something was recorded in the cell, or in another round of it. Experiments that compare
-/// variants name each as an engine of its own.
-fn has(cell: &Place, recorded: &Place) -> bool {
-    let of_cell = Place { engine: cell.engine.clone(), ..recorded.clone() };
-    let is_variant = cell.engine == "none" || recorded.engine.starts_with(&cell.engine);
-    is_variant && is_beside(cell, &of_cell)
 }
 
 fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared> {
@@ -250,18 +227,12 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
 }
 
 /// The figures of each name, one for each round.
-fn by_name(figures: &[Figure]) -> BTreeMap<String, Vec<&Figure>> {
-    let mut named: BTreeMap<String, Vec<&Figure>> = BTreeMap::new();
-    for figure in figures {
-        let place = &figure.place;
-        let parameters = serde_json::to_string(&figure.parameters).expect("names and values");
-        let name = format!(
-            "{} {} {} {} {} {parameters}",
-            place.experiment, figure.figure, place.engine, place.tier, place.file_system
-        );
-        named.entry(name).or_default().push(figure);
-    }
-    named
+fn by_name(figures: &[Figure]) -> HashMap<String, Vec<&Figure>> {
+    figures.iter().into_group_map_by(|it| {
+        let Place { experiment, engine, tier, file_system, .. } = &it.place;
+        let parameters = serde_json::to_string(&it.parameters).expect("names and values");
+        format!("{experiment} {} {engine} {tier} {file_system} {parameters}", it.figure)
+    })
 }
 
 fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Verdict, String) {
@@ -307,7 +278,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::record::{Place, Unit, unit};
+    use crate::record::{Unit, unit};
 
     fn figures(name: &str, values: &[impl Into<Value> + Clone], unit: Unit) -> Vec<Figure> {
         let figure = |(round, value): (u32, &Value)| Figure {

@@ -1,7 +1,9 @@
 //! How far the rounds of a figure have moved from one run to the other, and how sure that is.
 
+use std::collections::BTreeMap;
+
+use super::ranks::{PAIRS_MIN, rank_sum, signed_rank};
 use crate::record::Figure;
-use crate::report::ranks::{PAIRS_MIN, rank_sum, signed_rank};
 use crate::stats::{Spread, spread};
 
 /// Fewer rounds on either side can't pass a rank test.
@@ -20,19 +22,15 @@ pub struct Shift {
 impl Shift {
     /// `None` unless all values are positive numbers.
     pub fn of(before: &[&Figure], after: &[&Figure], is_paired: bool) -> Option<Shift> {
-        let log = |it: &&Figure| it.number().filter(|it| 0.0 < *it).map(f64::ln);
-        let old: Vec<f64> = before.iter().map(log).collect::<Option<_>>()?;
-        let new: Vec<f64> = after.iter().map(log).collect::<Option<_>>()?;
-        let (old, new) = (by_round(before, &old), by_round(after, &new));
-        let pair = |of: &(u32, f64)| Some(new.iter().find(|it| it.0 == of.0)?.1 - of.1);
-        let rises: Vec<f64> = old.iter().filter_map(pair).collect();
+        let (old, new) = (by_round(before)?, by_round(after)?);
+        let rises: Vec<f64> = old.iter().filter_map(|(at, it)| Some(new.get(at)? - it)).collect();
         if is_paired && PAIRS_MIN <= rises.len() {
             let (moved, falls) = (spread(&rises)?, rises.iter().map(|it| -it).collect::<Vec<_>>());
             let chances = Some([signed_rank(&falls), signed_rank(&rises)]);
             let scatter = ranges(rises.len() - 1) * (moved.max - moved.min);
             return Some(Shift { moved, chances, scatter });
         }
-        let [old, new] = [old, new].map(|it| it.iter().map(|it| it.1).collect::<Vec<_>>());
+        let [old, new] = [old, new].map(|it| Vec::from_iter(it.into_values()));
         let (a, b, rounds) = (spread(&old)?, spread(&new)?, old.len().min(new.len()));
         Some(Shift {
             moved: Spread { min: b.min - a.max, median: b.median - a.median, max: b.max - a.min },
@@ -47,13 +45,14 @@ impl Shift {
     }
 }
 
-/// What was recorded several times in a round is one observation.
-fn by_round(figures: &[&Figure], values: &[f64]) -> Vec<(u32, f64)> {
-    let mut rounds = std::collections::BTreeMap::<u32, Vec<f64>>::new();
-    for (figure, value) in figures.iter().zip(values) {
-        rounds.entry(figure.place.round).or_default().push(*value);
+/// The logarithm of each round. What was recorded several times in a round is one observation.
+fn by_round(figures: &[&Figure]) -> Option<BTreeMap<u32, f64>> {
+    let mut rounds = BTreeMap::<u32, Vec<f64>>::new();
+    for figure in figures {
+        let value = figure.number().filter(|it| 0.0 < *it)?;
+        rounds.entry(figure.place.round).or_default().push(value.ln());
     }
-    rounds.into_iter().filter_map(|(round, all)| Some((round, spread(&all)?.median))).collect()
+    rounds.into_iter().map(|(round, all)| Some((round, spread(&all)?.median))).collect()
 }
 
 /// The range of few rounds understates their scatter, so it counts several times.

@@ -9,7 +9,6 @@ pub mod load;
 mod markdown;
 mod page;
 pub mod publish;
-pub mod ranks;
 mod select;
 mod svg;
 mod tables;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use serde_json::Value;
 
 use crate::failure::Failure;
@@ -185,7 +186,7 @@ fn bounded<T: std::str::FromStr + PartialOrd>(text: &str, min: T, max: T) -> Opt
 pub fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Array(list) => list.iter().map(shown).collect::<Vec<_>>().join(","),
+        Value::Array(list) => list.iter().map(shown).join(","),
         other => other.to_string(),
     }
 }
@@ -245,12 +246,9 @@ impl Parameters {
     ) -> Result<Parameters, Failure> {
         let mut parameters = Parameters::default();
         for parameter in experiment.parameters {
-            let setting = settings.iter().rfind(|it| it.names(experiment, parameter));
-            let value = match setting {
-                Some(setting) => parameter.parse(&setting.value)?,
-                None => parameter.default(scale),
-            };
-            if setting.is_some() {
+            let mut value = parameter.default(scale);
+            if let Some(setting) = settings.iter().rfind(|it| it.names(experiment, parameter)) {
+                value = parameter.parse(&setting.value)?;
                 parameters.set.push(parameter.name.to_owned());
             }
             parameters.values.insert(parameter.name.to_owned(), value);
@@ -314,15 +312,11 @@ pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), 
         if experiments.iter().any(has) {
             continue;
         }
-        let known = experiments.iter().map(|it| {
-            let names: Vec<_> = it.parameters.iter().map(|it| it.name).collect();
-            format!("{}: {}", it.name, names.join(", "))
-        });
-        return Err(Failure::Usage(format!(
-            "--set {}: no such parameter; there are, for {}",
-            setting.key,
-            known.collect::<Vec<_>>().join("; for ")
-        )));
+        let names = |it: &Declared| it.parameters.iter().map(|it| it.name).join(", ");
+        let known =
+            experiments.iter().map(|it| format!("for {}: {}", it.name, names(it))).join("; ");
+        let key = &setting.key;
+        return Err(Failure::Usage(format!("--set {key}: no such parameter; there are, {known}")));
     }
     Ok(())
 }
@@ -331,22 +325,9 @@ pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), 
 mod tests {
     use super::*;
 
-    const SIZE: Parameter = Parameter {
-        name: "record_size",
-        kind: Kind::Number { default: Scaled::same(1024), min: 0, max: 1 << 20 },
-        unit: "bytes",
-        help: "value of a record",
-    };
-    const SWEEP: Parameter = Parameter {
-        name: "sweep",
-        kind: Kind::Numbers {
-            default: Scaled { quick: &[1], normal: &[1, 10], full: &[1, 10, 100] },
-            min: 1,
-            max: 1000,
-        },
-        unit: "",
-        help: "points",
-    };
+    const SIZE: Parameter = number("record_size", same(1024), (0, 1 << 20), "bytes", "of a value");
+    const POINTS: Scaled<&[u64]> = Scaled { quick: &[1], normal: &[1, 10], full: &[1, 10, 100] };
+    const SWEEP: Parameter = numbers("sweep", POINTS, (1, 1000), "", "points");
     const EXPERIMENT: Declared = Declared { name: "test", parameters: &[SIZE, SWEEP] };
 
     fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, Failure> {

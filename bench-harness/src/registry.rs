@@ -51,6 +51,8 @@
 //! [`Context`]: crate::cell::Context
 //! [`Recorder`]: crate::record::Recorder
 
+use itertools::Itertools;
+
 use crate::cell::Experiment;
 use crate::experiments;
 use crate::failure::Failure;
@@ -86,11 +88,9 @@ pub const EXPERIMENTS: &[&Experiment] = &[
 pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, Failure> {
     for name in names.iter().filter(|name| *name != "all") {
         if !EXPERIMENTS.iter().any(|it| it.name == name) {
-            let known: Vec<_> = EXPERIMENTS.iter().map(|it| it.name).collect();
-            return Err(Failure::Usage(format!(
-                "unknown experiment {name}; there are: all, {}",
-                known.join(", ")
-            )));
+            let known = EXPERIMENTS.iter().map(|it| it.name).join(", ");
+            let text = format!("unknown experiment {name}; there are: all, {known}");
+            return Err(Failure::Usage(text));
         }
     }
     let is_chosen = |name: &str| names.iter().any(|it| it == "all" || it == name);
@@ -117,14 +117,13 @@ mod tests {
     #[test]
     fn names_are_unique_and_listed() {
         let listing = listing();
-        for (number, experiment) in EXPERIMENTS.iter().enumerate() {
-            let same = |other: &&&Experiment| other.name == experiment.name;
-            assert_eq!(EXPERIMENTS.iter().position(|it| same(&it)), Some(number));
-            assert!(listing.contains(experiment.question), "{}", experiment.name);
-            for (at, parameter) in experiment.parameters.iter().enumerate() {
-                let first = experiment.parameters.iter().position(|it| it.name == parameter.name);
-                assert_eq!(first, Some(at), "{} of {}", parameter.name, experiment.name);
-                assert!(parameter.is_consistent(), "{} of {}", parameter.name, experiment.name);
+        assert!(EXPERIMENTS.iter().map(|it| it.name).all_unique());
+        for experiment in EXPERIMENTS {
+            let Experiment { name, question, parameters, .. } = experiment;
+            assert!(listing.contains(question), "{name}");
+            assert!(parameters.iter().map(|it| it.name).all_unique(), "{name}");
+            for parameter in *parameters {
+                assert!(parameter.is_consistent(), "{} of {name}", parameter.name);
             }
         }
     }

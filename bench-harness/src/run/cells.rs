@@ -1,5 +1,7 @@
 //! Which cells a run has, and in which order.
 
+use itertools::{Itertools, iproduct};
+
 use crate::cell::rounds::order;
 use crate::cell::{EngineName, Experiment, Tier};
 use crate::record::Place;
@@ -62,23 +64,14 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
             }
         }
         if !experiment.tiers.is_empty() && tiers.is_empty() {
-            let only: Vec<_> = experiment.tiers.iter().map(|it| it.name()).collect();
-            left_out.push(format!("{}: it is for {} only", experiment.name, only.join(", ")));
+            let only = experiment.tiers.iter().join(", ");
+            left_out.push(format!("{}: it is for {only} only", experiment.name));
         }
         let places = if experiment.file_systems { choice.file_systems } else { 1 };
-        for file_system in 0..places {
-            for tier in &tiers {
-                for round in 0..choice.rounds {
-                    let of_round = order(engines.len(), round).into_iter().map(|number| Cell {
-                        experiment,
-                        engine: engines[number],
-                        tier: *tier,
-                        file_system,
-                        round,
-                        seconds: choice.seconds,
-                    });
-                    cells.extend(of_round);
-                }
+        for (file_system, &tier, round) in iproduct!(0..places, &tiers, 0..choice.rounds) {
+            for engine in order(engines.len(), round).into_iter().map(|it| engines[it]) {
+                let seconds = choice.seconds;
+                cells.push(Cell { experiment, engine, tier, file_system, round, seconds });
             }
         }
     }
@@ -108,16 +101,8 @@ mod tests {
         seconds: Scaled::same(1),
         run: |_, _| Ok(()),
     };
-    static ONCE: Experiment = Experiment {
-        name: "once",
-        question: "?",
-        parameters: &[],
-        engines: &[],
-        tiers: &[],
-        file_systems: false,
-        seconds: Scaled::same(1),
-        run: |_, _| Ok(()),
-    };
+    static ONCE: Experiment =
+        Experiment { name: "once", engines: &[], tiers: &[], file_systems: false, ..EACH };
 
     #[test]
     fn engines_take_turns_within_each_round() {

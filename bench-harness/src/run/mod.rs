@@ -319,14 +319,8 @@ fn is_full(text: &str) -> bool {
 /// The failure with its remedy, where there is one.
 pub fn explained(failure: &Failure) -> String {
     let text = failure.to_string();
-    let is_full = match failure {
-        Failure::Io { source, .. } | Failure::Path { source, .. } => {
-            source.kind() == std::io::ErrorKind::StorageFull
-        }
-        _ => is_full(&text),
-    };
     let remedy = "; free some space, or name a folder on another file system with --fs";
-    if is_full { text + remedy } else { text }
+    if is_full(&text) { text + remedy } else { text }
 }
 
 #[cfg(test)]

@@ -34,10 +34,11 @@ mod codecs;
 mod layout;
 mod overhead;
 
+use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach::{self, NO_LIMIT, Settings};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number};
+use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -66,46 +67,33 @@ const PARAMETERS: &[Parameter] = &[
         unit: "bytes",
         help: "values of the records that stand alone in their batches",
     },
-    number("key_size", Scaled::same(0), (0, 1 << 16), "bytes", "their keys; 0: none"),
-    number("headers", Scaled::same(0), (0, 1000), "", "their headers, each with the key `h`"),
-    number("header_size", Scaled::same(8), (0, 1 << 16), "bytes", "value of a header"),
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
-    Parameter {
-        name: "batch_records",
-        kind: Kind::Numbers {
-            default: Scaled {
-                quick: &[1, 10, 100, 1000],
-                normal: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000],
-                full: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000],
-            },
-            min: 1,
-            max: 1_000_000,
+    number("key_size", same(0), (0, 1 << 16), "bytes", "their keys; 0: none"),
+    number("headers", same(0), (0, 1000), "", "their headers, each with the key `h`"),
+    number("header_size", same(8), (0, 1 << 16), "bytes", "value of a header"),
+    THROUGH,
+    numbers(
+        "batch_records",
+        Scaled {
+            quick: &[1, 10, 100, 1000],
+            normal: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000],
+            full: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000],
         },
-        unit: "",
-        help: "records in a batch",
-    },
-    Parameter {
-        name: "record_sizes",
-        kind: Kind::Numbers { default: Scaled::same(&[10, 100, 1000]), min: 0, max: 1 << 20 },
-        unit: "bytes",
-        help: "their values",
-    },
-    number("record_gap_ms", Scaled::same(0), (0, 86_400_000), "ms", "between them in a batch"),
-    number("cost_record_size", Scaled::same(100), (0, 1 << 20), "bytes", "values where timed"),
+        (1, 1_000_000),
+        "",
+        "records in a batch",
+    ),
+    numbers("record_sizes", Scaled::same(&[10, 100, 1000]), (0, 1 << 20), "bytes", "their values"),
+    number("record_gap_ms", same(0), (0, 86_400_000), "ms", "between them in a batch"),
+    number("cost_record_size", same(100), (0, 1 << 20), "bytes", "values where timed"),
     number(
         "cost_batches",
-        Scaled { quick: 30, normal: 500, full: 5000 },
+        scaled(30, 500, 5000),
         (1, 1_000_000),
         "",
         "batches that are timed at each number of records",
     ),
-    number("codec_records", Scaled::same(100), (1, 100_000), "", "records in a packed batch"),
-    number("codec_record_size", Scaled::same(1000), (0, 1 << 20), "bytes", "their values"),
+    number("codec_records", same(100), (1, 100_000), "", "records in a packed batch"),
+    number("codec_record_size", same(1000), (0, 1 << 20), "bytes", "their values"),
     Parameter {
         name: "codec_values",
         kind: Kind::Choice { default: "json", of: &["json", "random", "zeros"] },
@@ -114,7 +102,7 @@ const PARAMETERS: &[Parameter] = &[
     },
     number(
         "codec_rounds",
-        Scaled { quick: 10, normal: 200, full: 1000 },
+        scaled(10, 200, 1000),
         (1, 1_000_000),
         "",
         "how often each is packed, unpacked and appended",

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::cell::{Context, EngineName, Experiment};
 use crate::engines::server::Server;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled};
+use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -48,32 +48,21 @@ const PARAMETERS: &[Parameter] = &[
     sweep("index_interval_bytes", &[0, 4096, 65_536, 1 << 20], (0, INT_MAX), "bytes"),
     sweep("index_bytes", &[120, 1200, 10 << 20], (48, INT_MAX), "bytes"),
     sweep("flush_messages", &[1, 10, 100, 1000, NO_LIMIT], (1, NO_LIMIT), "records"),
-    Parameter {
-        name: "flush_appends",
-        kind: Kind::Number {
-            default: Scaled { quick: 300, normal: 5000, full: 50_000 },
-            min: 10,
-            max: 100_000_000,
-        },
-        unit: "",
-        help: "records to be timed for each flush.messages, one in a batch",
-    },
-    Parameter {
-        name: "flush_warm_up",
-        kind: Kind::Number {
-            default: Scaled { quick: 300, normal: 5000, full: 20_000 },
-            min: 0,
-            max: 100_000_000,
-        },
-        unit: "",
-        help: "records before that through the wire, not timed: a Java server runs slowly at first",
-    },
-    Parameter {
-        name: "flush_record_size",
-        kind: Kind::Number { default: Scaled::same(1000), min: 1, max: 1 << 20 },
-        unit: "bytes",
-        help: "their values",
-    },
+    number(
+        "flush_appends",
+        scaled(300, 5000, 50_000),
+        (10, 100_000_000),
+        "",
+        "records to be timed for each flush.messages, one in a batch",
+    ),
+    number(
+        "flush_warm_up",
+        scaled(300, 5000, 20_000),
+        (0, 100_000_000),
+        "",
+        "records before that through the wire, not timed: a Java server runs slowly at first",
+    ),
+    number("flush_record_size", same(1000), (1, 1 << 20), "bytes", "their values"),
 ];
 
 const fn sweep(

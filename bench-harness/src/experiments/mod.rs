@@ -19,5 +19,6 @@ pub mod scale;
 pub mod self_test;
 pub mod soak;
 pub mod sparse_index;
+mod through;
 pub mod uring;
 mod warm;

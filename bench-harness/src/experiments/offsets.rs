@@ -37,9 +37,10 @@ mod flow;
 mod moments;
 mod wire;
 
+use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Parameters, Scaled, number};
+use crate::parameters::{Kind, Parameter, Parameters, Scaled, number, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -56,24 +57,13 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    number("records", Scaled::same(10), (1, 1_000_000), "", "records of the log that is stopped"),
-    number("batch_records", Scaled::same(1), (1, 10_000), "", "records in a batch of it"),
-    number("record_size", Scaled::same(1000), (0, 1 << 16), "bytes", "value of a record"),
-    number(
-        "unsynced_records",
-        Scaled::same(2),
-        (0, 1_000_000),
-        "",
-        "last ones, whose sync is held",
-    ),
-    number("consumed_records", Scaled::same(5), (0, 1_000_000), "", "records that a consumer got"),
-    number("deleted_records", Scaled::same(1), (0, 1_000_000), "", "records that are then deleted"),
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
+    number("records", same(10), (1, 1_000_000), "", "records of the log that is stopped"),
+    number("batch_records", same(1), (1, 10_000), "", "records in a batch of it"),
+    number("record_size", same(1000), (0, 1 << 16), "bytes", "value of a record"),
+    number("unsynced_records", same(2), (0, 1_000_000), "", "last ones, whose sync is held"),
+    number("consumed_records", same(5), (0, 1_000_000), "", "records that a consumer got"),
+    number("deleted_records", same(1), (0, 1_000_000), "", "records that are then deleted"),
+    THROUGH,
     Parameter {
         name: "seconds",
         kind: Kind::Decimal {
@@ -84,25 +74,25 @@ const PARAMETERS: &[Parameter] = &[
         unit: "s",
         help: "how long offsets are watched over time",
     },
-    number("rate", Scaled::same(4000), (1, 1_000_000), "records/s", "records produced meanwhile"),
-    number("flow_batch_records", Scaled::same(10), (1, 1000), "", "records in a batch meanwhile"),
+    number("rate", same(4000), (1, 1_000_000), "records/s", "records produced meanwhile"),
+    number("flow_batch_records", same(10), (1, 1000), "", "records in a batch meanwhile"),
     number(
         "segment_bytes",
-        Scaled { quick: 1 << 20, normal: 4 << 20, full: 4 << 20 },
+        scaled(1 << 20, 4 << 20, 4 << 20),
         (1 << 20, (1 << 31) - 1),
         "bytes",
         "segment.bytes meanwhile",
     ),
     number(
         "retention_bytes",
-        Scaled { quick: 2 << 20, normal: 8 << 20, full: 8 << 20 },
+        scaled(2 << 20, 8 << 20, 8 << 20),
         (0, 1 << 40),
         "bytes",
         "retention.bytes meanwhile",
     ),
     number(
         "pause_ms",
-        Scaled { quick: 100, normal: 500, full: 500 },
+        scaled(100, 500, 500),
         (0, 60_000),
         "ms",
         "how long a slow consumer pauses when it has read everything",
@@ -111,14 +101,12 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let workload = Workload::asked(&context.parameters)?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
-    let through = context.parameters.choice("through");
-    if is_library && through != "wire" {
+    if uses_library(context) {
         recorder.vary("through", "library");
         moments::run(context, &workload, recorder)?;
         flow::run(context, recorder)?;
     }
-    if !is_library || through != "library" {
+    if !uses_library(context) || context.parameters.choice("through") == "both" {
         recorder.vary("through", "wire");
         wire::run(context, &workload, recorder)?;
     }

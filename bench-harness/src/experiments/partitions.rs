@@ -36,10 +36,11 @@ mod gaps;
 mod keys;
 mod sticky;
 
+use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -56,62 +57,43 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    number("keys", Scaled::same(1000), (1, 1_000_000), "", "keys, `user-0` and up"),
-    number(
-        "example_key",
-        Scaled::same(7),
-        (0, 1_000_000),
-        "",
-        "number of the key that is followed",
-    ),
-    number("partitions", Scaled::same(4), (1, 1000), "", "partitions at first"),
+    number("keys", same(1000), (1, 1_000_000), "", "keys, `user-0` and up"),
+    number("example_key", same(7), (0, 1_000_000), "", "number of the key that is followed"),
+    number("partitions", same(4), (1, 1000), "", "partitions at first"),
     Parameter {
         name: "grown_partitions",
         kind: Kind::Numbers { default: Scaled::same(&[5, 6, 8]), min: 1, max: 1000 },
         unit: "",
         help: "partitions afterwards, no fewer than before; a topic for each",
     },
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
-    Parameter {
-        name: "sticky_partitions",
-        kind: Kind::Numbers {
-            default: Scaled { quick: &[1, 8], normal: &[1, 4, 16, 64], full: &[1, 4, 16, 64, 256] },
-            min: 1,
-            max: 1000,
-        },
-        unit: "",
-        help: "partitions over which records without keys are spread",
-    },
+    THROUGH,
+    numbers(
+        "sticky_partitions",
+        Scaled { quick: &[1, 8], normal: &[1, 4, 16, 64], full: &[1, 4, 16, 64, 256] },
+        (1, 1000),
+        "",
+        "partitions over which records without keys are spread",
+    ),
     number(
         "sticky_records",
-        Scaled { quick: 1000, normal: 20_000, full: 200_000 },
+        scaled(1000, 20_000, 200_000),
         (1, 100_000_000),
         "",
         "records without keys",
     ),
-    number("record_size", Scaled::same(100), (0, 1 << 20), "bytes", "their values"),
-    number("batch_bytes", Scaled::same(16_384), (100, 16 << 20), "bytes", "batch.size"),
+    number("record_size", same(100), (0, 1 << 20), "bytes", "their values"),
+    number("batch_bytes", same(16_384), (100, 16 << 20), "bytes", "batch.size"),
     number(
         "linger_records",
-        Scaled::same(100),
+        same(100),
         (1, 100_000_000),
         "",
         "records that come within linger.ms: then open batches are sent, full or not",
     ),
-    number("gap_records", Scaled::same(1000), (1, 1_000_000), "", "records of the log with gaps"),
-    number("gap_keys", Scaled::same(100), (1, 1_000_000), "", "keys that they have by turns"),
-    number("transaction_records", Scaled::same(10), (1, 10_000), "", "records in a transaction"),
-    Parameter {
-        name: "compacted",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "take away all but the newest record of each key",
-    },
+    number("gap_records", same(1000), (1, 1_000_000), "", "records of the log with gaps"),
+    number("gap_keys", same(100), (1, 1_000_000), "", "keys that they have by turns"),
+    number("transaction_records", same(10), (1, 10_000), "", "records in a transaction"),
+    flag("compacted", true, "take away all but the newest record of each key"),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
@@ -124,8 +106,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
-    if is_library && context.parameters.choice("through") != "wire" {
+    if uses_library(context) {
         recorder.vary("through", "library");
         gaps::run(context, recorder)?;
     }

@@ -55,7 +55,7 @@ mod syncs;
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -89,12 +89,7 @@ const PARAMETERS: &[Parameter] = &[
     },
     number("repeats", scaled(1, 3, 11), (1, 1000), "", "starts of each case"),
     number("outage_appends", scaled(100, 2000, 10_000), (1, 10_000_000), "", "before and after"),
-    Parameter {
-        name: "cost",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "vary partitions and data, too",
-    },
+    flag("cost", true, "vary partitions and data, too"),
     numbers(
         "cost_partitions",
         Scaled { quick: &[1, 8], normal: &[1, 10, 100], full: &[1, 10, 100, 1000] },
@@ -157,12 +152,11 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "produced before the load that counts; a quarter of the memory makes the kernel write back",
     ),
-    Parameter {
-        name: "drop_caches",
-        kind: Kind::Flag { default: false },
-        unit: "",
-        help: "a cold start drops all caches of the host, inodes too (needs root)",
-    },
+    flag(
+        "drop_caches",
+        false,
+        "a cold start drops all caches of the host, inodes too (needs root)",
+    ),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {

@@ -45,12 +45,13 @@ use tokio::time::sleep;
 
 use super::roll_by_size::DETAILS;
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
+use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::server::{self, Server};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::{Better, Recorder, Unit};
 
 use stages::{Rule, Stages};
@@ -78,19 +79,19 @@ const OF_THE_WORKLOAD: &[&str] =
     &["record_size", "records", "batch_records", "numbered", "segment_bytes"];
 
 const PARAMETERS: &[Parameter] = &[
-    number("record_size", Scaled::same(1024), (0, 1 << 20), "bytes", "value of a record"),
-    number("records", Scaled::same(4000), (1, 1_000_000), "", "records of the log"),
-    number("batch_records", Scaled::same(15), (1, 1_000_000), "", "records in a batch"),
+    number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
+    number("records", same(4000), (1, 1_000_000), "", "records of the log"),
+    number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
     flag("numbered", false, "a value ends with a hyphen and the record's number"),
-    number("segment_bytes", Scaled::same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
+    number("segment_bytes", same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
     number(
         "retention_ms",
-        Scaled { quick: 600, normal: 10_000, full: 10_000 },
+        scaled(600, 10_000, 10_000),
         (1, HOUR_MS),
         "ms",
         "retention.ms, set when all records are there",
     ),
-    number("retention_bytes", Scaled::same(2 << 20), (0, 1 << 40), "bytes", "retention.bytes"),
+    number("retention_bytes", same(2 << 20), (0, 1 << 40), "bytes", "retention.bytes"),
     number(
         "file_delete_delay_ms",
         Scaled { quick: 400, normal: 5_000, full: 60_000 },
@@ -100,41 +101,36 @@ const PARAMETERS: &[Parameter] = &[
         "file.delete.delay.ms: from the first stage to the second, long enough to be seen",
     ),
     Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
         help: "by what the log is reached; Kafka and the pool by the wire only",
+        ..THROUGH
     },
     number(
         "lifetime_retention_ms",
-        Scaled { quick: 400, normal: 2_000, full: 5_000 },
+        scaled(400, 2_000, 5_000),
         (1, HOUR_MS),
         "ms",
         "retention.ms where lifetimes are measured and a record comes from the future",
     ),
-    Parameter {
-        name: "span_ms",
-        kind: Kind::Numbers {
-            default: Scaled {
-                quick: &[100, 200, 500],
-                normal: &[500, 1000, 2000, 4000],
-                full: &[500, 1000, 2000, 4000, 8000, 16_000, 32_000],
-            },
-            min: 10,
-            max: HOUR_MS,
+    numbers(
+        "span_ms",
+        Scaled {
+            quick: &[100, 200, 500],
+            normal: &[500, 1000, 2000, 4000],
+            full: &[500, 1000, 2000, 4000, 8000, 16_000, 32_000],
         },
-        unit: "ms",
-        help: "segment.ms where lifetimes are measured: how much time a segment spans",
-    },
-    number("span_records", Scaled::same(8), (2, 1000), "", "records appended within such a span"),
+        (10, HOUR_MS),
+        "ms",
+        "segment.ms where lifetimes are measured: how much time a segment spans",
+    ),
+    number("span_records", same(8), (2, 1000), "", "records appended within such a span"),
     number(
         "future_ms",
-        Scaled { quick: 800, normal: 5_000, full: 10_000 },
+        scaled(800, 5_000, 10_000),
         (1, HOUR_MS),
         "ms",
         "how far ahead of the clock the record from the future is",
     ),
-    number("future_record", Scaled::same(3), (0, 7), "", "its offset; each segment has two of 8"),
+    number("future_record", same(3), (0, 7), "", "its offset; each segment has two of 8"),
     DETAILS,
     flag("cost", true, "measure what a pass costs, too; through the server unless through=library"),
     Parameter {
@@ -150,21 +146,21 @@ const PARAMETERS: &[Parameter] = &[
     },
     number(
         "cost_partitions",
-        Scaled { quick: 4, normal: 8, full: 8 },
+        scaled(4, 8, 8),
         (1, 400),
         "",
         "partitions that these segments are spread over, at most",
     ),
     number(
         "cost_before_ms",
-        Scaled { quick: 200, normal: 3_000, full: 10_000 },
+        scaled(200, 3_000, 10_000),
         (100, HOUR_MS),
         "ms",
         "how long appends and fetches are timed before a pass",
     ),
     number(
         "cost_interval_us",
-        Scaled::same(2_000),
+        same(2_000),
         (100, 1_000_000),
         "us",
         "from one append and fetch to the next ones, while a pass is measured",

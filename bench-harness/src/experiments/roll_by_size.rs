@@ -8,10 +8,11 @@ pub(super) mod phenomenon;
 mod prepared;
 pub mod workload;
 
+use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, same};
+use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 use workload::{TOPIC, Workload};
@@ -58,34 +59,23 @@ const PARAMETERS: &[Parameter] = &[
     number("segment_bytes", same(1 << 20), (1 << 20, (1 << 31) - 1), "bytes", "segment.bytes"),
     number("index_interval_bytes", same(4096), (0, (1 << 31) - 1), "bytes", "index.interval.bytes"),
     number("partitions", same(1), (1, 1000), "", "partitions that take the batches in rotation"),
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
+    THROUGH,
     DETAILS,
     flag("cost", true, "time the appends that roll, too"),
-    Parameter {
-        name: "cost_partitions",
-        kind: Kind::Numbers {
-            default: Scaled { quick: &[1, 8], normal: &[1, 10, 100], full: &[1, 10, 100, 1000] },
-            min: 1,
-            max: 1000,
-        },
-        unit: "",
-        help: "partitions that roll together",
-    },
-    Parameter {
-        name: "cost_rolls",
-        kind: Kind::Number {
-            default: Scaled { quick: 40, normal: 300, full: 3000 },
-            min: 3,
-            max: 1_000_000,
-        },
-        unit: "",
-        help: "rolls to be timed at each number of partitions, three of each at least",
-    },
+    numbers(
+        "cost_partitions",
+        Scaled { quick: &[1, 8], normal: &[1, 10, 100], full: &[1, 10, 100, 1000] },
+        (1, 1000),
+        "",
+        "partitions that roll together",
+    ),
+    number(
+        "cost_rolls",
+        scaled(40, 300, 3000),
+        (3, 1_000_000),
+        "",
+        "rolls to be timed at each number of partitions, three of each at least",
+    ),
     number(
         "cost_batches",
         same(16),
@@ -125,12 +115,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     if !parameters.flag("cost") {
         return Ok(());
     }
-    let through = parameters.choice("through");
-    if through != "library" {
+    if parameters.choice("through") != "library" {
         cost::through_the_wire(context, recorder)?;
     }
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
-    if !is_library || through == "wire" || !parameters.flag("details") {
+    if !uses_library(context) || !parameters.flag("details") {
         return Ok(());
     }
     recorder.vary("through", "library");

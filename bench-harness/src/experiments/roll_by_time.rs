@@ -41,10 +41,11 @@ mod idle;
 mod jitter;
 mod workload;
 
+use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number};
+use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -67,51 +68,46 @@ const OF_THE_WORKLOAD: &[&str] =
     &["segment_ms", "records", "record_gap_ms", "record_size", "first_record_size", "timestamps"];
 
 const PARAMETERS: &[Parameter] = &[
-    number("segment_ms", Scaled::same(10_000), (1, MS_MAX), "ms", "segment.ms"),
-    number("records", Scaled::same(3), (1, 100_000), "", "records, one in a batch"),
+    number("segment_ms", same(10_000), (1, MS_MAX), "ms", "segment.ms"),
+    number("records", same(3), (1, 100_000), "", "records, one in a batch"),
     number(
         "record_gap_ms",
-        Scaled::same(10_000),
+        same(10_000),
         (0, MS_MAX),
         "ms",
         "between the timestamps of a record and the next",
     ),
-    number("record_size", Scaled::same(6), (0, 10_000), "bytes", "value of a record"),
-    number("first_record_size", Scaled::same(5), (0, 10_000), "bytes", "value of the first one"),
+    number("record_size", same(6), (0, 10_000), "bytes", "value of a record"),
+    number("first_record_size", same(5), (0, 10_000), "bytes", "value of the first one"),
     Parameter {
         name: "timestamps",
         kind: Kind::Choice { default: "rising", of: &["rising", "falling", "none"] },
         unit: "",
         help: "each record later than the one before it, earlier, or without a time",
     },
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
+    THROUGH,
     number(
         "segment_index_bytes",
-        Scaled::same(120),
+        same(120),
         (48, 1 << 20),
         "bytes",
         "segment.index.bytes, where an index fills up",
     ),
     number(
         "index_records",
-        Scaled { quick: 24, normal: 50, full: 50 },
+        scaled(24, 50, 50),
         (1, 100_000),
         "",
         "records, where an index fills up",
     ),
     number(
         "idle_segment_ms",
-        Scaled { quick: 100, normal: 500, full: 2000 },
+        scaled(100, 500, 2000),
         (20, 60_000),
         "ms",
         "segment.ms under a real clock",
     ),
-    number("idle_spans", Scaled::same(5), (2, 1000), "", "so many times that is waited for"),
+    number("idle_spans", same(5), (2, 1000), "", "so many times that is waited for"),
     Parameter {
         name: "jitter_ms",
         kind: Kind::Numbers { default: Scaled::same(&[0, 10_000]), min: 0, max: MS_MAX },
@@ -120,27 +116,27 @@ const PARAMETERS: &[Parameter] = &[
     },
     number(
         "jitter_segment_ms",
-        Scaled::same(10_000),
+        same(10_000),
         (1, MS_MAX),
         "ms",
         "segment.ms, where jitter is swept",
     ),
-    number("jitter_gap_ms", Scaled::same(500), (1, MS_MAX), "ms", "between a turn and the next"),
+    number("jitter_gap_ms", same(500), (1, MS_MAX), "ms", "between a turn and the next"),
     number(
         "jitter_partitions",
-        Scaled { quick: 8, normal: 100, full: 500 },
+        scaled(8, 100, 500),
         (1, 1000),
         "",
         "partitions whose segments begin together",
     ),
     number(
         "jitter_turns",
-        Scaled { quick: 45, normal: 200, full: 500 },
+        scaled(45, 200, 500),
         (2, 100_000),
         "",
         "batches for each of them, a record in each",
     ),
-    number("jitter_record_size", Scaled::same(1000), (0, 10_000), "bytes", "their values"),
+    number("jitter_record_size", same(1000), (0, 10_000), "bytes", "their values"),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
@@ -158,8 +154,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         full_index::run(context, reach, recorder).await?;
         idle::run(context, reach, recorder).await
     })?;
-    let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
-    if is_library && parameters.choice("through") != "wire" {
+    if uses_library(context) {
         recorder.vary("through", "library");
         jitter::run(context, recorder)?;
     }

@@ -59,12 +59,13 @@ use uringlog::{LogConfig, Timestamp};
 
 use super::roll_by_size::DETAILS;
 use super::roll_by_size::workload::{KIB_RECORDS, TOPIC, Workload};
+use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
 use crate::engines::server::{self, Server};
 use crate::engines::sink::Sink;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -92,12 +93,7 @@ const PARAMETERS: &[Parameter] = &[
     number("segment_bytes", same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
     number("index_interval_bytes", same(4096), (0, INT_MAX), "bytes", "index.interval.bytes"),
     number("lookup_offset", same(60), (0, 10_000_022), "", "the offset to look up step by step"),
-    Parameter {
-        name: "through",
-        kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-        unit: "",
-        help: "by what the log is reached; Kafka by the wire only",
-    },
+    THROUGH,
     number("time_records", scaled(5000, 100_000, 500_000), (10, 10_000_000), "", "one each ms"),
     number("time_record_size", same(100), (0, 65_536), "bytes", "their values"),
     number("lookup_ms", same(1234), (0, 10_000_000), "ms", "the time to look up step by step"),

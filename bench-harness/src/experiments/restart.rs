@@ -165,7 +165,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         "segments" => return segments::run(context, recorder),
         _ => return startup::run(context, recorder),
     }
-    let workload = asked(context)?;
+    let workload = Workload::asked(&context.parameters, &KIB_RECORDS_ONLY)?;
     cases::run(context, &workload, recorder)?;
     outage::run(context, recorder)?;
     if context.parameters.flag("cost") {
@@ -173,20 +173,4 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         startup::run(context, recorder)?;
     }
     Ok(())
-}
-
-fn asked(context: &Context) -> Result<Workload, Failure> {
-    let parameters = &context.parameters;
-    let asked = Workload {
-        title: "as set",
-        record_size: parameters.number("record_size"),
-        records: parameters.number("records"),
-        batch_records: parameters.number("batch_records"),
-        segment_bytes: parameters.number("segment_bytes"),
-        index_interval_bytes: parameters.number("index_interval_bytes"),
-        partitions: parameters.number("partitions"),
-        ..KIB_RECORDS_ONLY
-    };
-    asked.check()?;
-    Ok(asked)
 }

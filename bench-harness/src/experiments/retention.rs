@@ -43,8 +43,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::roll_by_size::DETAILS;
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
+use super::roll_by_size::{DETAILS, OF_THE_WORKLOAD};
 use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
@@ -73,10 +73,6 @@ pub const EXPERIMENT: Experiment = Experiment {
 const MS: Unit = Unit { name: "ms", better: Better::None };
 /// How often retention looks; a shard looks every 200 ms at most.
 const CHECK_MS: u64 = 100;
-
-/// Setting one of these asks for that workload only.
-const OF_THE_WORKLOAD: &[&str] =
-    &["record_size", "records", "batch_records", "numbered", "segment_bytes"];
 
 const PARAMETERS: &[Parameter] = &[
     number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
@@ -205,17 +201,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 /// The workload that is set, by size and by time; unless one is set, a second one by size.
 fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, Failure> {
     let parameters = &context.parameters;
-    let asked = Workload {
-        record_size: parameters.number("record_size"),
-        records: parameters.number("records"),
-        batch_records: parameters.number("batch_records"),
-        numbered: parameters.flag("numbered"),
-        segment_bytes: parameters.number("segment_bytes"),
-        ..KIB_RECORDS_ONLY
-    };
-    let title = if asked == KIB_RECORDS_ONLY { asked.title } else { "as set" };
-    let asked = Workload { title, ..asked };
-    asked.check()?;
+    let asked = Workload::asked(parameters, &KIB_RECORDS_ONLY)?;
     if !parameters.flag("details") {
         return Ok(vec![(Rule::Size, asked)]);
     }

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
-use workload::{TOPIC, Workload};
+use workload::{KIB_RECORDS, KIB_RECORDS_ONLY, NUMBERED_RECORDS, TOPIC, TWO_PARTITIONS, Workload};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -31,7 +31,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 /// Setting one of these asks for that workload only.
-const OF_THE_WORKLOAD: &[&str] = &[
+pub const OF_THE_WORKLOAD: &[&str] = &[
     "record_size",
     "records",
     "batch_records",
@@ -89,10 +89,10 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let asked = Workload::asked(parameters)?;
+    let asked = Workload::asked(parameters, &KIB_RECORDS)?;
     let mut workloads = vec![asked.clone()];
     if parameters.flag("details") && !parameters.is_any_set(OF_THE_WORKLOAD) {
-        workloads.extend(workload::others());
+        workloads.extend([KIB_RECORDS_ONLY, NUMBERED_RECORDS, TWO_PARTITIONS]);
     }
     reach::by_each(context, recorder, async |reach, recorder| {
         for (number, workload) in workloads.iter().enumerate() {

@@ -162,7 +162,7 @@ const PARAMETERS: &[Parameter] = &[
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let workload = asked(context)?;
+    let workload = Workload::asked(&context.parameters, &KIB_RECORDS)?;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     let through = context.parameters.choice("through");
     let details = context.parameters.flag("details");
@@ -184,23 +184,6 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn asked(context: &Context) -> Result<Workload, Failure> {
-    let parameters = &context.parameters;
-    let asked = Workload {
-        title: KIB_RECORDS.title,
-        record_size: parameters.number("record_size"),
-        records: parameters.number("records"),
-        batch_records: parameters.number("batch_records"),
-        small_records: parameters.flag("small_records"),
-        numbered: parameters.flag("numbered"),
-        segment_bytes: parameters.number("segment_bytes"),
-        index_interval_bytes: parameters.number("index_interval_bytes"),
-        partitions: 1,
-    };
-    asked.check()?;
-    Ok(asked)
 }
 
 fn by_library(

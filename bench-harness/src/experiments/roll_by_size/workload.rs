@@ -1,12 +1,15 @@
 //! What is appended: a few fixed workloads, and whatever is set.
 
-use uringlog::{LogConfig, Timestamp, now};
+use std::ops::Range;
+
+use serde_json::Value;
+use uringlog::{LogConfig, RecordBatch, Timestamp, now};
 
 use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
 use crate::failure::Failure;
-use crate::measure::{u64_of, usize_of};
+use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
 
@@ -73,38 +76,33 @@ pub const TWO_PARTITIONS: Workload = Workload {
     ..KIB_RECORDS
 };
 
-/// Those that are run beside the first one.
-pub fn others() -> Vec<Workload> {
-    vec![KIB_RECORDS_ONLY, NUMBERED_RECORDS, TWO_PARTITIONS]
-}
-
 impl Workload {
-    /// The one that is set.
+    /// The one that is set. It is like `usual` in what the experiment has no parameter for.
     ///
     /// # Errors
     /// A batch that doesn't fit a segment.
-    pub fn asked(parameters: &Parameters) -> Result<Workload, Failure> {
+    pub fn asked(parameters: &Parameters, usual: &Workload) -> Result<Workload, Failure> {
+        let number = |name: &str| parameters.values().get(name).and_then(Value::as_u64);
+        let flag = |name: &str| parameters.values().get(name).and_then(Value::as_bool);
         let asked = Workload {
-            title: KIB_RECORDS.title,
+            title: usual.title,
             record_size: parameters.number("record_size"),
             records: parameters.number("records"),
             batch_records: parameters.number("batch_records"),
-            small_records: parameters.flag("small_records"),
-            numbered: parameters.flag("numbered"),
+            small_records: flag("small_records").unwrap_or(usual.small_records),
+            numbered: flag("numbered").unwrap_or(usual.numbered),
             segment_bytes: parameters.number("segment_bytes"),
-            index_interval_bytes: parameters.number("index_interval_bytes"),
-            partitions: parameters.number("partitions"),
+            index_interval_bytes: number("index_interval_bytes")
+                .unwrap_or(usual.index_interval_bytes),
+            partitions: number("partitions").unwrap_or(usual.partitions),
         };
-        let title = if asked == KIB_RECORDS { asked.title } else { "as set" };
+        let title = if asked == *usual { asked.title } else { "as set" };
         asked.check()?;
         Ok(Workload { title, ..asked })
     }
 
     /// Whether its batches fit its segments.
-    ///
-    /// # Errors
-    /// One that does not, with the remedy.
-    pub fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), Failure> {
         let records = self.batch_records.min(self.records);
         let values = self.record_size.saturating_mul(records);
         let bytes = match values {
@@ -124,10 +122,12 @@ impl Workload {
     /// Its bytes: the last records have the longest numbers.
     fn largest_batch(&self) -> u64 {
         let records = self.batch_records.min(self.records);
-        let values: Vec<Vec<u8>> =
-            (self.records - records..self.records).map(|it| self.value(it, &[])).collect();
-        let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-        u64_of(batches::uniform(&values, Timestamp(0)).as_bytes().len())
+        self.batch(self.records - records..self.records, &[], Timestamp(0)).size().0
+    }
+
+    fn batch(&self, numbers: Range<u64>, filling: &[u8], at: Timestamp) -> RecordBatch {
+        let values = Vec::from_iter(numbers.map(|it| self.value(it, filling)));
+        batches::uniform(&Vec::from_iter(values.iter().map(Vec::as_slice)), at)
     }
 
     /// Of a record: `filling` as far as it goes, zeros behind it.
@@ -196,10 +196,7 @@ impl Workload {
         while at < self.records {
             context.check()?;
             let count = self.batch_records.min(self.records - at);
-            let values: Vec<Vec<u8>> =
-                (at..at + count).map(|it| self.value(it, &filling)).collect();
-            let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-            sink.append(next(), batches::uniform(&values, now)).await?;
+            sink.append(next(), self.batch(at..at + count, &filling, now)).await?;
             look()?;
             at += count;
             progress.advance(count);
@@ -226,6 +223,7 @@ pub const TOPIC: &str = "segments";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::measure::u64_of;
 
     #[test]
     fn batches_have_the_lengths_that_the_format_gives() {

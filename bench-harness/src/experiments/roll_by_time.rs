@@ -141,8 +141,7 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let asked = workload::Workload::asked(parameters);
-    let mut workloads = vec![asked.clone()];
+    let mut workloads = vec![workload::Workload::asked(parameters)];
     if !parameters.is_any_set(OF_THE_WORKLOAD) {
         workloads.extend(workload::others());
     }
@@ -150,7 +149,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         for (number, workload) in workloads.iter().enumerate() {
             workload.run(reach, number, recorder).await?;
         }
-        asked.declare(recorder);
+        recorder.vary("timestamps", parameters.choice("timestamps"));
         full_index::run(context, reach, recorder).await?;
         idle::run(context, reach, recorder).await
     })?;

@@ -14,6 +14,7 @@ use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files};
+use crate::experiments::roll_by_size::phenomenon;
 use crate::experiments::roll_by_size::workload::{
     KAFKA, KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload,
 };
@@ -404,11 +405,7 @@ impl Stages {
         let stages = self.listings.iter().zip(STAGES).filter(|it| !it.0.is_empty());
         for (listing, stage) in stages {
             let title = format!("{}, by {}: {stage}", workload.title, rule.name());
-            let mut table = Table::new(&title, &["bytes", "allocated", "file"]);
-            for (name, size) in listing {
-                table.row(vec![size.bytes.to_string(), size.allocated.to_string(), name.clone()]);
-            }
-            recorder.table(table);
+            phenomenon::listing(listing, &title, recorder);
         }
         let title = format!("{}, by {}: offsets", workload.title, rule.name());
         let mut table = Table::new(&title, &["earliest", "latest", "latest after one more"]);

@@ -1,7 +1,5 @@
 //! What lies on disk afterwards, read back from names and sizes, beside what Kafka leaves.
 
-use std::path::Path;
-
 use serde_json::Value;
 
 use super::workload::{
@@ -125,20 +123,15 @@ pub async fn record(
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     for partition in 0..sink.partitions() {
-        let folder = sink.directory(partition);
-        let (segments, end) = (files::segments(&folder)?, sink.end(partition).await?);
-        if segments.is_empty() {
-            return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));
-        }
         if 1 < workload.partitions {
             recorder.vary("partition", partition);
         }
-        figures((&segments, end), recorder);
+        let (segments, end) = figures(sink, partition, recorder).await?;
         if let Some(expected) = expected(workload, partition) {
             check((&segments, end), &expected, recorder);
         }
         if partition == 0 {
-            listing(&folder, workload.title, recorder)?;
+            listing(&files::listing(&sink.directory(0))?, workload.title, recorder);
         }
     }
     recorder.forget("partition");
@@ -153,12 +146,21 @@ fn list(segments: &[Segment], of: impl Fn(&Segment) -> u64) -> Vec<u64> {
     segments.iter().map(of).collect()
 }
 
-/// Base offsets and sizes of a log's segments, and where it ends.
+/// Records base offsets and sizes of a partition's segments; returns them, and where the log ends.
 ///
-/// # Panics
-/// Without a segment.
-pub fn figures((segments, end): (&[Segment], u64), recorder: &mut Recorder) {
-    let (active, closed) = segments.split_last().expect("a log has a segment");
+/// # Errors
+/// Files that can't be read, or aren't there.
+pub async fn figures(
+    sink: &Sink,
+    partition: u32,
+    recorder: &mut Recorder,
+) -> Result<(Vec<Segment>, u64), Failure> {
+    let folder = sink.directory(partition);
+    let (found, end) = (files::segments(&folder)?, sink.end(partition).await?);
+    let segments = found.as_slice();
+    let Some((active, closed)) = segments.split_last() else {
+        return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));
+    };
     let logs = |it: &Segment| bytes(it.log);
     let bases = list(segments, |it| it.base);
     let with_end: Vec<u64> = bases.iter().copied().chain([end]).collect();
@@ -185,6 +187,7 @@ pub fn figures((segments, end): (&[Segment], u64), recorder: &mut Recorder) {
     let told = unit::BYTES.told();
     recorder.figure("active_index_allocated_bytes", index.allocated, told);
     recorder.figure("active_time_index_allocated_bytes", time_index.allocated, told);
+    Ok((found, end))
 }
 
 fn check((segments, end): (&[Segment], u64), expected: &Expected, recorder: &mut Recorder) {
@@ -205,17 +208,13 @@ fn check((segments, end): (&[Segment], u64), expected: &Expected, recorder: &mut
     recorder.expect("active_time_index_bytes", (time_index, TIME_INDEX_BYTES), KAFKA);
 }
 
-/// The directory as a table.
-///
-/// # Errors
-/// A directory that can't be read.
-pub fn listing(folder: &Path, title: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+/// A directory as a table.
+pub fn listing(files: &[(String, Size)], title: &str, recorder: &mut Recorder) {
     let mut table = Table::new(title, &["bytes", "allocated", "file"]);
-    for (name, Size { bytes, allocated }) in files::listing(folder)? {
-        table.row(vec![bytes.to_string(), allocated.to_string(), name]);
+    for (name, size) in files {
+        table.row(vec![size.bytes.to_string(), size.allocated.to_string(), name.clone()]);
     }
     recorder.table(table);
-    Ok(())
 }
 
 /// What the listings leave unexplained.

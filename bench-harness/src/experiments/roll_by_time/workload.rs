@@ -56,16 +56,6 @@ impl Workload {
         }
     }
 
-    /// From now on figures belong to this workload.
-    pub fn declare(&self, recorder: &mut Recorder) {
-        recorder.vary("segment_ms", self.segment_ms);
-        recorder.vary("records", self.records);
-        recorder.vary("record_gap_ms", self.record_gap_ms);
-        recorder.vary("record_size", self.record_size);
-        recorder.vary("first_record_size", self.first_record_size);
-        recorder.vary("timestamps", self.timestamps.as_str());
-    }
-
     /// Appends it to a new topic, and reads the files back.
     ///
     /// # Errors
@@ -76,7 +66,7 @@ impl Workload {
         number: usize,
         recorder: &mut Recorder,
     ) -> Result<(), Failure> {
-        self.declare(recorder);
+        recorder.vary("timestamps", self.timestamps.as_str());
         let (topic, began) = (format!("segments-in-time-{number}"), Instant::now());
         let settings = [("segment.ms", self.segment_ms), ("retention.ms", NO_LIMIT)];
         let sink = reach.topic((&topic, 1), &settings).await?;
@@ -89,12 +79,7 @@ impl Workload {
             sink.append(0, batches::uniform(&[&value], at)).await?;
         }
         let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let folder = sink.directory(0);
-        let (segments, end) = (files::segments(&folder)?, sink.end(0).await?);
-        if segments.is_empty() {
-            return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));
-        }
-        figures((&segments, end), recorder);
+        let (segments, _) = figures(&sink, 0, recorder).await?;
         let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
         match self.base_offsets(took_ms) {
             Some(expected) => recorder.expect("base_offsets", (bases, expected), RULE),
@@ -112,7 +97,8 @@ impl Workload {
             let expected = vec![vec![147, 0, 12], vec![74, 10_485_760, 10_485_756]];
             recorder.expect("bytes_of_log_index_time_index", (sizes, expected), KAFKA);
         }
-        listing(&folder, &self.title(), recorder)
+        listing(&files::listing(&sink.directory(0))?, &self.title(), recorder);
+        Ok(())
     }
 
     fn title(&self) -> String {

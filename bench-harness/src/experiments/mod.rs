@@ -1,5 +1,6 @@
 //! Each experiment answers one question with figures.
 
+mod appends;
 pub mod batch_on_disk;
 pub mod costs;
 pub mod end_to_end;

@@ -10,6 +10,7 @@ use crate::cell::Context;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
+use crate::experiments::appends;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
@@ -43,25 +44,18 @@ fn values(parameters: &Parameters, seed: u64) -> Vec<Vec<u8>> {
 
 /// Of exactly so many bytes; JSON is cut where it has to be.
 fn value(kind: &str, size: usize, seed: u64) -> Vec<u8> {
-    match kind {
+    let random = |length| batches::bytes(length, seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let field = |(number, it): (usize, u8)| {
+        let whole = 900 + u16::from(it);
+        format!(r#"{{"field":{number},"reading":{whole}.{it},"unit":"hPa"}},"#).into_bytes()
+    };
+    let mut value = match kind {
         "zeros" => vec![0; size],
-        "random" => batches::bytes(size, seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-        _ => {
-            let digits =
-                batches::bytes(size.div_ceil(32), seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            let field = |(number, it): (usize, &u8)| {
-                format!(
-                    "{{\"field\":{number},\"reading\":{}.{},\"unit\":\"hPa\"}},",
-                    900 + u16::from(*it),
-                    it
-                )
-            };
-            let text: String = digits.iter().enumerate().map(field).collect();
-            let mut text = text.into_bytes();
-            text.resize(size, b' ');
-            text
-        }
-    }
+        "random" => random(size),
+        _ => random(size.div_ceil(32)).into_iter().enumerate().flat_map(field).collect(),
+    };
+    value.resize(size, b' ');
+    value
 }
 
 fn packed(values: &[Vec<u8>], codec: Codec, timestamp: Timestamp) -> RecordBatch {
@@ -88,10 +82,7 @@ async fn by_producers(
         let (batch, pack) = timed(context, || Ok(packed(&values, codec, at)))?;
         let sink = reach.topic((&format!("packed-{}", codec.name()), 1), SETTINGS).await?;
         sink.append(0, batch).await?;
-        let stored = stored::batches(&sink.directory(0))?;
-        let Some(stored) = stored.first() else {
-            return Err(Failure::Wrong("the batch is not in the file".to_owned()));
-        };
+        let stored = first_stored(&sink)?;
         let (records, unpack) = timed(context, || stored.records())?;
         recorder.expect("codec", (stored.codec()?, codec.name()), "kept as it came");
         let is_same = records == plain.payload();
@@ -114,6 +105,11 @@ async fn by_producers(
     }
     recorder.table(table);
     Ok(())
+}
+
+fn first_stored(sink: &Sink) -> Result<stored::StoredBatch, Failure> {
+    let first = stored::batches(&sink.directory(0))?.into_iter().next();
+    first.ok_or_else(|| Failure::Wrong("the batch is not in the file".to_owned()))
 }
 
 /// The median of so many rounds, and what came of the last one.
@@ -152,18 +148,9 @@ async fn by_the_log(
             config.batch_bytes_max.0 = 2 * super::VALUES_BYTES_MAX;
         };
         let sink = Sink::library(context, engine, (&name, 1), change).await?;
-        let mut latency = Latency::new();
-        for _ in 0..context.parameters.number("codec_rounds") {
-            context.check()?;
-            let copy = batches::copy(&plain);
-            let began = Instant::now();
-            sink.append(0, copy).await?;
-            latency.record(began.elapsed());
-        }
-        let stored = stored::batches(&sink.directory(0))?;
-        let Some(first) = stored.first() else {
-            return Err(Failure::Wrong("the batch is not in the file".to_owned()));
-        };
+        let rounds = context.parameters.number("codec_rounds");
+        let latency = appends::timed(context, &sink, &plain, rounds).await?;
+        let first = first_stored(&sink)?;
         recorder.expect("repacked_codec", (first.codec()?, codec.name()), "compression.type");
         let is_same = first.records()? == plain.payload();
         recorder.expect("records_come_back", (is_same, true), "what was appended");

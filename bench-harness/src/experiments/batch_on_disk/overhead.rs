@@ -9,10 +9,11 @@ use super::SETTINGS;
 use crate::cell::Context;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::{batches, stored};
+use crate::experiments::appends;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::picture::names;
-use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
+use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
 const BYTES_PER_RECORD: Unit = Unit { name: "bytes/record", better: Better::Exact };
 
@@ -103,16 +104,8 @@ async fn cost(
     let batch = batch(context, (count, size))?;
     // The first one makes the connection, or the files' first blocks.
     sink.append(0, batches::copy(&batch)).await?;
-    let progress = context.progress(rounds, &format!("batches of {count} records"));
-    let (mut latency, started) = (Latency::new(), Instant::now());
-    for _ in 0..rounds {
-        context.check()?;
-        let copy = batches::copy(&batch);
-        let began = Instant::now();
-        sink.append(0, copy).await?;
-        latency.record(began.elapsed());
-        progress.advance(1);
-    }
+    let started = Instant::now();
+    let latency = appends::timed(context, &sink, &batch, rounds).await?;
     let records = f64_of(rounds * count) / started.elapsed().as_secs_f64();
     recorder.latency("append", &latency);
     recorder.figure("append_throughput", records.round(), unit::RECORDS_PER_SECOND);

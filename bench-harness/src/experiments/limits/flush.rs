@@ -2,25 +2,22 @@
 
 use std::time::Instant;
 
-use uringlog::{ByteCount, LogConfig, RecordBatch, now};
+use uringlog::{ByteCount, LogConfig, now};
 
 use super::each;
 use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
+use crate::experiments::appends::timed;
 use crate::failure::Failure;
 use crate::measure::f64_of;
 use crate::record::picture::names;
-use crate::record::{Kind, Latency, Picture, Recorder, unit};
+use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
 
 /// `max.message.bytes`: the largest value that can be set, and more than a batch adds to it.
 const BATCH_BYTES_MAX: u64 = 2 << 20;
-
-fn batch(context: &Context) -> RecordBatch {
-    let value = batches::bytes(context.parameters.length("flush_record_size"), context.seed);
-    batches::uniform(&[&value], now())
-}
+const US_CPU_PER_RECORD: Unit = Unit { name: "us CPU/record", better: Better::Lower };
 
 /// Records and latencies of a point.
 fn record(recorder: &mut Recorder, (prefix, latency): (&str, &Latency), started: Instant) {
@@ -84,24 +81,11 @@ pub fn through_the_wire(
     })
 }
 
-/// One after the other, each acknowledged before the next.
+/// So many records, one in a batch.
 async fn appends(context: &Context, sink: &Sink, count: u64) -> Result<Latency, Failure> {
-    let batch = batch(context);
-    let progress = context.progress(count, "single appends");
-    let mut latency = Latency::new();
-    for _ in 0..count {
-        context.check()?;
-        let copy = batches::copy(&batch);
-        let began = Instant::now();
-        sink.append(0, copy).await?;
-        latency.record(began.elapsed());
-        progress.advance(1);
-    }
-    Ok(latency)
+    let value = batches::bytes(context.parameters.length("flush_record_size"), context.seed);
+    timed(context, sink, &batches::uniform(&[&value], now()), count).await
 }
-
-const US_CPU_PER_RECORD: crate::record::Unit =
-    crate::record::Unit { name: "us CPU/record", better: crate::record::Better::Lower };
 
 /// What the sweep looks like.
 pub fn pictures(recorder: &mut Recorder) {

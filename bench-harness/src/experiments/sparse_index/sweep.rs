@@ -12,6 +12,7 @@ use uringlog::{ByteCount, Offset, Partition};
 use super::fill::{Filled, Shape, fill};
 use super::index::{Walk, mean, targets};
 use super::phenomenon::Contents;
+use super::times::timed;
 use crate::cell::Context;
 use crate::engines::library;
 use crate::experiments::page_cache;
@@ -154,16 +155,9 @@ async fn hot(context: &Context, filled: &Filled) -> Result<Latency, Failure> {
     let count = context.parameters.number("hot_lookups");
     // The first one loads the segment.
     look_up(&filled.partition, contents.base).await?;
-    let mut latency = Latency::new();
-    let progress = context.progress(count, "hot lookups");
-    for offset in targets(count, range(contents, filled), context.seed) {
-        context.check()?;
-        let started = Instant::now();
-        look_up(&filled.partition, offset).await?;
-        latency.record(started.elapsed());
-        progress.advance(1);
-    }
-    Ok(latency)
+    let offsets = targets(count, range(contents, filled), context.seed);
+    let one = async |offset: u64| look_up(&filled.partition, offset).await;
+    timed(context, &offsets, None, &one).await
 }
 
 /// Without `details` the page shows no times of the sweep, and cold lookups are its slowest part.

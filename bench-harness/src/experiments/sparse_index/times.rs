@@ -135,7 +135,7 @@ pub async fn latencies(
 }
 
 /// One lookup after the other; before each, the page cache drops the `cold` file.
-async fn timed(
+pub async fn timed(
     context: &Context,
     offsets: &[u64],
     cold: Option<&Path>,

@@ -2,7 +2,9 @@
 
 use std::fmt::Display;
 
-use uringlog::{BatchBuilder, Codec, NewRecord, Timestamp};
+use bytes::Buf;
+use uringlog::format::batch::HEADER_BYTES;
+use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp};
 
 use super::SETTINGS;
 use crate::cell::Context;
@@ -42,7 +44,6 @@ const FIELDS: [(&str, usize, usize); 13] = [
     ("base sequence", 53, 4),
     ("record count", 57, 4),
 ];
-const HEADER_BYTES: usize = 61;
 
 /// Appends them, reads them back, shows them as Kafka's tool does.
 ///
@@ -55,9 +56,9 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let is_known = !context.parameters.is_any_set(OF_THE_LAYOUT);
     let sink = reach.topic(("layout", 1), SETTINGS).await?;
-    let records = if is_known { known() } else { as_set(context) };
-    for record in &records {
-        sink.append(0, record.batch()).await?;
+    let sent = if is_known { known() } else { as_set(context) };
+    for batch in sent {
+        sink.append(0, batch).await?;
     }
     let stored = stored::batches(&sink.directory(0))?;
     let list = |of: &dyn Fn(&StoredBatch) -> u64| stored.iter().map(of).collect::<Vec<u64>>();
@@ -79,53 +80,31 @@ pub async fn run(
     recorder.figure("crcs", crcs, CRC);
     recorder.figure("log_bytes", log, unit::BYTES);
     tables(&stored, recorder)?;
-    notes(recorder);
+    recorder.note(
+        "A batch of one record without key and headers takes 68 bytes beside a short value: 61 of \
+         the header and 7 of the record. Values of more than 57 bytes need longer lengths.",
+    );
     Ok(())
 }
 
-/// A record that stands alone in its batch.
-struct Lone {
-    value: Vec<u8>,
-    key: Option<Vec<u8>>,
-    headers: Vec<Vec<u8>>,
-    timestamp: Timestamp,
+fn known() -> Vec<RecordBatch> {
+    VALUES.map(|(value, at)| batches::uniform(&[value], Timestamp(at))).into()
 }
 
-impl Lone {
-    fn batch(&self) -> uringlog::RecordBatch {
-        let headers: Vec<(&[u8], Option<&[u8]>)> =
-            self.headers.iter().map(|it| (&b"h"[..], Some(it.as_slice()))).collect();
-        let mut batch = BatchBuilder::new(Codec::None);
-        batch.push(&NewRecord {
-            timestamp: self.timestamp,
-            key: self.key.as_deref(),
-            value: Some(&self.value),
-            headers: &headers,
-        });
-        batch.build()
-    }
-}
-
-fn known() -> Vec<Lone> {
-    let lone = |(value, at): (&[u8], i64)| Lone {
-        value: value.to_vec(),
-        key: None,
-        headers: Vec::new(),
-        timestamp: Timestamp(at),
-    };
-    VALUES.map(lone).into()
-}
-
-fn as_set(context: &Context) -> Vec<Lone> {
+/// A batch of one record for each of `value_sizes`.
+fn as_set(context: &Context) -> Vec<RecordBatch> {
     let parameters = &context.parameters;
     let bytes = |length: usize| batches::bytes(length, context.seed);
-    let (key, header) = (parameters.length("key_size"), parameters.length("header_size"));
-    let lone = |size: u64| Lone {
-        value: bytes(usize_of(size)),
-        key: (0 < key).then(|| bytes(key)),
-        headers: vec![bytes(header); parameters.length("headers")],
-        // The same in every run, and so are the checksums.
-        timestamp: Timestamp(VALUES[0].1),
+    let [key, header] = ["key_size", "header_size"].map(|it| bytes(parameters.length(it)));
+    let key = (!key.is_empty()).then_some(key.as_slice());
+    let headers = vec![(&b"h"[..], Some(header.as_slice())); parameters.length("headers")];
+    // The same in every run, and so are the checksums.
+    let timestamp = Timestamp(VALUES[0].1);
+    let lone = |size: u64| {
+        let value = bytes(usize_of(size));
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.push(&NewRecord { timestamp, key, value: Some(&value), headers: &headers });
+        batch.build()
     };
     parameters.numbers("value_sizes").into_iter().map(lone).collect()
 }
@@ -199,32 +178,18 @@ fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), Failure
         let value = if name.starts_with("CRC") { unsigned(bytes) } else { signed(bytes) };
         table.row(vec![at.to_string(), length.to_string(), name.to_owned(), value]);
     }
-    let records = first.as_bytes().len() - HEADER_BYTES;
-    let cells = [HEADER_BYTES.to_string(), records.to_string(), "records".to_owned()];
-    table.row(cells.into_iter().chain([String::new()]).collect());
+    let records = (first.as_bytes().len() - HEADER_BYTES).to_string();
+    table.row(vec![HEADER_BYTES.to_string(), records, "records".to_owned(), String::new()]);
     recorder.table(table);
     Ok(())
 }
 
-fn signed(bytes: &[u8]) -> String {
-    let negative = bytes.first().is_some_and(|it| 128 <= *it);
-    let fill = if negative { 0xff } else { 0 };
-    let mut whole = [fill; 8];
-    whole[8 - bytes.len()..].copy_from_slice(bytes);
-    i64::from_be_bytes(whole).to_string()
+fn signed(mut bytes: &[u8]) -> String {
+    bytes.get_int(bytes.len()).to_string()
 }
 
-fn unsigned(bytes: &[u8]) -> String {
-    let mut whole = [0; 8];
-    whole[8 - bytes.len()..].copy_from_slice(bytes);
-    u64::from_be_bytes(whole).to_string()
-}
-
-fn notes(recorder: &mut Recorder) {
-    recorder.note(
-        "A batch of one record without key and headers takes 68 bytes beside a short value: 61 of \
-         the header and 7 of the record. Values of more than 57 bytes need longer lengths.",
-    );
+fn unsigned(mut bytes: &[u8]) -> String {
+    bytes.get_uint(bytes.len()).to_string()
 }
 
 #[cfg(test)]
@@ -233,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_known_batches_have_kafkas_checksums() {
-        let crcs: Vec<u64> = known().iter().map(|it| u64::from(it.batch().header().crc)).collect();
+        let crcs: Vec<u64> = known().iter().map(|it| u64::from(it.header().crc)).collect();
         assert_eq!(crcs, CRCS);
     }
 

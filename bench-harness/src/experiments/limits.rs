@@ -11,6 +11,7 @@ mod settings;
 use serde_json::Value;
 
 use crate::cell::{Context, EngineName, Experiment};
+use crate::engines::reach::NO_LIMIT;
 use crate::engines::server::Server;
 use crate::failure::Failure;
 use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
@@ -30,8 +31,6 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-/// `flush.messages` without a limit, as Kafka's default has it.
-const NO_LIMIT: u64 = i64::MAX.unsigned_abs();
 const HOURS_MAX: u64 = 24 * 365;
 const INT_MAX: u64 = (1 << 31) - 1;
 

@@ -6,27 +6,31 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use uringlog::shard::JournalMode;
-use uringlog::{Engine, LogConfig, Partition, Timestamp, now};
+use uringlog::{Timestamp, now};
 
 use super::each;
-use crate::cell::Context;
+use crate::cell::{Context, Tier};
 use crate::engines::files::{self, Segment};
+use crate::engines::reach::{NO_LIMIT, Reach, Settings};
+use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
-use crate::failure::Failure;
+use crate::experiments::appends;
+use crate::failure::{Doing, Failure};
 use crate::measure::u64_of;
 use crate::record::picture::names;
-use crate::record::{Better, Picture};
-use crate::record::{Kind, Recorder, Table, Unit, unit};
+use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
-const HOUR_MS: i64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 /// Records that are an hour apart: two weeks.
-const HOURLY: i64 = 336;
+const HOURLY: u64 = 336;
 /// Bytes appended where sizes are swept.
 const VOLUME: u64 = 16 << 20;
 /// Values of these batches, one in each.
 const VALUE_BYTES: usize = 16_000;
 /// Where retention is swept, a segment spans a day.
 const DAY_HOURS: u64 = 24;
+/// How often retention looks, where it is to be seen.
+const RETENTION_MS: u64 = 50;
 const RULE: &str = "the rule";
 const HOURS: Unit = Unit { name: "hours", better: Better::None };
 
@@ -39,9 +43,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         "What each setting does",
         &["setting", "value", "segments", "bytes of closed indexes", "readable from offset"],
     );
-    by_size(context, recorder, &mut table)?;
-    by_hours(context, recorder, &mut table)?;
-    by_index(context, recorder, &mut table)?;
+    by_rolling(context, recorder, &mut table)?;
     by_retention(context, recorder, &mut table)?;
     recorder.table(table);
     recorder.note(
@@ -65,139 +67,96 @@ struct Found {
 }
 
 impl Found {
-    fn of(partition: &Partition) -> Result<Found, Failure> {
-        let segments = files::segments(partition.directory())?;
-        Ok(Found { segments, log_start: partition.cursors().log_start.0 })
+    async fn of(log: &Sink) -> Result<Found, Failure> {
+        Ok(Found { segments: files::segments(&log.directory(0))?, log_start: log.start(0).await? })
     }
 
     fn closed_index_bytes(&self) -> u64 {
         let closed = self.segments.split_last().map_or(&[][..], |it| it.1);
         closed.iter().filter_map(|it| it.index).map(|it| it.bytes).sum()
     }
+
+    fn expect_segments(&self, expected: u64, recorder: &mut Recorder) {
+        recorder.expect("segments", (self.segments.len(), expected), RULE);
+        recorder.figure("segments", self.segments.len(), unit::COUNT);
+    }
 }
 
 /// A new log with these settings, filled and looked at.
 fn filled(
     context: &Context,
-    name: &str,
-    change: impl FnOnce(&mut LogConfig),
-    fill: impl AsyncFnOnce(&Partition) -> Result<(), Failure>,
+    settings: Settings<'_>,
+    fill: impl AsyncFnOnce(&Sink) -> Result<(), Failure>,
 ) -> Result<Found, Failure> {
+    let folder = tempfile::tempdir_in(&context.folder).doing("make a folder for a log")?;
     let mut options = library::options(context)?;
-    options.directory = context.folder.join(name);
+    options.directory = folder.path().join("data");
     options.first_retention_ms = RETENTION_MS;
     options.retention_check_ms = RETENTION_MS;
     // Nothing here is synced, so nothing would be written to it.
     options.journals.mode = JournalMode::Never;
-    let spec = library::spec(context, ("settings", 0), |config| {
-        config.retention_ms = None;
-        config.flush_messages = u64::MAX;
-        change(config);
-    });
-    library::with_engine(context, options, async |engine: &Engine| {
-        let partition = engine.open_or_create(spec).await?;
-        fill(&partition).await?;
-        Found::of(&partition)
+    let unsynced = context.in_tier(Tier::PageCache);
+    let settings = [settings, &[("retention.ms", NO_LIMIT)]].concat();
+    library::with_engine(context, options, async |engine| {
+        let log = Reach::Library(&unsynced, engine).topic(("settings", 1), &settings).await?;
+        fill(&log).await?;
+        Found::of(&log).await
     })
-}
-
-/// How often retention looks, where it is to be seen.
-const RETENTION_MS: u64 = 50;
-
-async fn volume(context: &Context, partition: &Partition, bytes: u64) -> Result<(), Failure> {
-    let value = batches::bytes(VALUE_BYTES, context.seed);
-    let batch = batches::uniform(&[&value], now());
-    let mut appended = 0;
-    while appended < bytes {
-        context.check()?;
-        let due = partition.append(batches::copy(&batch))?.due;
-        partition.wait_for_high_watermark(due).await?;
-        appended += u64_of(batch.as_bytes().len());
-    }
-    Ok(())
 }
 
 /// An hour apart, the last one half an hour ago: no age is a whole number of hours.
-async fn hourly(partition: &Partition) -> Result<(), Failure> {
-    let last = now().0 - HOUR_MS / 2;
-    for hour in 0..HOURLY {
-        let at = Timestamp(last - (HOURLY - 1 - hour) * HOUR_MS);
-        let due = partition.append(batches::uniform(&[b"an hour"], at))?.due;
-        partition.wait_for_high_watermark(due).await?;
+async fn hourly(log: &Sink) -> Result<(), Failure> {
+    let last = now().0 - (HOUR_MS / 2).cast_signed();
+    for hours in (0..HOURLY).rev() {
+        let at = Timestamp(last - (hours * HOUR_MS).cast_signed());
+        log.append(0, batches::uniform(&[b"an hour"], at)).await?;
     }
     Ok(())
 }
 
-fn by_size(context: &Context, recorder: &mut Recorder, table: &mut Table) -> Result<(), Failure> {
+/// The settings of segments and indexes, with a new log for each point.
+fn by_rolling(
+    context: &Context,
+    recorder: &mut Recorder,
+    table: &mut Table,
+) -> Result<(), Failure> {
+    let batch = batches::uniform(&[&batches::bytes(VALUE_BYTES, context.seed)], now());
+    let with_batches = |settings: Settings<'_>, count: u64| {
+        let fill = async |log: &Sink| appends::timed(context, log, &batch, count).await.map(drop);
+        filled(context, settings, fill)
+    };
+    let length = batch.size().0;
+    let count = VOLUME.div_ceil(length);
     each(context, recorder, "segment_bytes", |bytes, recorder| {
-        let found = filled(
-            context,
-            &format!("segment-bytes-{bytes}"),
-            |config| config.segment_bytes.0 = bytes,
-            async |partition| volume(context, partition, VOLUME).await,
-        )?;
-        let batch = batches::length(1, u64_of(VALUE_BYTES));
-        let expected = VOLUME.div_ceil(batch).div_ceil(bytes / batch);
-        recorder.expect("segments", (u64_of(found.segments.len()), expected), RULE);
-        recorder.figure("segments", u64_of(found.segments.len()), unit::COUNT);
+        let found = with_batches(&[("segment.bytes", bytes)], count)?;
+        found.expect_segments(count.div_ceil(bytes / length), recorder);
         row(table, "segment.bytes", bytes, &found);
         Ok(())
-    })
-}
-
-fn by_hours(context: &Context, recorder: &mut Recorder, table: &mut Table) -> Result<(), Failure> {
+    })?;
     each(context, recorder, "segment_hours", |hours, recorder| {
-        let found = filled(
-            context,
-            &format!("segment-hours-{hours}"),
-            |config| config.segment_ms = hours * HOUR_MS.unsigned_abs(),
-            async |partition| hourly(partition).await,
-        )?;
-        let expected = HOURLY.unsigned_abs().div_ceil(hours + 1);
-        recorder.expect("segments", (u64_of(found.segments.len()), expected), RULE);
-        recorder.figure("segments", u64_of(found.segments.len()), unit::COUNT);
+        let found = filled(context, &[("segment.ms", hours * HOUR_MS)], hourly)?;
+        found.expect_segments(HOURLY.div_ceil(hours + 1), recorder);
         row(table, "segment.ms, in hours", hours, &found);
         Ok(())
-    })
-}
-
-fn by_index(context: &Context, recorder: &mut Recorder, table: &mut Table) -> Result<(), Failure> {
-    let batch = batches::length(1, u64_of(VALUE_BYTES));
-    // Two segments, of which the first one's index is looked at.
-    let (segment, volume_bytes) = (4 << 20, (4 << 20) + 2 * batch);
+    })?;
     each(context, recorder, "index_interval_bytes", |interval, recorder| {
-        let found = filled(
-            context,
-            &format!("interval-{interval}"),
-            |config| {
-                config.segment_bytes.0 = segment;
-                config.index_interval_bytes.0 = interval;
-            },
-            async |partition| volume(context, partition, volume_bytes).await,
-        )?;
+        // Two segments, of which the first one's index is looked at.
+        let segment: u64 = 4 << 20;
+        let settings = [("segment.bytes", segment), ("index.interval.bytes", interval)];
+        let found = with_batches(&settings, segment.div_ceil(length) + 2)?;
         // An entry when more than the interval was appended since the last one, never for the
         // first batch.
-        let entries = (segment / batch - 1) / (interval / batch + 1);
+        let entries = (segment / length - 1) / (interval / length + 1);
         recorder.expect("closed_index_bytes", (found.closed_index_bytes(), 8 * entries), RULE);
         recorder.figure("closed_index_bytes", found.closed_index_bytes(), unit::BYTES);
         row(table, "index.interval.bytes", interval, &found);
         Ok(())
     })?;
     each(context, recorder, "index_bytes", |bytes, recorder| {
-        let found = filled(
-            context,
-            &format!("index-{bytes}"),
-            |config| {
-                config.index_interval_bytes.0 = 0;
-                config.segment_index_bytes.0 = bytes;
-            },
-            async |partition| volume(context, partition, VOLUME).await,
-        )?;
+        let settings = [("index.interval.bytes", 0), ("segment.index.bytes", bytes)];
+        let found = with_batches(&settings, count)?;
         // No batch finds room for an entry in a full index, and the first needs none.
-        let fit = bytes / 8 + 1;
-        let expected = VOLUME.div_ceil(batch).div_ceil(fit);
-        recorder.expect("segments", (u64_of(found.segments.len()), expected), RULE);
-        recorder.figure("segments", u64_of(found.segments.len()), unit::COUNT);
+        found.expect_segments(count.div_ceil(bytes / 8 + 1), recorder);
         row(table, "segment.index.bytes", bytes, &found);
         Ok(())
     })
@@ -212,37 +171,28 @@ fn by_retention(
     let asked = context.parameters.numbers("retention_hours");
     let mut points = asked.clone();
     points.sort_unstable_by(|one, other| other.cmp(one));
-    let swept = filled(
-        context,
-        "retention",
-        |config| config.segment_ms = DAY_HOURS * HOUR_MS.unsigned_abs(),
-        async |partition| {
-            hourly(partition).await?;
-            for hours in points {
-                recorder.vary("retention_hours", hours);
-                let mut config = partition.config();
-                config.retention_ms = Some(hours * HOUR_MS.unsigned_abs());
-                partition.reconfigure(config);
-                let expected = first_kept(hours);
-                await_passes(context, partition, expected).await?;
-                let found = Found::of(partition)?;
-                recorder.expect("log_start_offset", (found.log_start, expected), RULE);
-                recorder.figure("log_start_offset", found.log_start, unit::OFFSET);
-                let oldest = HOURLY.unsigned_abs() - found.log_start;
-                recorder.figure("oldest_record_age", oldest, HOURS);
-                row(table, "retention.ms, in hours", hours, &found);
-            }
-            Ok(())
-        },
-    );
+    filled(context, &[("segment.ms", DAY_HOURS * HOUR_MS)], async |log| {
+        hourly(log).await?;
+        for hours in points {
+            recorder.vary("retention_hours", hours);
+            log.set(("retention.ms", hours * HOUR_MS)).await?;
+            let expected = first_kept(hours);
+            let found = after_passes(context, log, expected).await?;
+            recorder.expect("log_start_offset", (found.log_start, expected), RULE);
+            recorder.figure("log_start_offset", found.log_start, unit::OFFSET);
+            recorder.figure("oldest_record_age", HOURLY - found.log_start, HOURS);
+            row(table, "retention.ms, in hours", hours, &found);
+        }
+        Ok(())
+    })?;
     recorder.vary("retention_hours", Value::from(asked));
-    swept.map(drop)
+    Ok(())
 }
 
 /// A segment goes when its newest record is older than that. The active one is never asked: all of
 /// it would have to be older.
 fn first_kept(hours: u64) -> u64 {
-    let (count, span) = (HOURLY.unsigned_abs(), DAY_HOURS + 1);
+    let (count, span) = (HOURLY, DAY_HOURS + 1);
     // Record n is count - 1 - n hours and a half old.
     let is_gone = |segment: &u64| hours <= count - segment * span;
     (1..=count / span).filter(is_gone).map(|it| it * span).max().unwrap_or_default()
@@ -250,25 +200,20 @@ fn first_kept(hours: u64) -> u64 {
 
 /// Until retention has moved the log's start as far as it is to and the files have followed, and
 /// one pass more, which must not move it further.
-async fn await_passes(
-    context: &Context,
-    partition: &Partition,
-    expected: u64,
-) -> Result<(), Failure> {
+async fn after_passes(context: &Context, log: &Sink, expected: u64) -> Result<Found, Failure> {
     const MOST: Duration = Duration::from_secs(10);
     let pass = Duration::from_millis(2 * RETENTION_MS);
     let until = Instant::now() + MOST;
     while Instant::now() < until {
         context.check()?;
-        let segments = files::segments(partition.directory())?;
-        let is_gone = segments.first().is_some_and(|it| expected <= it.base);
-        if expected <= partition.cursors().log_start.0 && is_gone {
+        let Found { segments, log_start } = Found::of(log).await?;
+        if expected <= log_start && segments.first().is_some_and(|it| expected <= it.base) {
             break;
         }
         tokio::time::sleep(pass / 4).await;
     }
     tokio::time::sleep(pass).await;
-    Ok(())
+    Found::of(log).await
 }
 
 /// What the sweeps look like.

@@ -86,19 +86,17 @@ fn record((made, seen): (Made, Seen), recorder: &mut Recorder) {
     recorder.expect("log_end_offset", (seen.end, made.end), RULE);
     recorder.expect("readable_records", (seen.records, made.records), RULE);
     recorder.expect("control_records", (seen.control, made.markers), RULE);
-    recorder.figure("offset_difference", difference, unit::COUNT);
-    recorder.figure("readable_records", seen.records, unit::COUNT);
-    recorder.figure("control_records", seen.control, unit::COUNT);
-    recorder.figure("compacted_offsets", compacted, unit::COUNT);
     let over = f64_of(difference) / f64_of(seen.records.max(1));
     recorder.figure("overcount", over, unit::RATIO);
     let mut table = Table::new("Offsets are no count of records", &["what", "how many"]);
-    for (what, count) in [
-        ("log end minus log start", difference),
-        ("records that a consumer gets", seen.records),
-        ("control records", seen.control),
-        ("offsets that compaction emptied", compacted),
-    ] {
+    let counts = [
+        ("offset_difference", "log end minus log start", difference),
+        ("readable_records", "records that a consumer gets", seen.records),
+        ("control_records", "control records", seen.control),
+        ("compacted_offsets", "offsets that compaction emptied", compacted),
+    ];
+    for (name, what, count) in counts {
+        recorder.figure(name, count, unit::COUNT);
         table.row(vec![what.to_owned(), count.to_string()]);
     }
     recorder.table(table);
@@ -107,15 +105,7 @@ fn record((made, seen): (Made, Seen), recorder: &mut Recorder) {
         "Offsets, records, control records, offsets without anything",
         "The first bar is what \"end minus start\" says, the second what there is to read; the \
          other two are the difference.",
-        Kind::Bars {
-            figures: names(&[
-                "offset_difference",
-                "readable_records",
-                "control_records",
-                "compacted_offsets",
-            ]),
-            by: None,
-        },
+        Kind::Bars { figures: names(&counts.map(|it| it.0)), by: None },
     ));
     recorder.note(
         "The log with gaps is made as a file, batch by batch as a compacting Kafka leaves it, so \
@@ -136,7 +126,7 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
         let numbers = first..(first + size).min(records);
         let span = numbers.end - numbers.start;
         let mut payload = Vec::new();
-        let mut count = 0;
+        let mut count = 0_i32;
         for number in numbers.filter(|it| is_kept(*it)) {
             let key = format!("user-{}", number % keys);
             let delta = i32::try_from(number - first).expect("at most 10,000");
@@ -145,17 +135,20 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
             record::encode(&mut payload, delta, 0, &new);
             count += 1;
         }
-        let sequence = i32::try_from(first).expect("at most 1,000,000");
         if 0 < count {
-            let batch = Batch { base: made.end, span, count, sequence, flags: TRANSACTIONAL, at };
-            bytes.extend_from_slice(&batch.encode(&payload));
+            let header = BatchHeader {
+                attributes: TRANSACTIONAL,
+                last_offset_delta: i32::try_from(span - 1).expect("at most 10,000"),
+                base_sequence: Sequence(i32::try_from(first).expect("at most 1,000,000")),
+                record_count: count,
+                ..marker_header(made.end, at)
+            };
+            bytes.extend_from_slice(&batch::encode(&header, &payload));
         }
         let mut marker = Vec::new();
         let (key, value) = (Some(COMMIT.0), Some(COMMIT.1));
         record::encode(&mut marker, 0, 0, &NewRecord { timestamp: at, key, value, headers: &[] });
-        let flags = TRANSACTIONAL | CONTROL;
-        let end = Batch { base: made.end + span, span: 1, count: 1, sequence: -1, flags, at };
-        bytes.extend_from_slice(&end.encode(&marker));
+        bytes.extend_from_slice(&batch::encode(&marker_header(made.end + span, at), &marker));
         made.records += u64::from(count.unsigned_abs());
         made.markers += 1;
         made.end += span + 1;
@@ -163,35 +156,22 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
     (bytes, made)
 }
 
-struct Batch {
-    base: u64,
-    /// Offsets that it takes.
-    span: u64,
-    /// Records that it still has.
-    count: i32,
-    sequence: i32,
-    flags: i16,
-    at: Timestamp,
-}
-
-impl Batch {
-    fn encode(&self, payload: &[u8]) -> Vec<u8> {
-        let header = BatchHeader {
-            base_offset: Offset(self.base).to_wire(),
-            // Length and checksum are those of the bytes.
-            size: ByteCount(0),
-            crc: 0,
-            leader_epoch: LeaderEpoch(0),
-            attributes: self.flags,
-            last_offset_delta: i32::try_from(self.span - 1).expect("at most 10,000"),
-            base_timestamp: self.at,
-            max_timestamp: self.at,
-            producer_id: ProducerId(1),
-            producer_epoch: ProducerEpoch(0),
-            base_sequence: Sequence(self.sequence),
-            record_count: self.count,
-        };
-        batch::encode(&header, payload).to_vec()
+/// Of the batch that ends a transaction.
+fn marker_header(base: u64, at: Timestamp) -> BatchHeader {
+    BatchHeader {
+        base_offset: Offset(base).to_wire(),
+        // Length and checksum are those of the bytes.
+        size: ByteCount(0),
+        crc: 0,
+        leader_epoch: LeaderEpoch(0),
+        attributes: TRANSACTIONAL | CONTROL,
+        last_offset_delta: 0,
+        base_timestamp: at,
+        max_timestamp: at,
+        producer_id: ProducerId(1),
+        producer_epoch: ProducerEpoch(0),
+        base_sequence: Sequence(-1),
+        record_count: 1,
     }
 }
 

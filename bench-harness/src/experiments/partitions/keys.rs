@@ -82,7 +82,12 @@ pub async fn run(
     }
     recorder.table(table);
     recorder.vary("grown_partitions", Value::from(grown));
-    notes(recorder);
+    recorder.note(
+        "Topics have all their partitions from the beginning; what counts is how many the producer \
+         takes the hash by, and that is `partitions` for the first record of each key and \
+         `grown_partitions` for the second. Both stay readable, in two partitions, whose order \
+         nobody keeps.",
+    );
     Ok(())
 }
 
@@ -96,14 +101,11 @@ async fn send(
     let at = now();
     let empty = || BatchBuilder::new(Codec::None);
     let mut open: Vec<BatchBuilder> = (0..partitions).map(|_| empty()).collect();
-    let record = |key: &[u8], batch: &mut BatchBuilder| {
-        let record = NewRecord { timestamp: at, key: Some(key), value: Some(value), headers: &[] };
-        batch.push(&record);
-    };
     for number in 0..context.parameters.number("keys") {
         let key = key(number);
         let partition = partition_of_key(&key, open.len());
-        record(&key, &mut open[partition]);
+        let record = NewRecord { timestamp: at, key: Some(&key), value: Some(value), headers: &[] };
+        open[partition].push(&record);
         if BATCH_BYTES <= open[partition].size() {
             context.check()?;
             let full = std::mem::replace(&mut open[partition], empty());
@@ -210,15 +212,6 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
             },
         )
         .only("through", shown_way(context)),
-    );
-}
-
-fn notes(recorder: &mut Recorder) {
-    recorder.note(
-        "Topics have all their partitions from the beginning; what counts is how many the producer \
-         takes the hash by, and that is `partitions` for the first record of each key and \
-         `grown_partitions` for the second. Both stay readable, in two partitions, whose order \
-         nobody keeps.",
     );
 }
 

@@ -12,7 +12,6 @@ use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::parameters::Parameters;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 
@@ -142,8 +141,9 @@ async fn produce(
     sink: &Sink,
     partitioner: Partitioner,
 ) -> Result<(Latency, f64), Failure> {
-    let Parts { records, linger, value, batch_bytes } =
-        Parts::of(&context.parameters, context.seed);
+    let [records, linger, batch_bytes] =
+        ["sticky_records", "linger_records", "batch_bytes"].map(|it| context.parameters.number(it));
+    let value = batches::bytes(context.parameters.length("record_size"), context.seed);
     let partitions = u64::from(sink.partitions());
     let mut producer = Producer::new(partitioner, partitions, batch_bytes, context.seed);
     let progress = context.progress(records, partitioner.name());
@@ -162,24 +162,6 @@ async fn produce(
         progress.advance(1);
     }
     Ok((latency, started.elapsed().as_secs_f64()))
-}
-
-struct Parts {
-    records: u64,
-    linger: u64,
-    value: Vec<u8>,
-    batch_bytes: u64,
-}
-
-impl Parts {
-    fn of(parameters: &Parameters, seed: u64) -> Parts {
-        Parts {
-            records: parameters.number("sticky_records"),
-            linger: parameters.number("linger_records"),
-            value: batches::bytes(parameters.length("record_size"), seed),
-            batch_bytes: parameters.number("batch_bytes"),
-        }
-    }
 }
 
 fn read_back(

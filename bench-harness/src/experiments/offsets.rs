@@ -40,6 +40,7 @@ mod wire;
 use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::failure::Failure;
+use crate::measure::usize_of;
 use crate::parameters::{Kind, Parameter, Parameters, Scaled, number, same, scaled};
 use crate::record::Recorder;
 
@@ -179,14 +180,9 @@ impl Workload {
 
     /// Records of each batch, so that a number of records is appended.
     fn batches(&self, records: u64) -> Vec<u64> {
-        let whole = std::iter::repeat_n(self.batch_records, fit(records, self.batch_records));
-        let rest = records % self.batch_records;
-        whole.chain((0 < rest).then_some(rest)).collect()
+        let firsts = (0..records).step_by(usize_of(self.batch_records));
+        firsts.map(|first| self.batch_records.min(records - first)).collect()
     }
-}
-
-fn fit(records: u64, batch: u64) -> usize {
-    crate::measure::usize_of(records / batch)
 }
 
 fn notes(recorder: &mut Recorder) {

@@ -29,6 +29,19 @@ const OPEN_BATCHES_MAX: u64 = 64;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const RECORDS: Unit = Unit { name: "records", better: Better::None };
 
+type Series = (&'static str, fn(&Sample) -> u64);
+const OFFSETS: [Series; 7] = [
+    ("next offset", |it| it.cursors.next.0),
+    ("log end", |it| it.cursors.log_end.0),
+    ("high watermark", |it| it.cursors.high_watermark.0),
+    ("position", |it| it.position),
+    ("position of a slow consumer", |it| it.slow_position),
+    ("recovery point", |it| it.cursors.recovery_point.0),
+    ("log start", |it| it.cursors.log_start.0),
+];
+const DISTANCES: [&str; 3] =
+    ["appended, not readable", "readable, not durable", "readable, not consumed"];
+
 /// What producer, consumers and the one who draws share.
 struct Flow {
     partition: Partition,
@@ -66,6 +79,13 @@ struct Sample {
 }
 
 impl Sample {
+    /// Records in each of the [`DISTANCES`].
+    fn distances(&self) -> [u64; 3] {
+        let Cursors { high_watermark: Offset(readable), next, durable_end, .. } = self.cursors;
+        [(next.0, readable), (readable, durable_end.0), (readable, self.slow_position)]
+            .map(|(to, from)| to.saturating_sub(from))
+    }
+
     /// What always holds, whatever happens.
     fn is_in_order(&self) -> bool {
         let Cursors { log_start, high_watermark, log_end, next, durable_end, recovery_point } =
@@ -84,12 +104,11 @@ impl Seen {
     }
 
     fn take(&mut self, sample: Sample) {
-        let Cursors { log_start, high_watermark, next, durable_end, .. } = sample.cursors;
-        let distance = |to: Offset, from: u64| to.0.saturating_sub(from);
-        let most = |seen: &mut u64, value: u64| *seen = value.max(*seen);
-        most(&mut self.readable_before_durable, distance(high_watermark, durable_end.0));
-        most(&mut self.appended_before_readable, distance(next, high_watermark.0));
-        most(&mut self.lag, distance(high_watermark, sample.slow_position));
+        let [unreadable, undurable, unconsumed] = sample.distances();
+        self.appended_before_readable = self.appended_before_readable.max(unreadable);
+        self.readable_before_durable = self.readable_before_durable.max(undurable);
+        self.lag = self.lag.max(unconsumed);
+        let log_start = sample.cursors.log_start;
         self.out_of_order += u64::from(!sample.is_in_order());
         self.log_start_moves += u64::from(self.log_start < log_start.0);
         self.log_start = log_start.0;
@@ -205,11 +224,9 @@ impl Flow {
             self.position.set(consumer.position);
             if 0 < taken {
                 self.note_consumed(before, consumer.position);
-            }
-            if taken == 0 && self.is_over.get() {
+            } else if self.is_over.get() {
                 return Ok(());
-            }
-            if taken == 0 {
+            } else {
                 // When nothing comes any more, nothing wakes it.
                 tokio::select! {
                     () = self.partition.changed(Offset(consumer.position)) => {}
@@ -290,27 +307,13 @@ impl Flow {
         let mut log_start = 0;
         for sample in &seen.samples {
             let at = recorder.elapsed().saturating_sub(sample.at.elapsed());
-            let Cursors { log_start: start, high_watermark, log_end, next, durable_end, .. } =
-                sample.cursors;
-            let distance = |to: Offset, from: u64| to.0.saturating_sub(from);
-            for (name, offset) in [
-                ("next offset", next.0),
-                ("log end", log_end.0),
-                ("high watermark", high_watermark.0),
-                ("position", sample.position),
-                ("position of a slow consumer", sample.slow_position),
-                ("recovery point", sample.cursors.recovery_point.0),
-                ("log start", start.0),
-            ] {
-                recorder.sample_at(name, at, (f64_of(offset), unit::OFFSET));
+            for (name, offset) in OFFSETS {
+                recorder.sample_at(name, at, (f64_of(offset(sample)), unit::OFFSET));
             }
-            for (name, records) in [
-                ("appended, not readable", distance(next, high_watermark.0)),
-                ("readable, not durable", distance(high_watermark, durable_end.0)),
-                ("readable, not consumed", distance(high_watermark, sample.slow_position)),
-            ] {
+            for (name, records) in DISTANCES.into_iter().zip(sample.distances()) {
                 recorder.sample_at(name, at, (f64_of(records), RECORDS));
             }
+            let start = sample.cursors.log_start;
             if log_start < start.0 {
                 recorder.event_at("log start moves", at, "");
                 log_start = start.0;
@@ -326,15 +329,7 @@ fn pictures(recorder: &mut Recorder) {
         "A producer appends, one consumer keeps up, another pauses, and retention deletes segments \
          (marked).",
         Kind::Timeline {
-            series: names(&[
-                "next offset",
-                "log end",
-                "high watermark",
-                "position",
-                "position of a slow consumer",
-                "recovery point",
-                "log start",
-            ]),
+            series: names(&OFFSETS.map(|it| it.0)),
             events: names(&["log start moves"]),
         },
     ));
@@ -342,16 +337,13 @@ fn pictures(recorder: &mut Recorder) {
         "distances-over-time",
         "What is appended, readable, durable, consumed: the distances between",
         "How many records are appended but not yet readable, and readable but not yet durable.",
-        Kind::Timeline {
-            series: names(&["appended, not readable", "readable, not durable"]),
-            events: names(&["log start moves"]),
-        },
+        Kind::Timeline { series: names(&DISTANCES[..2]), events: names(&["log start moves"]) },
     ));
     recorder.picture(Picture::new(
         "lag-over-time",
         "Lag of a consumer that pauses",
         "How far the consumer that pauses is from the end of the log.",
-        Kind::Timeline { series: names(&["readable, not consumed"]), events: Vec::new() },
+        Kind::Timeline { series: names(&DISTANCES[2..]), events: Vec::new() },
     ));
     recorder.picture(Picture::new(
         "append-to-consumed",

@@ -132,12 +132,8 @@ impl Moment {
     ) -> Result<Moment, Failure> {
         let mut other = Consumer::new(partition);
         let mut readable = 0;
-        loop {
-            let taken = other.take(u64::MAX).await?;
+        while let taken @ 1.. = other.take(u64::MAX).await? {
             readable += taken;
-            if taken == 0 {
-                break;
-            }
         }
         Ok(Moment { name, cursors: partition.cursors(), position: consumer.position, readable })
     }

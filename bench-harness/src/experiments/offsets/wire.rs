@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use serde_json::Value;
 use uringlog::client::{Client, Committed, FetchFrom, FetchLimits, TopicPartition};
 use uringlog::format::checkpoint;
 use uringlog::now;
@@ -45,13 +46,6 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
     server.stop()?;
     let recovery_point = recovery_point(&checkpoint)?;
     let Answers { earliest, latest, committed, position, .. } = answers;
-    recorder.figure("log_start_offset", answers.log_start, unit::OFFSET);
-    recorder.figure("high_watermark", answers.high_watermark, unit::OFFSET);
-    recorder.figure("earliest_offset", earliest, unit::OFFSET);
-    recorder.figure("latest_offset", latest, unit::OFFSET);
-    recorder.figure("committed_offset", committed, unit::OFFSET);
-    recorder.figure("position", position, unit::OFFSET);
-    recorder.figure("recovery_point_after_stop", recovery_point, unit::OFFSET);
     recorder.expect("latest_offset", (latest, workload.records), DEFINITION);
     recorder.expect("high_watermark", (answers.high_watermark, workload.records), DEFINITION);
     recorder.expect("position", (position, workload.consumed), DEFINITION);
@@ -59,16 +53,18 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
     let after_stop = (recovery_point, workload.records);
     recorder.expect("recovery_point_after_stop", after_stop, DEFINITION);
     let mut table = Table::new("What a server says of offsets", &["offset", "asked by", "value"]);
-    for (name, by, value) in [
-        ("log start", "Fetch", answers.log_start.to_string()),
-        ("earliest", "ListOffsets", earliest.to_string()),
-        ("high watermark", "Fetch", answers.high_watermark.to_string()),
-        ("latest", "ListOffsets", latest.to_string()),
-        ("committed", "OffsetFetch", committed.to_string()),
-        ("position", "the consumer", position.to_string()),
-        ("recovery point", "its file, after a clean stop", recovery_point.to_string()),
+    let stop = "its file, after a clean stop";
+    for (figure, name, by, value) in [
+        ("log_start_offset", "log start", "Fetch", Value::from(answers.log_start)),
+        ("earliest_offset", "earliest", "ListOffsets", earliest.into()),
+        ("high_watermark", "high watermark", "Fetch", answers.high_watermark.into()),
+        ("latest_offset", "latest", "ListOffsets", latest.into()),
+        ("committed_offset", "committed", "OffsetFetch", committed.into()),
+        ("position", "position", "the consumer", position.into()),
+        ("recovery_point_after_stop", "recovery point", stop, recovery_point.into()),
     ] {
-        table.row(vec![name.to_owned(), by.to_owned(), value]);
+        table.row(vec![name.to_owned(), by.to_owned(), value.to_string()]);
+        recorder.figure(figure, value, unit::OFFSET);
     }
     recorder.table(table);
     Ok(())

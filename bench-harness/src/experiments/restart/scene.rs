@@ -1,10 +1,9 @@
 //! A data directory that a killed server left, copies of it, and what is done to a copy before it
 //! is opened.
 
-use std::fs::{self, File, FileTimes};
-use std::io::Read;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use uringlog::Offset;
@@ -15,7 +14,7 @@ use crate::cell::Context;
 use crate::engines::files;
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
-use crate::failure::{DoingTo, Failure};
+use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{u64_of, usize_of};
 
 /// Of every partition.
@@ -159,17 +158,17 @@ impl<'a> Scene<'a> {
         let source = if case == Case::Clean { &self.clean } else { &self.killed };
         copy(source, &data)?;
         // These cases are about what Kafka's files say; `startup` has durable points.
-        remove_file(&data.join(uringlog::format::durable_points::FILE_NAME))?;
+        remove(&data.join(uringlog::format::durable_points::FILE_NAME))?;
         match case {
             Case::Clean | Case::Killed => {}
-            Case::KilledBeforeCheckpoint => remove_file(&data.join(CHECKPOINT))?,
+            Case::KilledBeforeCheckpoint => remove(&data.join(CHECKPOINT))?,
             Case::KilledLongAgo => {
                 let then = SystemTime::now() - LONG_AGO;
                 self.each_file(&data, |path, _| set_modified(path, then))?;
             }
             Case::IndexRemoved => self.each_file(&data, |path, kind| {
                 let is_index = matches!(kind, FileKind::Index | FileKind::TimeIndex);
-                if is_index { remove_file(path) } else { Ok(()) }
+                if is_index { remove(path) } else { Ok(()) }
             })?,
             Case::TornTail => self.tear(&data)?,
         }
@@ -262,83 +261,36 @@ pub fn log_path(directory: &Path, base: u64) -> PathBuf {
 pub fn recovery_points(data: &Path, partitions: u32) -> Vec<Option<u64>> {
     let bytes = fs::read(data.join(CHECKPOINT)).unwrap_or_default();
     let known = parse_offsets(&bytes).unwrap_or_default();
-    let of = |number: u32| {
-        let is_it = |it: &&uringlog::format::checkpoint::PartitionOffset| {
-            it.topic.to_string() == TOPIC && it.partition.0 == number
-        };
-        known.iter().find(is_it).map(|it| it.offset.0)
-    };
+    let of_topic = || known.iter().filter(|it| it.topic.as_str() == TOPIC);
+    let of = |number: u32| of_topic().find(|it| it.partition.0 == number).map(|it| it.offset.0);
     (0..partitions).map(of).collect()
 }
 
-fn remove(folder: &Path) -> Result<(), Failure> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).doing_to("remove", folder)
-        }
-        _ => Ok(()),
-    }
-}
-
-fn remove_file(path: &Path) -> Result<(), Failure> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).doing_to("remove", path)
-        }
-        _ => Ok(()),
+/// A file or a folder, if it is there.
+fn remove(path: &Path) -> Result<(), Failure> {
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        other => other.doing_to("remove", path),
     }
 }
 
 fn set_modified(path: &Path, at: SystemTime) -> Result<(), Failure> {
     let file = File::options().append(true).open(path).doing_to("open", path)?;
-    file.set_times(FileTimes::new().set_modified(at)).doing_to("date back", path)
+    file.set_modified(at).doing_to("date back", path)
 }
 
-/// Copies a folder with its times; holes stay holes.
+/// Copies a folder with its times; holes stay holes, which `fs::copy` does not promise.
 fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
-    fs::create_dir_all(to).doing_to("make the folder", to)?;
-    for entry in fs::read_dir(from).doing_to("list", from)? {
-        let entry = entry.doing_to("list", from)?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
-        let metadata = entry.metadata().doing_to("look at", &source)?;
-        if metadata.is_dir() {
-            copy(&source, &target)?;
-        } else if metadata.is_file() {
-            copy_file(&source, &target)?;
-            let modified = metadata.modified().doing_to("look at", &source)?;
-            set_modified(&target, modified)?;
-        }
+    let copied = Command::new("cp").arg("-aT").args([from, to]).output().doing("run cp")?;
+    if copied.status.success() {
+        return Ok(());
     }
-    Ok(())
-}
-
-fn copy_file(from: &Path, to: &Path) -> Result<(), Failure> {
-    const PIECE_BYTES: usize = 64 << 10;
-    const STAT_BLOCK_BYTES: u64 = 512;
-    let metadata = fs::metadata(from).doing_to("look at", from)?;
-    if metadata.len() <= metadata.blocks() * STAT_BLOCK_BYTES {
-        return fs::copy(from, to).map(drop).doing_to("copy", from);
-    }
-    let mut source = File::open(from).doing_to("open", from)?;
-    let target = File::create(to).doing_to("make", to)?;
-    target.set_len(metadata.len()).doing_to("lengthen", to)?;
-    let (mut piece, mut at) = (vec![0; PIECE_BYTES], 0);
-    loop {
-        let length = source.read(&mut piece).doing_to("read", from)?;
-        if length == 0 {
-            return Ok(());
-        }
-        if piece[..length].iter().any(|it| *it != 0) {
-            target.write_all_at(&piece[..length], at).doing_to("write", to)?;
-        }
-        at += u64_of(length);
-    }
+    let said = String::from_utf8_lossy(&copied.stderr);
+    Err(Failure::Wrong(format!("{} is not copied: {}", from.display(), said.trim())))
 }
 
 /// How many bytes two files differ in, the tail that only one has included.
-///
-/// # Errors
-/// Files that can't be read; a missing one is an empty one.
 pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
     let common = one.iter().zip(other).filter(|(one, other)| one != other).count();
     u64_of(common + one.len().abs_diff(other.len()))
@@ -371,6 +323,8 @@ pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{FileExt, MetadataExt};
+
     use super::*;
 
     #[test]

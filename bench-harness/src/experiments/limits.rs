@@ -75,7 +75,7 @@ const fn sweep(
 }
 
 /// Carries out a sweep: the parameter has one value after the other, and its list afterwards.
-fn each(
+pub fn each(
     context: &Context,
     recorder: &mut Recorder,
     name: &str,

@@ -6,9 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use uringlog::Offset;
 use uringlog::format::index::offset_index_used;
-use uringlog::format::names::{FileKind, SegmentFile};
+use uringlog::log::RecoveryReport;
 
 use super::open::{self, Opened};
 use super::scene::{self, Case, Scene, TOPIC};
@@ -54,9 +53,9 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, Failure> {
     let directory = Scene::directory(data, 0);
     let mut indexes = BTreeMap::new();
     for segment in files::segments(&directory)? {
-        let name = SegmentFile::new(Offset(segment.base), FileKind::Index).to_string();
+        let path = scene::log_path(&directory, segment.base).with_extension("index");
         // One that was removed is an empty one.
-        let mut bytes = fs::read(directory.join(name)).unwrap_or_default();
+        let mut bytes = fs::read(path).unwrap_or_default();
         bytes.truncate(offset_index_used(&bytes));
         indexes.insert(segment.base, bytes);
     }
@@ -120,11 +119,13 @@ fn opened(
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let partitions = workload.partition_count();
+    let points = scene::recovery_points(&scene.prepare(case)?, partitions);
+    let known: Vec<u64> = points.iter().flatten().copied().collect();
+    recorder.figure("recovery_points", known, unit::OFFSET.told());
+    let mut cells = vec![points[0].map_or("none".to_owned(), |it| it.to_string())];
     if context.engine().is_none_or(|it| it.of_library().is_none()) {
-        let data = scene.prepare(case)?;
-        let point = point(&data, partitions, recorder);
-        let none = || "-".to_owned();
-        return Ok([point].into_iter().chain((0..8).map(|_| none())).collect());
+        cells.resize(9, "-".to_owned());
+        return Ok(cells);
     }
     let (mut latency, mut last) = (Latency::new(), None);
     for _ in 0..context.parameters.number("repeats") {
@@ -136,20 +137,10 @@ fn opened(
     }
     recorder.latency("open", &latency);
     let opened = last.expect("once at least");
-    let data = scene.prepare(case)?;
-    let point = point(&data, partitions, recorder);
-    let mut cells = vec![point];
     cells.extend(figures(&opened, recorder));
-    check(context, case, (&opened, &data), (before, recorder));
+    check(context, case, (&opened, points[0]), (before, recorder));
     cells.push(format!("{:.1}", f64_of(latency.total().value_at_quantile(0.5)) / 1e6));
     Ok(cells)
-}
-
-fn point(data: &Path, partitions: u32, recorder: &mut Recorder) -> String {
-    let points = scene::recovery_points(data, partitions);
-    let known: Vec<u64> = points.iter().flatten().copied().collect();
-    recorder.figure("recovery_points", known, unit::OFFSET.told());
-    points.first().copied().flatten().map_or("none".to_owned(), |it| it.to_string())
 }
 
 fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
@@ -158,15 +149,17 @@ fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
     let rebuilt = opened.reports.first().map(|it| &it.indexes_rebuilt);
     let rebuilt: Vec<u64> = rebuilt.into_iter().flatten().map(|it| it.0).collect();
     recorder.figure("rebuilt_index_bases", rebuilt, unit::OFFSET.told());
+    let torn = |it: &RecoveryReport| it.truncated.iter().map(|tail| tail.bytes.0).sum::<u64>();
+    let journals = || opened.journals.journals.iter();
     let counts = [
         ("segments", opened.sum(|it| u64_of(it.segments)), TOLD),
         ("segments_walked", opened.sum(|it| u64_of(it.walked)), TOLD),
         ("headers_read", opened.sum(|it| it.batches), TOLD),
         ("checked_bytes", opened.sum(|it| it.checked.0), unit::BYTES.told()),
         ("indexes_rebuilt", opened.rebuilt(), TOLD),
-        ("cut_off_bytes", opened.cut_off(), unit::BYTES.told()),
-        ("journal_records_replayed", opened.journal_records(), TOLD),
-        ("journal_bytes_restored", opened.journal_written(), unit::BYTES.told()),
+        ("cut_off_bytes", opened.sum(torn), unit::BYTES.told()),
+        ("journal_records_replayed", journals().map(|it| it.records).sum(), TOLD),
+        ("journal_bytes_restored", journals().map(|it| it.written.0).sum(), unit::BYTES.told()),
     ];
     for (name, value, unit) in counts {
         recorder.figure(name, value, unit);
@@ -180,7 +173,7 @@ fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
 fn check(
     context: &Context,
     case: Case,
-    (opened, data): (&Opened, &Path),
+    (opened, point): (&Opened, Option<u64>),
     (before, recorder): (&Before, &mut Recorder),
 ) {
     if context.tier() != Some(Tier::PageCache) || opened.reports.len() != 1 {
@@ -188,7 +181,6 @@ fn check(
     }
     let (all, batches) =
         before.segments.iter().fold((0, 0), |sum, it| (sum.0 + it.1, sum.1 + it.2));
-    let point = scene::recovery_points(data, 1).first().copied().flatten();
     match case {
         Case::KilledBeforeCheckpoint => {
             recorder.expect("checked_bytes", (opened.sum(|it| it.checked.0), all), RULE);

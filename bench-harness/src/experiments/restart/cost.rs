@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use serde_json::Value;
 use uringlog::{LogConfig, now};
 
 use super::open;
@@ -10,8 +9,9 @@ use super::scene::{Case, Scene};
 use crate::cell::Context;
 use crate::engines::batches;
 use crate::engines::sink::Sink;
+use crate::experiments::limits::each;
 use crate::failure::Failure;
-use crate::measure::{u64_of, usize_of};
+use crate::measure::usize_of;
 use crate::parameters::Scale;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
@@ -21,47 +21,28 @@ const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed
 /// seconds more (the session of the broker that was killed has to expire).
 const FEW_CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint];
 
-/// A point of a sweep.
-#[derive(Clone, Copy, Debug)]
-struct Point {
-    partitions: u64,
-    /// Of each partition, about.
-    bytes: u64,
-}
-
 /// Both sweeps.
 ///
 /// # Errors
 /// Those of servers, files and the engine.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let parameters = &context.parameters;
-    let (partitions, data) =
-        (parameters.numbers("cost_partitions"), parameters.numbers("cost_data_bytes"));
+    let bytes = context.parameters.number("cost_partition_bytes");
     recorder.vary("sweep", "partitions");
-    for count in &partitions {
-        recorder.vary("cost_partitions", *count);
-        let bytes = parameters.number("cost_partition_bytes");
-        measure(context, Point { partitions: *count, bytes }, recorder)?;
-    }
-    recorder.vary("cost_partitions", Value::from(partitions));
+    each(context, recorder, "cost_partitions", |count, to| measure(context, (count, bytes), to))?;
     recorder.vary("sweep", "data");
-    for bytes in &data {
-        recorder.vary("cost_data_bytes", *bytes);
-        measure(context, Point { partitions: 1, bytes: *bytes }, recorder)?;
-    }
-    recorder.vary("cost_data_bytes", Value::from(data));
+    each(context, recorder, "cost_data_bytes", |bytes, to| measure(context, (1, bytes), to))?;
     recorder.forget("sweep");
     pictures(recorder);
     Ok(())
 }
 
-fn measure(context: &Context, point: Point, recorder: &mut Recorder) -> Result<(), Failure> {
-    context.check()?;
+/// So many partitions, with about so many bytes in each.
+fn measure(context: &Context, size: (u64, u64), recorder: &mut Recorder) -> Result<(), Failure> {
     let segment_bytes = context.parameters.number("cost_segment_bytes");
     let settings = [("segment.bytes", segment_bytes)];
-    let partitions = u32::try_from(point.partitions).expect("at most 10,000");
+    let (partitions, bytes) = (u32::try_from(size.0).expect("at most 10,000"), size.1);
     let scene =
-        Scene::make(context, partitions, &settings, async |sink| fill(context, sink, point).await)?;
+        Scene::make(context, partitions, &settings, async |sink| fill(context, sink, bytes).await)?;
     let configure = |config: &mut LogConfig| config.segment_bytes.0 = segment_bytes;
     let is_quick = context.scale == Scale::Quick;
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
@@ -97,14 +78,14 @@ fn measure(context: &Context, point: Point, recorder: &mut Recorder) -> Result<(
 }
 
 /// Batches of a length to all partitions by turns.
-async fn fill(context: &Context, sink: &Sink, point: Point) -> Result<(), Failure> {
+async fn fill(context: &Context, sink: &Sink, bytes: u64) -> Result<(), Failure> {
     let length = context.parameters.number("cost_batch_bytes");
     let around = batches::length(1, 0) + 8;
     let value = batches::bytes(usize_of(length.saturating_sub(around)), context.seed);
     let batch = batches::uniform(&[&value], now());
-    let each = point.bytes.div_ceil(u64_of(batch.as_bytes().len()));
-    let progress = context.progress(each * point.partitions, "what is recovered later");
-    for _ in 0..each {
+    let turns = bytes.div_ceil(batch.size().0);
+    let progress = context.progress(turns * u64::from(sink.partitions()), "what is recovered later");
+    for _ in 0..turns {
         for partition in 0..sink.partitions() {
             context.check()?;
             sink.append(partition, batches::copy(&batch)).await?;

@@ -31,24 +31,9 @@ impl Opened {
         self.reports.iter().map(of).sum()
     }
 
-    /// Bytes of torn tails.
-    pub fn cut_off(&self) -> u64 {
-        self.sum(|it| it.truncated.iter().map(|torn| torn.bytes.0).sum())
-    }
-
     /// Segments whose indexes were built anew.
     pub fn rebuilt(&self) -> u64 {
         self.sum(|it| u64_of(it.indexes_rebuilt.len()))
-    }
-
-    /// Records of the journals that a replay looked at.
-    pub fn journal_records(&self) -> u64 {
-        self.journals.journals.iter().map(|it| it.records).sum()
-    }
-
-    /// Bytes of batches that the journals had and the files didn't.
-    pub fn journal_written(&self) -> u64 {
-        self.journals.journals.iter().map(|it| it.written.0).sum()
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use uringlog::{Engine, Partition, Timestamp, now};
 
 use crate::cell::Context;
+use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::{batches, files, library};
+use crate::experiments::limits::each;
 use crate::experiments::roll_by_size::cost::one_turn;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of, usize_of};
@@ -35,22 +36,18 @@ struct Turn {
 /// # Errors
 /// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    let sweep = context.parameters.numbers("jitter_ms");
     let columns = ["segment.jitter.ms", "first roll after, ms", "rolls", "most in one turn"];
     let mut table = Table::new("Segments that began together", &columns);
-    for jitter in &sweep {
-        recorder.vary("jitter_ms", *jitter);
+    each(context, recorder, "jitter_ms", |jitter, recorder| {
         let mut options = library::options(context)?;
         options.directory = context.folder.join(format!("jitter-{jitter}"));
-        let row = library::with_engine(context, options.clone(), async |engine| {
-            point(context, engine, (*jitter, recorder)).await
-        })?;
-        table.row(row);
-        std::fs::remove_dir_all(&options.directory).doing_to("remove", &options.directory)?;
-    }
-    recorder.vary("jitter_ms", Value::from(sweep.clone()));
+        table.row(library::with_engine(context, options.clone(), async |engine| {
+            point(context, engine, (jitter, recorder)).await
+        })?);
+        std::fs::remove_dir_all(&options.directory).doing_to("remove", &options.directory)
+    })?;
     recorder.table(table);
-    pictures(recorder, &sweep);
+    pictures(recorder, &context.parameters.numbers("jitter_ms"));
     Ok(())
 }
 
@@ -59,21 +56,16 @@ async fn point(
     engine: &Engine,
     (jitter, recorder): (u64, &mut Recorder),
 ) -> Result<Vec<String>, Failure> {
-    let mut partitions = Vec::new();
     let count = u32::try_from(context.parameters.number("jitter_partitions")).expect("bounded");
-    for number in 0..count {
-        let spec = library::spec(context, ("jitter", number), |config| {
-            config.segment_ms = context.parameters.number("jitter_segment_ms");
-            config.segment_jitter_ms = jitter;
-            config.retention_ms = None;
-        });
-        partitions.push(engine.open_or_create(spec).await?);
-    }
+    let segment = context.parameters.number("jitter_segment_ms");
+    let settings =
+        [("segment.ms", segment), ("segment.jitter.ms", jitter), ("retention.ms", NO_LIMIT)];
+    let sink = Reach::Library(context, engine).topic(("jitter", count), &settings).await?;
     let begun = recorder.elapsed();
-    let turns = turns(context, &partitions).await?;
+    let turns = turns(context, sink.of_library()).await?;
     // Of each partition, the turns in which it rolled.
     let mut rolled = Vec::new();
-    for partition in &partitions {
+    for partition in sink.of_library() {
         let segments = files::segments(partition.directory())?;
         rolled.push(segments.iter().skip(1).map(|it| it.base).collect::<Vec<u64>>());
     }

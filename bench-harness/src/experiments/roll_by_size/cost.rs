@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use uringlog::{Engine, Partition, RecordBatch, now};
+use uringlog::{Engine, LogConfig, Partition, RecordBatch, now};
 
 use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
@@ -105,20 +105,17 @@ async fn measure_point(
     engine: &Engine,
     (point, recorder): (&Point, &mut Recorder),
 ) -> Result<(), Failure> {
-    let mut partitions = Vec::new();
-    for number in 0..u32::try_from(point.partitions).expect("at most 1,000") {
-        let preallocate = context.parameters.flag("preallocate");
-        let spec = library::spec(context, (TOPIC, number), |config| {
-            config.segment_bytes.0 = SEGMENT_BYTES;
-            config.batch_bytes_max.0 = SEGMENT_BYTES;
-            config.preallocate = preallocate;
-        });
-        partitions.push(engine.open_or_create(spec).await?);
-    }
+    let topic = (TOPIC, u32::try_from(point.partitions).expect("at most 1,000"));
+    let change = |config: &mut LogConfig| {
+        config.segment_bytes.0 = SEGMENT_BYTES;
+        config.batch_bytes_max.0 = SEGMENT_BYTES;
+        config.preallocate = context.parameters.flag("preallocate");
+    };
+    let sink = Sink::library(context, engine, topic, change).await?;
     let started = (Instant::now(), measure::process_cpu());
-    let latencies = turns(context, &partitions, (point, recorder)).await?;
+    let latencies = turns(context, sink.of_library(), (point, recorder)).await?;
     let (wall, cpu) = (started.0.elapsed(), measure::process_cpu() - started.1);
-    for partition in &partitions {
+    for partition in sink.of_library() {
         verify(partition.directory(), point)?;
     }
     let bytes = point.turns() * point.partitions * u64_of(point.batch.as_bytes().len());

@@ -20,7 +20,7 @@ use uringlog::{Durability, EngineKind, RecordBatch, now};
 
 use super::cost::Point;
 use crate::cell::Context;
-use crate::engines::batches;
+use crate::engines::{batches, files};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::f64_of;
 use crate::record::picture::names;
@@ -276,17 +276,13 @@ fn check_the_same(root: &Path, partitions: u64) -> Result<(), Failure> {
 /// Names in order, with lengths and a hash of what is in the files.
 fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, Failure> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).doing_to("list", directory)? {
-        let path = entry.doing_to("list", directory)?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let length = path.metadata().doing_to("look at", &path)?.len();
+    for (name, size) in files::listing(directory)? {
+        let path = directory.join(&name);
         // Active indexes, long holes behind their entries, included: there are two.
-        let bytes = std::fs::read(&path).doing_to("read", &path)?;
         let mut hasher = DefaultHasher::new();
-        hasher.write(&bytes);
-        found.push((name, length, hasher.finish()));
+        hasher.write(&std::fs::read(&path).doing_to("read", &path)?);
+        found.push((name, size.bytes, hasher.finish()));
     }
-    found.sort_unstable();
     Ok(found)
 }
 

@@ -41,6 +41,7 @@ mod stages;
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
@@ -232,19 +233,16 @@ fn by_library(
     Ok(())
 }
 
-/// Up to three runs side by side.
+/// The runs side by side.
 async fn all_stages(
     context: &Context,
     reach: &Reach<'_>,
     runs: &[(Rule, Workload)],
 ) -> Result<Vec<Stages>, Failure> {
-    let one = async |number: usize| -> Result<Option<Stages>, Failure> {
-        let Some((rule, workload)) = runs.get(number) else { return Ok(None) };
-        let topic = format!("stages-{number}");
-        stages::run(context, reach, (&topic, *rule, workload)).await.map(Some)
-    };
-    let (first, second, third) = tokio::try_join!(one(0), one(1), one(2))?;
-    Ok([first, second, third].into_iter().flatten().collect())
+    let all = runs.iter().enumerate().map(|(number, (rule, workload))| async move {
+        stages::run(context, reach, (&format!("stages-{number}"), *rule, workload)).await
+    });
+    try_join_all(all).await
 }
 
 fn record(context: &Context, (seen, runs): (&[Stages], &[(Rule, Workload)]), to: &mut Recorder) {

@@ -5,14 +5,13 @@
 //! counts from when it was to begin: a stall is felt by all that would have come meanwhile.
 
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use serde_json::Value;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use uringlog::{Partition, RecordBatch, Timestamp, now};
 
@@ -158,7 +157,7 @@ async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<
     let (old, busy) = (format!("old-{}", point.segments), format!("busy-{}", point.segments));
     // These logs roll with every record of a later time, and keep all for now.
     let settings = [("retention.ms", NO_LIMIT), ("segment.ms", 1), ("file.delete.delay.ms", 0)];
-    let old = Rc::new(reach.topic((&old, partitions), &settings).await?);
+    let old = reach.topic((&old, partitions), &settings).await?;
     fill(context, &old, point).await?;
     if let Reach::Wire(server) = reach {
         settle(server).await;
@@ -221,22 +220,21 @@ fn count(sink: &Sink) -> Result<Count, Failure> {
 }
 
 /// Logs of old segments with one record each, and an active one with a record of now.
-async fn fill(context: &Context, old: &Rc<Sink>, point: &Point) -> Result<(), Failure> {
+async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), Failure> {
     let first = now().0 - OLD_MS;
     let progress = context.progress(point.most() + 1, "making old segments");
     for turn in 0..=point.most() {
         context.check()?;
-        let mut appends = JoinSet::new();
+        let mut appends = Vec::new();
         for number in 0..old.partitions() {
             let count = point.of_partition(number.into());
             let step = i64::try_from(turn).expect("few") * STEP_MS;
             let at = if turn < count { Timestamp(first + step) } else { now() };
             if turn <= count {
-                let (old, batch) = (old.clone(), batches::uniform(&[b"old"], at));
-                appends.spawn_local(async move { old.append(number, batch).await });
+                appends.push(old.append(number, batches::uniform(&[b"old"], at)));
             }
         }
-        appends.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        try_join_all(appends).await?;
         if point.syncs_after(turn) {
             for partition in old.of_library() {
                 flushed(context, partition).await?;

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use uringlog::{Engine, LogConfig, Partition, RecordBatch, now};
 
 use crate::cell::Context;
@@ -148,9 +149,7 @@ async fn turns(
     let started = Instant::now();
     for turn in 0..point.turns() {
         context.check()?;
-        let copies: Vec<RecordBatch> =
-            partitions.iter().map(|_| batches::copy(&point.batch)).collect();
-        let took = one_turn(partitions, copies).await?;
+        let took = one_turn(partitions, &point.batch).await?;
         let kind = match (point.rolls_in(turn), point.is_neighbour(turn)) {
             (true, _) => &mut latencies.roll,
             (false, true) => &mut latencies.neighbour,
@@ -221,43 +220,23 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     Ok(())
 }
 
-/// A batch for each partition; how long each took to be acknowledged.
+/// A copy of the batch for each partition; how long each took to be acknowledged.
 ///
 /// # Errors
 /// When one of them is refused or lost.
 pub async fn one_turn(
     partitions: &[Partition],
-    batches: Vec<RecordBatch>,
+    batch: &RecordBatch,
 ) -> Result<Vec<Duration>, Failure> {
+    let copies = Vec::from_iter(partitions.iter().map(|_| batches::copy(batch)));
     let mut waiting = Vec::new();
-    for (partition, batch) in partitions.iter().zip(batches) {
+    for (partition, copy) in partitions.iter().zip(copies) {
         let started = Instant::now();
-        let appended = partition.append(batch)?;
-        waiting.push((started, partition.wait_for_high_watermark(appended.due)));
+        let reached = partition.wait_for_high_watermark(partition.append(copy)?.due);
+        // Each is timed when it is over, not when those before it are.
+        waiting.push(async move { reached.await.map(|()| started.elapsed()) });
     }
-    // Each is asked when it is over, not when those before it are: all of them are polled.
-    let mut took = vec![Duration::ZERO; waiting.len()];
-    let mut open: Vec<_> = waiting.into_iter().enumerate().collect();
-    std::future::poll_fn(|context| {
-        let mut failed = None;
-        open.retain_mut(|(number, (started, reached))| {
-            match std::pin::Pin::new(reached).poll(context) {
-                std::task::Poll::Pending => true,
-                std::task::Poll::Ready(outcome) => {
-                    took[*number] = started.elapsed();
-                    failed = outcome.err().or(failed.take());
-                    false
-                }
-            }
-        });
-        match (failed, open.is_empty()) {
-            (Some(error), _) => std::task::Poll::Ready(Err(error)),
-            (None, true) => std::task::Poll::Ready(Ok(())),
-            (None, false) => std::task::Poll::Pending,
-        }
-    })
-    .await?;
-    Ok(took)
+    Ok(try_join_all(waiting).await?)
 }
 
 /// The turns that were counted as rolls are those in which the files say that there was one.

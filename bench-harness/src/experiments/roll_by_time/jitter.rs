@@ -91,9 +91,8 @@ async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>,
         context.check()?;
         let since = (turn * gap).cast_signed();
         let batch = batches::uniform(&[&value], Timestamp(first.0 + since));
-        let copies = partitions.iter().map(|_| batches::copy(&batch)).collect();
         let at = began.elapsed();
-        turns.push(Turn { at, took: one_turn(partitions, copies).await? });
+        turns.push(Turn { at, took: one_turn(partitions, &batch).await? });
         progress.advance(1);
     }
     Ok(turns)

@@ -84,7 +84,8 @@ async fn fill(context: &Context, sink: &Sink, bytes: u64) -> Result<(), Failure>
     let value = batches::bytes(usize_of(length.saturating_sub(around)), context.seed);
     let batch = batches::uniform(&[&value], now());
     let turns = bytes.div_ceil(batch.size().0);
-    let progress = context.progress(turns * u64::from(sink.partitions()), "what is recovered later");
+    let all = turns * u64::from(sink.partitions());
+    let progress = context.progress(all, "what is recovered later");
     for _ in 0..turns {
         for partition in 0..sink.partitions() {
             context.check()?;

@@ -2,18 +2,27 @@
 //! other ones for other parameters.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::support::{files, folder, harness, json, run, said, values, whole_report};
 
+/// A quick run that must succeed: where it is recorded, its figures, and what it said. Arguments
+/// and `NAME=VALUE` parameters are separated by spaces.
+fn quick(folder: &Path, arguments: &str, set: &str) -> (PathBuf, Value, String) {
+    let set = set.split_whitespace().flat_map(|it| ["--set", it]);
+    let arguments = Vec::from_iter(arguments.split_whitespace().chain(["--quick"]).chain(set));
+    let (out, output) = run(folder, &arguments);
+    assert!(output.status.success(), "{}", said(&output));
+    let results = json(&out.join("results.json"));
+    (out, results, said(&output))
+}
+
 #[test]
 fn roll_by_size_cuts_where_kafka_does() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["roll-by-size", "--quick"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, _) = quick(folder.path(), "roll-by-size", "");
     // Two engines in two tiers.
     let after_small = [
         ("small_records", true.into()),
@@ -99,11 +108,10 @@ fn the_same_run_compares_as_the_same(out: &Path) {
 #[test]
 fn the_three_experiments_give_every_engine_the_same_parameters() {
     let folder = folder();
-    let arguments = "roll-by-size sparse-index retention --quick --engines uring,plain-pool \
-                     --durability device --set details=false --set cost_segments=20";
-    let (out, output) = run(folder.path(), &Vec::from_iter(arguments.split(' ')));
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let arguments =
+        "roll-by-size sparse-index retention --engines uring,plain-pool --durability device";
+    let set = "details=false cost_segments=20";
+    let (out, results, _) = quick(folder.path(), arguments, set);
     for latency in ["wire_append_that_rolls", "read_at_offset_cold", "append_during_pass"] {
         let all = results.as_array().expect("results are a list").iter();
         let found = Vec::from_iter(all.filter(|it| it["figure"] == format!("{latency}_p50")));
@@ -137,12 +145,9 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
 #[test]
 fn other_parameters_give_other_figures() {
     let folder = folder();
-    let arguments =
-        ["roll-by-size", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
-    let set = ["--set", "record_size=1023", "--set", "small_records=false", "--set", "cost=false"];
-    let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let arguments = "roll-by-size --engines plain-file --durability page-cache";
+    let set = "record_size=1023 small_records=false cost=false";
+    let (_, results, _) = quick(folder.path(), arguments, set);
     // Directly and through the wire.
     let bases = values(&results, "base_offsets", &[("record_size", 1023.into())]);
     // A batch has 15 bytes less, so that as many fit; only the closed sizes differ.
@@ -154,9 +159,7 @@ fn other_parameters_give_other_figures() {
 #[test]
 fn roll_by_time_cuts_by_the_times_of_records_only() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["roll-by-time", "--quick"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, _) = quick(folder.path(), "roll-by-time", "");
     // Two engines in two tiers, by the library and through the wire.
     let of = |figure: &str, parameter: &str, value: &str| {
         let found = values(&results, figure, &[(parameter, value.into())]);
@@ -188,13 +191,9 @@ fn roll_by_time_cuts_by_the_times_of_records_only() {
 #[test]
 fn roll_by_time_follows_its_parameters() {
     let folder = folder();
-    let arguments =
-        ["roll-by-time", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
-    let set = ["records=9", "record_gap_ms=3000", "record_size=100", "segment_index_bytes=48"];
-    let set: Vec<&str> = set.iter().flat_map(|it| ["--set", it]).collect();
-    let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let arguments = "roll-by-time --engines plain-file --durability page-cache";
+    let set = "records=9 record_gap_ms=3000 record_size=100 segment_index_bytes=48";
+    let (_, results, _) = quick(folder.path(), arguments, set);
     // Ages of 0, 3, 6 and 9 s fit. A record of 100 bytes is 170 in the file.
     assert_eq!(values(&results, "base_offsets", &[]), vec![Value::from(vec![0, 4, 8]); 2]);
     let logs: Value = vec![73 + 3 * 170, 4 * 170, 170].into();
@@ -207,9 +206,7 @@ fn roll_by_time_follows_its_parameters() {
 #[test]
 fn batch_on_disk_is_kafkas_byte_for_byte() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["batch-on-disk", "--quick"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, text) = quick(folder.path(), "batch-on-disk", "");
     let figure = |name: &str| values(&results, name, &[]);
     assert_eq!(figure("positions"), vec![Value::from(vec![0, 74, 148, 217]); 8]);
     assert_eq!(figure("batch_bytes"), vec![Value::from(vec![74, 74, 69, 69]); 8]);
@@ -228,19 +225,16 @@ fn batch_on_disk_is_kafkas_byte_for_byte() {
         let stored = values(&results, "repacked_bytes", &stored);
         assert!(stored.len() == 4 && stored.iter().all(|it| it.as_u64() < Some(50_000)));
     }
-    assert!(said(&output).contains("1103641000  true"), "{}", said(&output));
+    assert!(text.contains("1103641000  true"), "{text}");
     assert_eq!(files(&out, ".svg").len(), 12);
 }
 
 #[test]
 fn batch_on_disk_follows_its_parameters() {
     let folder = folder();
-    let arguments = ["batch-on-disk", "--quick", "--engines", "uring", "--durability", "device"];
-    let set = ["value_sizes=57,58,1023", "key_size=3", "headers=2", "through=library"];
-    let set: Vec<&str> = set.iter().flat_map(|it| ["--set", it]).collect();
-    let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let arguments = "batch-on-disk --engines uring --durability device";
+    let set = "value_sizes=57,58,1023 key_size=3 headers=2 through=library";
+    let (_, results, _) = quick(folder.path(), arguments, set);
     // 61 of the header; of a record 7 and, with so much in it, one more for its length; a key of 3;
     // two headers of 3 and 8; values of 64 bytes and more have a length of two bytes.
     let bytes: Vec<u64> = [57, 58, 1023].map(|it| 61 + 8 + 3 + 22 + it).to_vec();
@@ -251,9 +245,7 @@ fn batch_on_disk_follows_its_parameters() {
 #[test]
 fn partitions_show_which_keys_move_and_that_offsets_count_no_records() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["partitions", "--quick"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, _) = quick(folder.path(), "partitions", "");
     let grown = |figure: &str, partitions: u64| {
         let found = values(&results, figure, &[("grown_partitions", partitions.into())]);
         assert!(found.len() == 8 && found.iter().all(|it| *it == found[0]), "{found:?}");
@@ -280,11 +272,8 @@ fn partitions_show_which_keys_move_and_that_offsets_count_no_records() {
 #[test]
 fn limits_are_those_of_kafka_and_each_setting_does_what_it_says() {
     let folder = folder();
-    let (out, output) = run(folder.path(), &["limits", "--quick", "--engines", "plain-file"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, text) = quick(folder.path(), "limits --engines plain-file", "");
     assert_eq!(values(&results, "segment_bytes_min", &[]), [Value::from(1_048_576)]);
-    let text = said(&output);
     let refusal = "300  Invalid value 300 for configuration segment.bytes: Value must be at least \
                    1048576";
     assert!(text.contains(refusal), "{text}");
@@ -302,36 +291,18 @@ fn limits_are_those_of_kafka_and_each_setting_does_what_it_says() {
 #[test]
 fn batches_above_the_default_limit_are_taken() {
     let folder = folder();
-    let arguments =
-        ["limits", "soak", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
-    let set = [
-        "flush_record_size=1048576",
-        "flush_messages=10",
-        "flush_appends=10",
-        "flush_warm_up=1",
-        "record_bytes=65536",
-        "batch_records=20",
-        "segment_mib=2",
-        "rate=5",
-        "seconds=0.5",
-    ];
-    let set = set.iter().flat_map(|it| ["--set", it]);
-    let arguments: Vec<&str> = arguments.into_iter().chain(set).collect();
-    let (_, output) = run(folder.path(), &arguments);
-    assert!(output.status.success(), "{}", said(&output));
+    let set = "flush_record_size=1048576 flush_messages=10 flush_appends=10 flush_warm_up=1 \
+               record_bytes=65536 batch_records=20 segment_mib=2 rate=5 seconds=0.5";
+    quick(folder.path(), "limits soak --engines plain-file --durability page-cache", set);
 }
 
 #[test]
 fn retention_through_the_wire_is_set_when_the_log_is_full() {
     let folder = folder();
-    let arguments =
-        ["retention", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
+    let arguments = "retention --engines plain-file --durability page-cache";
     // Sooner over than all is appended, if it counted from the beginning.
-    let set = ["through=wire", "record_size=1000", "retention_ms=50", "cost_segments=20"];
-    let set: Vec<&str> = set.iter().flat_map(|it| ["--set", it]).collect();
-    let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let set = "through=wire record_size=1000 retention_ms=50 cost_segments=20";
+    let (out, results, _) = quick(folder.path(), arguments, set);
     let of = |figure: &str, rule: &str| values(&results, figure, &[("rule", rule.into())]);
     // 69 batches of 15,196 bytes fit a segment.
     let all = [Value::from(vec![0, 1035, 2070, 3105])];
@@ -353,11 +324,8 @@ fn retention_through_the_wire_is_set_when_the_log_is_full() {
 #[test]
 fn retention_takes_whole_segments_in_two_stages() {
     let folder = folder();
-    let arguments =
-        ["retention", "--quick", "--durability", "page-cache", "--set", "cost_segments=1,20"];
-    let (out, output) = run(folder.path(), &arguments);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let set = "cost_segments=1,20";
+    let (out, results, _) = quick(folder.path(), "retention --durability page-cache", set);
     let both = |figure: &str, parameters: &[(&str, Value)], expected: Value| {
         // Stages are seen by the library and through the wire, the rest in one way.
         let ways = if parameters.iter().any(|it| it.0 == "rule") { 2 } else { 1 };
@@ -395,10 +363,7 @@ fn retention_takes_whole_segments_in_two_stages() {
 #[test]
 fn offsets_say_what_a_consumer_may_read() {
     let folder = folder();
-    let set = ["--set", "records=20", "--set", "unsynced_records=3"];
-    let (out, output) = run(folder.path(), &[&["offsets", "--quick"], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, _) = quick(folder.path(), "offsets", "records=20 unsynced_records=3");
     // In the device tier what waits for its sync can't be read, in the other it can.
     let held = values(&results, "high_watermark", &[("moment", "held".into())]);
     assert_eq!(held, [17, 17, 20, 20].map(Value::from));
@@ -459,11 +424,8 @@ fn uring_compares_the_same_work_in_every_way_and_says_where_the_ring_loses() {
 fn a_sparse_index_names_the_batches_that_kafka_names() {
     let folder = folder();
     // The sweep stays small; the phenomenon is the whole one, directly and through the wire.
-    let arguments = ["sparse-index", "--quick", "--engines", "plain-file"];
-    let set = ["--set", "sweep_batches=1000", "--set", "sweep_intervals=0,4096"];
-    let (out, output) = run(folder.path(), &[&arguments[..], &set[..]].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let set = "sweep_batches=1000 sweep_intervals=0,4096";
+    let (out, results, _) = quick(folder.path(), "sparse-index --engines plain-file", set);
     let of = |figure: &str| values(&results, figure, &[]);
     for offsets in of("entry_offsets") {
         let offsets = offsets.as_array().expect("a list");
@@ -490,11 +452,8 @@ fn a_sparse_index_names_the_batches_that_kafka_names() {
 #[test]
 fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
     let folder = folder();
-    let set = ["--set", "part=syncs", "--set", "startup_repeats=2"];
-    let arguments = [["restart", "--quick", "--engines", "plain-file"], set].concat();
-    let (out, output) = run(folder.path(), &arguments);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let set = "part=syncs startup_repeats=2";
+    let (_, results, _) = quick(folder.path(), "restart --engines plain-file", set);
     let loads = |tier: &str| {
         ["with", "without", "direct"].map(|case| {
             let list = results.as_array().expect("results are a list").iter();
@@ -508,11 +467,9 @@ fn only_a_load_that_would_write_nothing_is_held_against_direct_writes() {
 #[test]
 fn sealed_segments_hold_no_descriptors_after_a_start() {
     let folder = folder();
-    let set = ["--set", "part=segments", "--durability", "device"];
-    let arguments = [["restart", "--quick", "--engines", "plain-file"], set].concat();
-    let (out, output) = run(folder.path(), &arguments);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let arguments = "restart --engines plain-file --durability device";
+    let set = "part=segments";
+    let (_, results, _) = quick(folder.path(), arguments, set);
     let descriptors = values(&results, "descriptors", &[]);
     let few = descriptors.iter().filter_map(Value::as_f64).filter(|it| *it < 100.0);
     assert_eq!(few.count(), 3, "{descriptors:?}");
@@ -521,10 +478,7 @@ fn sealed_segments_hold_no_descriptors_after_a_start() {
 #[test]
 fn a_restart_scans_what_the_checkpoint_does_not_know() {
     let folder = folder();
-    let arguments = ["restart", "--quick", "--engines", "plain-file", "--set", "cost=false"];
-    let (out, output) = run(folder.path(), &arguments);
-    assert!(output.status.success(), "{}", said(&output));
-    let results = json(&out.join("results.json"));
+    let (out, results, _) = quick(folder.path(), "restart --engines plain-file", "cost=false");
     let of = |tier: &str, case: &str, figure: &str| -> Value {
         let list = results.as_array().expect("results are a list").iter();
         let mut found = list.filter(|it| {

@@ -18,9 +18,6 @@ use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 const BYTES_PER_RECORD: Unit = Unit { name: "bytes/record", better: Better::Exact };
 
 /// Both sweeps.
-///
-/// # Errors
-/// Whatever is refused.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,

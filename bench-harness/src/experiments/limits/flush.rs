@@ -27,9 +27,6 @@ fn record(recorder: &mut Recorder, (prefix, latency): (&str, &Latency), started:
 }
 
 /// One record after the other through the library, each acknowledged before the next.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     each(context, recorder, "flush_messages", |every, recorder| {
         let mut options = library::options(context)?;
@@ -49,9 +46,6 @@ pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Failur
 }
 
 /// The same through the wire: one connection, one request under way.
-///
-/// # Errors
-/// Whatever the server refuses.
 pub fn through_the_wire(
     context: &Context,
     server: &Server,

@@ -35,9 +35,6 @@ const RULE: &str = "the rule";
 const HOURS: Unit = Unit { name: "hours", better: Better::None };
 
 /// Every sweep, and the table of what came of it.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut table = Table::new(
         "What each setting does",

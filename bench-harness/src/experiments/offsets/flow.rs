@@ -116,9 +116,6 @@ impl Seen {
 }
 
 /// Figures, series, latencies.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut options = library::options(context)?;
     options.directory = context.folder.join("flow");

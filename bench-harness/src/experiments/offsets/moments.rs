@@ -30,9 +30,6 @@ struct Moment {
 }
 
 /// Appends, stops, looks; three times.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
     let hook = FaultHook::new();
     let mut options = library::options(context)?;

@@ -36,9 +36,6 @@ struct Answers {
 }
 
 /// Produces all records, consumes some of them, stops the server.
-///
-/// # Errors
-/// Whatever the server refuses.
 pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
     let server = Server::start(context, "server", &[])?;
     let answers = server::block_on(answers(context, &server, workload))?;

@@ -37,9 +37,6 @@ struct Made {
 }
 
 /// Makes the file, and has the engine consume it.
-///
-/// # Errors
-/// Whatever the engine refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut options = library::options(context)?;
     options.directory = context.folder.join(TOPIC);

@@ -101,9 +101,6 @@ impl Producer {
 }
 
 /// Every partitioner on every number of partitions.
-///
-/// # Errors
-/// Whatever is refused.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,

@@ -63,9 +63,6 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, Failure> {
 }
 
 /// The cases on the workload's log.
-///
-/// # Errors
-/// Those of servers, files and the engine.
 pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> Result<(), Failure> {
     let partitions = workload.partition_count();
     let scene = Scene::make(context, partitions, &workload.settings(), async |sink| {

@@ -22,9 +22,6 @@ const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed
 const FEW_CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint];
 
 /// Both sweeps.
-///
-/// # Errors
-/// Those of servers, files and the engine.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let bytes = context.parameters.number("cost_partition_bytes");
     recorder.vary("sweep", "partitions");

@@ -176,9 +176,6 @@ impl<'a> Scene<'a> {
     }
 
     /// Starts the server on what was prepared.
-    ///
-    /// # Errors
-    /// Those of the server.
     pub fn start(&self) -> Result<Server, Failure> {
         // A background sync would make what a start scans depend on when the kill comes.
         let is_ours = self.context.engine().is_some_and(|it| it.of_library().is_some());
@@ -232,9 +229,6 @@ impl<'a> Scene<'a> {
 }
 
 /// Starts a server in a folder of the cell, with the journal that the parameter asks for.
-///
-/// # Errors
-/// Those of the server.
 pub fn start(
     context: &Context,
     folder: &str,

@@ -25,9 +25,6 @@ const STARTS: [(&str, bool, bool); 3] =
 const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segment", "descriptors"];
 
 /// Each start, `startup_repeats` times.
-///
-/// # Errors
-/// Those of the server.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let sealed = context.parameters.number("startup_segments");
     let server = fresh(context, 1, &[])?;

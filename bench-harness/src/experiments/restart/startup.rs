@@ -46,9 +46,6 @@ const STARTS: [(&str, bool, bool); 4] = [
 const TIMES: [&str; 4] = ["first_ack", "all_ready", "longest_connect", "longest_answer"];
 
 /// Every pair of partitions and bytes.
-///
-/// # Errors
-/// Those of the server.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let all =
         ["startup_partitions", "startup_bytes"].map(|it| (it, context.parameters.numbers(it)));

@@ -38,9 +38,6 @@ struct Measured {
 }
 
 /// For so many partitions and bytes.
-///
-/// # Errors
-/// Those of the server.
 pub fn run(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result<(), Failure> {
     if context.engine().is_none_or(|it| it.of_library().is_none()) {
         return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));

@@ -75,9 +75,6 @@ impl Point {
 }
 
 /// Every point of the sweep, on this server or else through the library.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(
     context: &Context,
     server: Option<&Server>,

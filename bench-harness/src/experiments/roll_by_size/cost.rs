@@ -79,9 +79,6 @@ struct Latencies {
 }
 
 /// Every point of the sweep.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let sweep = context.parameters.numbers("cost_partitions");
     for partitions in &sweep {
@@ -176,9 +173,6 @@ async fn turns(
 
 /// The same for one partition of a server with its default settings: one connection, one request
 /// under way. The first quarter of the turns only warms the server up.
-///
-/// # Errors
-/// Whatever the server refuses.
 pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.vary("cost_partitions", 1);
     let point = Point::new(context, 1);

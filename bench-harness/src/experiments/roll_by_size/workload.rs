@@ -162,9 +162,6 @@ impl Workload {
     }
 
     /// Appends everything, batches by turns over the partitions, each acknowledged before the next.
-    ///
-    /// # Errors
-    /// Whatever is refused.
     pub async fn play(&self, context: &Context, sink: &Sink) -> Result<(), Failure> {
         self.play_watched(context, sink, || Ok(())).await
     }

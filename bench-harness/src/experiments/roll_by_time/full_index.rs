@@ -13,9 +13,6 @@ const RULE: &str = "the rule: 8 and 12 bytes an entry, one time entry kept free,
                     first batch";
 
 /// A log for each kind of times.
-///
-/// # Errors
-/// Whatever is refused.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,

@@ -23,9 +23,6 @@ const BUSY: u32 = 0;
 const IDLE: u32 = 1;
 
 /// Both logs, side by side.
-///
-/// # Errors
-/// Whatever is refused.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,

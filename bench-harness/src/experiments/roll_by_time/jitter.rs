@@ -32,9 +32,6 @@ struct Turn {
 }
 
 /// Every value of the sweep.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let columns = ["segment.jitter.ms", "first roll after, ms", "rolls", "most in one turn"];
     let mut table = Table::new("Segments that began together", &columns);

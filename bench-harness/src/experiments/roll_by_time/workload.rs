@@ -57,9 +57,6 @@ impl Workload {
     }
 
     /// Appends it to a new topic, and reads the files back.
-    ///
-    /// # Errors
-    /// Whatever is refused.
     pub async fn run(
         &self,
         reach: &Reach<'_>,

@@ -67,9 +67,6 @@ impl Held {
 }
 
 /// Makes the index, and searches it.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let entries = context.parameters.number("search_entries");
     // No entry for the first batch; the next one after that segment is in the active one.

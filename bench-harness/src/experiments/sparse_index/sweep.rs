@@ -33,9 +33,6 @@ const MEAN_BYTES: Unit = Unit { name: "bytes", better: Better::Exact };
 const MEAN_COUNT: Unit = Unit { name: "count", better: Better::Exact };
 
 /// Every point of both sweeps.
-///
-/// # Errors
-/// Whatever the log refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
     let (mut batches, intervals) =

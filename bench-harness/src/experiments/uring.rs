@@ -65,6 +65,8 @@ mod syncs;
 
 use std::fs::File;
 use std::path::Path;
+use std::sync::mpsc::Receiver;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::cell::{Context, Experiment};
@@ -87,8 +89,18 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-fn join<T>(thread: std::thread::JoinHandle<Result<T, Failure>>) -> Result<T, Failure> {
+type Thread<T> = JoinHandle<Result<T, Failure>>;
+
+fn join<T>(thread: Thread<T>) -> Result<T, Failure> {
     thread.join().unwrap_or_else(|_| Err(Failure::Wrong("a thread panicked".to_owned())))
+}
+
+/// What a server tells once it is ready, or why it has ended before.
+fn when_ready<T, R>(server: Thread<T>, told: &Receiver<R>) -> Result<(Thread<T>, R), Failure> {
+    match told.recv() {
+        Ok(ready) => Ok((server, ready)),
+        Err(_) => join(server).and(Err(Failure::Wrong("the server left".to_owned()))),
+    }
 }
 
 type Part = fn(&Context, &mut Recorder) -> Result<(), Failure>;

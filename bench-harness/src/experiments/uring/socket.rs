@@ -8,7 +8,7 @@ mod storage;
 
 use std::time::Duration;
 
-use super::pictures;
+use super::{pictures, point_time};
 use crate::cell::Context;
 use crate::failure::Failure;
 use crate::measure;
@@ -20,21 +20,13 @@ const CPU_PER_FRAME: Unit = Unit { name: "CPU us/frame", better: Better::Lower }
 const MB_PER_SECOND: Unit = Unit { name: "MB/s", better: Better::Higher };
 
 /// A point's figures as they are recorded.
-const FIGURES: [(&str, &str, Unit); 5] = [
-    ("MB/s", "frame_rate", MB_PER_SECOND),
-    ("CPU us/batch", "frame_cpu", CPU_PER_FRAME),
-    ("enters/batch", "frame_enters", unit::RATIO),
-    ("punts/batch", "frame_punted", unit::RATIO),
-    ("batches/plan", "frames_in_a_plan", unit::RATIO),
+const FIGURES: [(&str, Unit); 5] = [
+    ("frame_rate", MB_PER_SECOND),
+    ("frame_cpu", CPU_PER_FRAME),
+    ("frame_enters", unit::RATIO),
+    ("frame_punted", unit::RATIO),
+    ("frames_in_a_plan", unit::RATIO),
 ];
-
-/// The frames that the client keeps under way.
-#[derive(Clone, Copy)]
-struct Load {
-    frame_bytes: usize,
-    connections: usize,
-    in_flight: usize,
-}
 
 /// Every number of frames under way.
 ///
@@ -46,26 +38,21 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         return Ok(());
     }
     let heads: Vec<&str> =
-        ["in flight", "way"].into_iter().chain(FIGURES.iter().map(|it| it.1)).collect();
+        ["in flight", "way"].into_iter().chain(FIGURES.iter().map(|it| it.0)).collect();
     let mut table = Table::new("From socket to file", &heads);
     // Shorter runs are all beginning.
-    let millis = context.parameters.number("point_ms").max(60);
+    let time = point_time(context).max(Duration::from_millis(60));
     for in_flight in context.parameters.numbers("in_flight") {
         recorder.vary("in_flight", in_flight);
         for (variant, way) in super::in_turn(context, &WAYS) {
             context.check()?;
-            let in_flight = measure::usize_of(in_flight);
-            let load = Load { frame_bytes: FRAME_BYTES, connections: 1, in_flight };
-            let measured =
-                point::measured(&context.folder, load, variant, Duration::from_millis(millis))?;
+            let load = (variant, measure::usize_of(in_flight));
+            let values = point::measured(&context.folder, load, time)?;
             recorder.as_engine(way);
             let mut row = vec![in_flight.to_string(), way.to_owned()];
-            for (theirs, ours, unit) in FIGURES {
-                let value = measured.iter().find(|it| it.0 == theirs).map(|it| it.1);
-                // Without tracepoints some are no numbers.
-                let value = value.filter(|it| it.is_finite());
+            for ((name, unit), value) in FIGURES.into_iter().zip(values) {
                 if let Some(value) = value {
-                    recorder.figure(ours, value, unit);
+                    recorder.figure(name, value, unit);
                 }
                 row.push(value.map_or("-".to_owned(), |it| format!("{it:.2}")));
             }

@@ -1,9 +1,8 @@
-//! The server's thread: tokio-uring for the sockets, the storage ring beside it, the flusher.
+//! The server's thread: tokio-uring for the socket, the storage ring beside it, the flusher.
 
-use std::cell::{Cell, RefCell};
-use std::net::{SocketAddr, TcpListener};
+use std::cell::RefCell;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::mpsc::Sender;
 
@@ -13,7 +12,6 @@ use tokio::sync::Notify;
 use tokio_uring::buf::BoundedBuf;
 use tokio_uring::net::TcpStream;
 
-use super::Load;
 use super::storage::{Storage, Variant};
 use crate::failure::{Doing, Failure};
 use crate::measure;
@@ -22,127 +20,67 @@ use crate::measure;
 pub const ANSWER_BYTES: usize = 60;
 /// A frame starts with the length of its rest, as on Kafka's wire.
 const LENGTH_BYTES: usize = size_of::<u32>();
+const CORE: usize = 0;
 const NETWORK_RING_ENTRIES: u32 = 1024;
 /// Room for one receive.
 const RECEIVE_BYTES: usize = 256 << 10;
 
-/// What the server is told.
-pub struct Setup {
-    pub folder: PathBuf,
-    pub load: Load,
-    pub variant: Variant,
-    pub core: usize,
-}
-
-/// What the server did.
-pub struct Served {
-    pub batches: u64,
-    pub plans: u64,
-}
-
-/// One client connection.
-struct Connection {
-    number: usize,
-    stream: TcpStream,
-    answers_due: Cell<usize>,
-    wake: Notify,
-}
-
-impl Connection {
-    /// One more batch of this connection is written.
-    fn owe_answer(&self) {
-        self.answers_due.set(self.answers_due.get() + 1);
-        self.wake.notify_one();
-    }
-}
-
 /// What the tasks of the thread share. No borrow of it is held across a wait.
 struct Shared {
     storage: RefCell<Storage>,
-    connections: Vec<Rc<Connection>>,
+    stream: TcpStream,
     flush: Notify,
-    open: Cell<usize>,
-    all_closed: Notify,
+    answer: Notify,
 }
 
 impl Shared {
-    fn owe_answers(&self) {
-        let answered = self.storage.borrow_mut().take_answered();
-        for number in answered {
-            self.connections[number].owe_answer();
+    /// Wakes the tasks that the storage has work for.
+    fn wake(&self) {
+        let storage = self.storage.borrow();
+        if 0 < storage.answers_due {
+            self.answer.notify_one();
+        }
+        if storage.can_plan() {
+            self.flush.notify_one();
         }
     }
 }
 
-/// Serves until all clients have closed. Tells its address and thread id once it listens.
-pub fn serve(setup: &Setup, ready: &Sender<(SocketAddr, i32)>) -> Result<Served, Failure> {
-    measure::pin(setup.core)?;
-    let listener = TcpListener::bind("127.0.0.1:0").doing("listen")?;
-    let address = listener.local_addr().doing("address")?;
-    let thread = rustix::thread::gettid().as_raw_nonzero().get();
-    let told = ready.send((address, thread));
+/// Serves until the client has closed, and returns the number of plans. Tells its thread id first.
+pub fn serve(
+    socket: std::net::TcpStream,
+    (folder, variant): (&Path, Variant),
+    ready: &Sender<i32>,
+) -> Result<u64, Failure> {
+    measure::pin(CORE)?;
+    let storage = RefCell::new(Storage::create(folder, variant)?);
+    let told = ready.send(rustix::thread::gettid().as_raw_nonzero().get());
     told.map_err(|_| Failure::Wrong("nobody waits for the server".to_owned()))?;
-    let mut sockets = Vec::new();
-    for _ in 0..setup.load.connections {
-        let (socket, _) = listener.accept().doing("accept")?;
-        socket.set_nodelay(true).doing("set TCP_NODELAY")?;
-        socket.set_nonblocking(true).doing("set O_NONBLOCK")?;
-        sockets.push(socket);
-    }
     let mut ring = tokio_uring::uring_builder();
     ring.setup_single_issuer().setup_coop_taskrun();
     let mut runtime = tokio_uring::builder();
     runtime.entries(NETWORK_RING_ENTRIES).uring_builder(&ring);
-    runtime.start(serve_sockets(setup, sockets))
-}
-
-async fn serve_sockets(
-    setup: &Setup,
-    sockets: Vec<std::net::TcpStream>,
-) -> Result<Served, Failure> {
-    let storage = Storage::create(&setup.folder, 1, setup.variant)?;
-    let completions = storage.ring().watch().doing("watch a ring")?;
-    let open = sockets.len();
-    let connections = sockets.into_iter().enumerate().map(connection).collect();
-    let shared = Rc::new(Shared {
-        storage: RefCell::new(storage),
-        open: Cell::new(open),
-        connections,
-        flush: Notify::new(),
-        all_closed: Notify::new(),
-    });
-    tokio_uring::spawn(flush_turns(Rc::clone(&shared)));
-    tokio_uring::spawn(complete_plans(Rc::clone(&shared), completions));
-    for connection in &shared.connections {
-        tokio_uring::spawn(answer(Rc::clone(connection)));
-        tokio_uring::spawn(receive(Rc::clone(&shared), Rc::clone(connection)));
-    }
-    shared.all_closed.notified().await;
-    let storage = shared.storage.borrow();
-    assert_eq!(storage.ring().in_flight(), 0);
-    let work = &storage.work;
-    Ok(Served { batches: work.batches, plans: work.plans })
-}
-
-fn connection((number, socket): (usize, std::net::TcpStream)) -> Rc<Connection> {
-    Rc::new(Connection {
-        number,
-        stream: TcpStream::from_std(socket),
-        answers_due: Cell::new(0),
-        wake: Notify::new(),
+    runtime.start(async {
+        let completions = storage.borrow().ring.watch().doing("watch a ring")?;
+        let (stream, flush, answer) = (TcpStream::from_std(socket), Notify::new(), Notify::new());
+        let shared = Rc::new(Shared { storage, stream, flush, answer });
+        tokio_uring::spawn(flush_turns(Rc::clone(&shared)));
+        tokio_uring::spawn(complete_plans(Rc::clone(&shared), completions));
+        tokio_uring::spawn(send_answers(Rc::clone(&shared)));
+        tokio_uring::spawn(receive(Rc::clone(&shared))).await.expect("receiving doesn't panic");
+        let storage = shared.storage.borrow();
+        assert_eq!(storage.ring.in_flight(), 0);
+        Ok(storage.plans)
     })
 }
 
-/// The first append of a turn wakes it; whoever is ready has its turn before the plans are made.
+/// The first append of a turn wakes it; whoever is ready has its turn before the plan is made.
 async fn flush_turns(shared: Rc<Shared>) {
     loop {
         shared.flush.notified().await;
         tokio::task::yield_now().await;
-        let left = shared.storage.borrow_mut().flush().expect("the storage takes the plans");
-        shared.owe_answers();
-        if left {
-            shared.flush.notify_one();
-        }
+        shared.storage.borrow_mut().flush().expect("the storage takes the plan");
+        shared.wake();
     }
 }
 
@@ -150,36 +88,25 @@ async fn complete_plans(shared: Rc<Shared>, completions: AsyncFd<OwnedFd>) {
     loop {
         let mut ready = completions.readable().await.expect("the runtime lives");
         ready.clear_ready();
-        let left = shared.storage.borrow_mut().complete();
-        shared.owe_answers();
-        if left {
-            shared.flush.notify_one();
-        }
+        shared.storage.borrow_mut().complete();
+        shared.wake();
     }
 }
 
-async fn receive(shared: Rc<Shared>, connection: Rc<Connection>) {
+async fn receive(shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(RECEIVE_BYTES);
     loop {
-        append_frames(&shared, connection.number, &mut buffer);
+        while let Some(frame) = next_frame(&mut buffer) {
+            if shared.storage.borrow_mut().append(frame) {
+                shared.flush.notify_one();
+            }
+        }
         make_room(&mut buffer, RECEIVE_BYTES);
         let filled = buffer.len();
-        let (result, slice) = connection.stream.read(buffer.slice(filled..)).await;
+        let (result, slice) = shared.stream.read(buffer.slice(filled..)).await;
         buffer = slice.into_inner();
         if matches!(result, Ok(0) | Err(_)) {
-            break;
-        }
-    }
-    shared.open.set(shared.open.get() - 1);
-    if shared.open.get() == 0 {
-        shared.all_closed.notify_one();
-    }
-}
-
-fn append_frames(shared: &Shared, number: usize, buffer: &mut BytesMut) {
-    while let Some(frame) = next_frame(buffer) {
-        if shared.storage.borrow_mut().append(frame, number) {
-            shared.flush.notify_one();
+            return;
         }
     }
 }
@@ -210,12 +137,12 @@ fn make_room(buffer: &mut BytesMut, receive_bytes: usize) {
 }
 
 /// Sends all answers that are due in one go.
-async fn answer(connection: Rc<Connection>) {
+async fn send_answers(shared: Rc<Shared>) {
     loop {
-        connection.wake.notified().await;
-        let count = connection.answers_due.take();
+        shared.answer.notified().await;
+        let count = std::mem::take(&mut shared.storage.borrow_mut().answers_due);
         let answers = vec![0_u8; count * ANSWER_BYTES];
-        if connection.stream.write_all(answers).await.0.is_err() {
+        if shared.stream.write_all(answers).await.0.is_err() {
             return;
         }
     }

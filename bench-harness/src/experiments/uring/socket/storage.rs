@@ -1,4 +1,4 @@
-//! Partitions of three files each, and the ways in which a turn's batches reach them.
+//! A partition of three files, and the ways in which a turn's batches reach them.
 
 use std::fs::File;
 use std::io::IoSlice;
@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::failure::{Doing, Failure};
-use crate::measure::{u64_of, usize_of};
+use crate::measure::u64_of;
 use crate::sys::{Finished, Op, Ring, WRITE_PARTS_MAX};
 
 /// An index entry is due when more than this many bytes follow the last one: Kafka's default.
@@ -66,26 +66,24 @@ struct Partition {
     log: Tail,
     index: Tail,
     time_index: Tail,
-    /// Batches of this turn, and the number of the connection that waits for the answer.
-    pending: Vec<(Bytes, usize)>,
-    /// Who waits for the plan in flight; a partition has one at most.
-    flying: Vec<usize>,
-    is_flying: bool,
+    /// Batches of this turn.
+    pending: Vec<Bytes>,
+    /// How many are in the plan in flight; there is one plan at most.
+    flying: usize,
     bytes_since_entry: u64,
     index_held: Vec<u8>,
     time_index_held: Vec<u8>,
 }
 
 impl Partition {
-    fn create(folder: &Path, number: usize) -> Result<Self, Failure> {
-        let tail = |name: &str| Tail::create(&folder.join(format!("{number}.{name}")));
+    fn create(folder: &Path) -> Result<Self, Failure> {
+        let tail = |name: &str| Tail::create(&folder.join(name));
         Ok(Self {
             log: tail("log")?,
             index: tail("index")?,
             time_index: tail("timeindex")?,
             pending: Vec::new(),
-            flying: Vec::new(),
-            is_flying: false,
+            flying: 0,
             bytes_since_entry: 0,
             index_held: Vec::new(),
             time_index_held: Vec::new(),
@@ -94,17 +92,15 @@ impl Partition {
 
     /// Takes the pending batches into flight and adds the index entries that they make due.
     fn take_batches(&mut self) -> Vec<Bytes> {
-        let count = self.pending.len().min(WRITE_PARTS_MAX);
-        let mut parts = Vec::with_capacity(count);
-        for (bytes, connection) in self.pending.drain(..count) {
+        self.flying = self.pending.len().min(WRITE_PARTS_MAX);
+        let parts: Vec<Bytes> = self.pending.drain(..self.flying).collect();
+        for bytes in &parts {
             if self.bytes_since_entry > INDEX_INTERVAL_BYTES {
                 self.index_held.extend(INDEX_ENTRY);
                 self.time_index_held.extend(TIME_INDEX_ENTRY);
                 self.bytes_since_entry = 0;
             }
             self.bytes_since_entry += u64_of(bytes.len());
-            parts.push(bytes);
-            self.flying.push(connection);
         }
         parts
     }
@@ -130,101 +126,58 @@ impl Partition {
     }
 }
 
-/// What the storage has done so far.
-#[derive(Default)]
-pub struct Work {
-    pub batches: u64,
+/// The partition of the server's thread, and its storage ring.
+pub struct Storage {
+    partition: Partition,
+    variant: Variant,
+    pub ring: Ring,
+    /// Batches that are written and not yet answered.
+    pub answers_due: usize,
+    /// How many were made so far.
     pub plans: u64,
 }
 
-/// All partitions of the server's thread, and its storage ring.
-pub struct Storage {
-    partitions: Vec<Partition>,
-    dirty: Vec<usize>,
-    ring: Ring,
-    variant: Variant,
-    answered: Vec<usize>,
-    pub work: Work,
-}
-
 impl Storage {
-    pub fn create(folder: &Path, partitions: usize, variant: Variant) -> Result<Self, Failure> {
-        let partitions: Result<_, _> =
-            (0..partitions).map(|number| Partition::create(folder, number)).collect();
+    pub fn create(folder: &Path, variant: Variant) -> Result<Self, Failure> {
         let ring = Ring::new(RING_ENTRIES).doing("storage ring")?;
-        let (dirty, answered, work) = (Vec::new(), Vec::new(), Work::default());
-        Ok(Self { partitions: partitions?, dirty, ring, variant, answered, work })
+        Ok(Self { partition: Partition::create(folder)?, variant, ring, answers_due: 0, plans: 0 })
     }
 
-    pub fn ring(&self) -> &Ring {
-        &self.ring
-    }
-
-    /// The connections whose batches are written, each as often as it had batches.
-    pub fn take_answered(&mut self) -> Vec<usize> {
-        std::mem::take(&mut self.answered)
+    /// Whether there are batches, and none is in flight.
+    pub fn can_plan(&self) -> bool {
+        self.partition.flying == 0 && !self.partition.pending.is_empty()
     }
 
     /// Keeps a batch for the end of the turn. True when it is the turn's first that can be planned.
-    pub fn append(&mut self, batch: Bytes, connection: usize) -> bool {
-        let number = connection % self.partitions.len();
-        let partition = &mut self.partitions[number];
-        partition.pending.push((batch, connection));
-        if partition.is_flying || partition.pending.len() > 1 {
-            return false;
-        }
-        self.dirty.push(number);
-        self.dirty.len() == 1
+    pub fn append(&mut self, batch: Bytes) -> bool {
+        self.partition.pending.push(batch);
+        self.can_plan() && self.partition.pending.len() == 1
     }
 
-    /// The end of a turn: plans every partition that has batches and none in flight, and enters
-    /// the kernel once. True when plans that were done on the spot left batches behind.
-    pub fn flush(&mut self) -> Result<bool, Failure> {
-        for number in std::mem::take(&mut self.dirty) {
-            self.start_plan(number)?;
-        }
-        self.ring.submit().doing("submit the plans")?;
-        Ok(!self.dirty.is_empty())
-    }
-
-    fn start_plan(&mut self, number: usize) -> Result<(), Failure> {
-        let partition = &mut self.partitions[number];
-        assert!(!partition.is_flying);
-        let mut steps = partition.plan(self.variant);
-        self.work.plans += 1;
-        self.work.batches += u64_of(partition.flying.len());
-        partition.is_flying = true;
-        if self.variant == Variant::Pwrite {
-            for step in &steps {
-                write_now(partition, step)?;
-            }
-            steps.clear();
-        }
-        if steps.is_empty() {
-            self.finish(number);
+    /// The end of a turn: makes a plan if it can, and enters the kernel once.
+    pub fn flush(&mut self) -> Result<(), Failure> {
+        if !self.can_plan() {
             return Ok(());
         }
-        self.ring.push(u64_of(number), steps).doing("queue a plan")
+        let steps = self.partition.plan(self.variant);
+        self.plans += 1;
+        if matches!(self.variant, Variant::Network | Variant::Pwrite) {
+            steps.iter().try_for_each(|step| write_now(&self.partition, step))?;
+            self.answers_due += std::mem::take(&mut self.partition.flying);
+            return Ok(());
+        }
+        self.ring.push(0, steps).doing("queue a plan")?;
+        self.ring.submit().doing("submit a plan")
     }
 
-    /// Collects plans that the kernel has finished. True when batches came meanwhile.
-    pub fn complete(&mut self) -> bool {
+    /// Collects the plan if the kernel has finished it.
+    pub fn complete(&mut self) {
         let mut finished = Vec::new();
         self.ring.reap(&mut finished);
         for chain in &finished {
             assert_whole(chain);
-            self.finish(usize_of(chain.tag));
-        }
-        !self.dirty.is_empty()
-    }
-
-    fn finish(&mut self, number: usize) {
-        let partition = &mut self.partitions[number];
-        assert!(partition.is_flying);
-        partition.is_flying = false;
-        self.answered.append(&mut partition.flying);
-        if !partition.pending.is_empty() {
-            self.dirty.push(number);
+            assert_ne!(self.partition.flying, 0);
+            self.answers_due += std::mem::take(&mut self.partition.flying);
         }
     }
 }
@@ -257,9 +210,9 @@ mod tests {
     /// each step writes.
     fn plans(variant: Variant, batches: &[usize]) -> Vec<Vec<usize>> {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let mut partition = Partition::create(folder.path(), 0).expect("three files");
+        let mut partition = Partition::create(folder.path()).expect("three files");
         let plan = |bytes: &usize| -> Vec<usize> {
-            partition.pending.push((vec![0; *bytes].into(), 0));
+            partition.pending.push(vec![0; *bytes].into());
             let steps = partition.plan(variant);
             steps.iter().map(written).collect()
         };

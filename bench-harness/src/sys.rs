@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use io_uring::squeue::Flags;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
 use tokio::io::Interest;
@@ -35,16 +36,16 @@ pub enum Op {
     /// `fdatasync`.
     Sync { file: RawFd },
     /// `recv` into the whole buffer.
-    Receive { socket: RawFd, buffer: Vec<u8>, flags: i32 },
-    /// `send` of `buffer[from..to]`.
-    Send { socket: RawFd, buffer: Vec<u8>, from: usize, to: usize },
+    Receive { socket: RawFd, buffer: Vec<u8> },
+    /// `send` of `buffer[..len]`.
+    Send { socket: RawFd, buffer: Vec<u8>, len: usize },
     /// The same without a copy where the network can do without (`SEND_ZC`): over when the kernel
     /// has let go of the buffer.
-    SendZeroCopy { socket: RawFd, buffer: Vec<u8>, from: usize, to: usize },
+    SendZeroCopy { socket: RawFd, buffer: Vec<u8>, len: usize },
     /// `send` of `len` bytes of a mapped file.
     SendMapped { socket: RawFd, file: Arc<Mapping>, at: u64, len: u32 },
     /// Moves bytes between a file and a pipe or a pipe and a socket; the position is a file's.
-    Splice { from: RawFd, at: Option<u64>, to: RawFd, len: u32, flags: u32 },
+    Splice { from: RawFd, at: Option<u64>, to: RawFd, len: u32 },
     /// Completes when the socket takes bytes again, or failed.
     PollWritable { socket: RawFd },
     /// Completes when there are bytes or the other side has closed.
@@ -122,7 +123,7 @@ impl Ring {
             .zip(&vectors)
             .enumerate()
             .map(|(member, (op, vector))| {
-                let link = if member < last { squeue::Flags::IO_LINK } else { no_flags() };
+                let link = if member < last { Flags::IO_LINK } else { Flags::empty() };
                 entry_of(op, vector).flags(link).user_data(user_data(index, member))
             })
             .collect();
@@ -140,17 +141,13 @@ impl Ring {
     /// Hands all queued chains to the kernel in one call.
     pub fn submit(&mut self) -> io::Result<()> {
         if self.unsubmitted > 0 {
-            self.enter(0)?;
+            self.submit_and_wait(0)?;
         }
         Ok(())
     }
 
     /// Hands all queued chains over and waits for `want` completions.
     pub fn submit_and_wait(&mut self, want: usize) -> io::Result<()> {
-        self.enter(want)
-    }
-
-    fn enter(&mut self, want: usize) -> io::Result<()> {
         loop {
             self.enters += 1;
             match self.ring.submit_and_wait(want) {
@@ -205,10 +202,6 @@ fn split(user_data: u64) -> (usize, usize) {
     (number / CHAIN_OPS_MAX, number % CHAIN_OPS_MAX)
 }
 
-fn no_flags() -> squeue::Flags {
-    squeue::Flags::empty()
-}
-
 fn usize_of(number: u32) -> usize {
     usize::try_from(number).expect("usize is 64 bits")
 }
@@ -237,27 +230,23 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
         Op::Sync { file } => {
             opcode::Fsync::new(types::Fd(*file)).flags(types::FsyncFlags::DATASYNC).build()
         }
-        Op::Receive { socket, buffer, flags } => {
-            opcode::Recv::new(types::Fd(*socket), buffer.as_mut_ptr(), u32_of(buffer.len()))
-                .flags(*flags)
-                .build()
+        Op::Receive { socket, buffer } => {
+            opcode::Recv::new(types::Fd(*socket), buffer.as_mut_ptr(), u32_of(buffer.len())).build()
         }
-        Op::Send { socket, buffer, from, to } => {
-            let part = &buffer[*from..*to];
+        Op::Send { socket, buffer, len } => {
+            let part = &buffer[..*len];
             opcode::Send::new(types::Fd(*socket), part.as_ptr(), u32_of(part.len())).build()
         }
-        Op::SendZeroCopy { socket, buffer, from, to } => {
-            let part = &buffer[*from..*to];
+        Op::SendZeroCopy { socket, buffer, len } => {
+            let part = &buffer[..*len];
             opcode::SendZc::new(types::Fd(*socket), part.as_ptr(), u32_of(part.len())).build()
         }
         Op::SendMapped { socket, file, at, len } => {
             opcode::Send::new(types::Fd(*socket), file.pointer(*at, *len), *len).build()
         }
-        Op::Splice { from, at, to, len, flags } => {
+        Op::Splice { from, at, to, len } => {
             let at = at.map_or(-1, |at| i64::try_from(at).expect("a file is below 8 EiB"));
-            opcode::Splice::new(types::Fd(*from), at, types::Fd(*to), -1, *len)
-                .flags(*flags)
-                .build()
+            opcode::Splice::new(types::Fd(*from), at, types::Fd(*to), -1, *len).build()
         }
         Op::PollWritable { socket } => {
             opcode::PollAdd::new(types::Fd(*socket), poll_mask(libc::POLLOUT)).build()

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use io_uring::{IoUring, opcode, squeue, types};
 use uringlog::disk::{Aligned, BLOCK_BYTES};
 
+use super::usize_of;
+
 /// How the ring is set up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RingSetup {
@@ -229,10 +231,6 @@ fn buffer(bytes: usize) -> Aligned {
     buffer.set_length(length);
     buffer.memory_mut()[..length].fill(0x5a);
     buffer
-}
-
-fn usize_of(number: u32) -> usize {
-    usize::try_from(number).expect("usize is 64 bits")
 }
 
 #[cfg(test)]

@@ -11,17 +11,14 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::LocalSet;
 
-use super::server::{self, Mode, STOP_BYTES, Served, Setup};
-use crate::experiments::uring::join;
+use super::server::{self, Mode, STOP_BYTES, Served};
+use crate::engines::server::block_on;
+use crate::experiments::uring::{join, when_ready};
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, Traced, u64_of, usize_of};
 use crate::record::Latency;
 
-/// Pipes in the pool, as many as the product has at most.
-const PIPES_MAX: usize = 32;
-const SERVER_CORE: usize = 0;
 const CLIENT_CORE: usize = 1;
 const WORD_BYTES: u64 = 8;
 
@@ -102,17 +99,10 @@ fn greatest_common_divisor(one: u64, other: u64) -> u64 {
 pub fn measure_many(file: &File, many: Many) -> Result<Read, Failure> {
     assert!(many.answer_bytes.is_multiple_of(WORD_BYTES));
     assert!(0 < many.slots());
-    let setup = Setup {
-        file: file.try_clone().doing("share the served file")?,
-        mode: many.mode,
-        pipes_max: PIPES_MAX,
-        core: SERVER_CORE,
-    };
-    let (ready, when_ready) = mpsc::channel();
-    let server = thread::spawn(move || server::serve(setup, &ready));
-    let Ok(address) = when_ready.recv() else {
-        return Err(join(server).err().unwrap_or(Failure::Wrong("the server left".to_owned())));
-    };
+    let file = file.try_clone().doing("share the served file")?;
+    let (ready, told) = mpsc::channel();
+    let server = thread::spawn(move || server::serve(file, many.mode, &ready));
+    let (server, address) = when_ready(server, &told)?;
     let (process, own) = (measure::process_cpu(), measure::thread_cpu());
     let readers = thread::spawn(move || read(address, many));
     let mut workers = measure::kernel_workers();
@@ -154,9 +144,7 @@ struct Shared {
 fn read(address: SocketAddr, many: Many) -> Result<Readers, Failure> {
     measure::pin(CLIENT_CORE)?;
     let cpu = measure::thread_cpu();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.doing("start the readers")?;
-    LocalSet::new().block_on(&runtime, async {
+    block_on(async {
         let mut streams = Vec::new();
         for _ in 0..many.connections {
             let stream = TcpStream::connect(address).await.doing("connect")?;

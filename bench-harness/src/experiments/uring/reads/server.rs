@@ -2,12 +2,13 @@
 //!
 //! A request is two numbers of eight bytes: position and length. The answer is its length in
 //! eight bytes, then the range. A receive waits on every socket all the time, also while the
-//! socket is spliced to.
+//! socket is spliced to. Sockets stay open until the server ends, so every completion finds its
+//! connection.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -22,6 +23,9 @@ use crate::sys::{Finished, Op, Ring};
 pub const REQUEST_BYTES: usize = 2 * size_of::<u64>();
 /// A request for so many bytes ends the server.
 pub const STOP_BYTES: u64 = u64::MAX;
+const CORE: usize = 0;
+/// Pipes in the pool, as many as the product has at most.
+const PIPES_MAX: usize = 32;
 const HEADER_BYTES: usize = size_of::<u64>();
 const RING_ENTRIES: u32 = 1024;
 const RECEIVE_BYTES: usize = 64 * REQUEST_BYTES;
@@ -44,16 +48,7 @@ pub enum Mode {
     Mapped,
 }
 
-/// What the server is told.
-pub struct Setup {
-    pub file: File,
-    pub mode: Mode,
-    pub pipes_max: usize,
-    pub core: usize,
-}
-
 /// What the server counted.
-#[derive(Default, Clone, Copy)]
 pub struct Served {
     pub enters: u64,
     /// Of the server's thread since its first request.
@@ -96,8 +91,6 @@ struct Connection {
     received: Vec<u8>,
     range: Range,
     phase: Phase,
-    /// The other side is gone; what is in flight is waited for.
-    is_closing: bool,
 }
 
 /// What a chain belongs to.
@@ -129,8 +122,7 @@ impl Tag {
 struct Server {
     ring: Ring,
     listener: TcpListener,
-    /// An index is never given twice, so that a late completion finds nobody.
-    connections: Vec<Option<Connection>>,
+    connections: Vec<Connection>,
     waiting: VecDeque<usize>,
     /// Who holds a pipe while its socket is full, the longest first; entries may be out of date.
     holders: VecDeque<usize>,
@@ -148,15 +140,15 @@ struct Server {
 }
 
 /// Serves until it is asked to stop. Tells its address once it listens.
-pub fn serve(setup: Setup, ready: &Sender<SocketAddr>) -> Result<Served, Failure> {
-    measure::pin(setup.core)?;
+pub fn serve(file: File, mode: Mode, ready: &Sender<SocketAddr>) -> Result<Served, Failure> {
+    measure::pin(CORE)?;
     let ring = Ring::new(RING_ENTRIES).doing("ring")?;
     let listener = TcpListener::bind("127.0.0.1:0").doing("listen")?;
     listener.set_nonblocking(true).doing("set O_NONBLOCK")?;
     let told = ready.send(listener.local_addr().doing("address")?);
     told.map_err(|_| Failure::Wrong("nobody waits for the server".to_owned()))?;
-    let mapped = match setup.mode {
-        Mode::Mapped => Some(Arc::new(Mapping::read_only(&setup.file).doing("map the file")?)),
+    let mapped = match mode {
+        Mode::Mapped => Some(Arc::new(Mapping::read_only(&file).doing("map the file")?)),
         _ => None,
     };
     let mut server = Server {
@@ -165,18 +157,19 @@ pub fn serve(setup: Setup, ready: &Sender<SocketAddr>) -> Result<Served, Failure
         connections: Vec::new(),
         waiting: VecDeque::new(),
         holders: VecDeque::new(),
-        pipes: Pipes::new(setup.pipes_max),
+        pipes: Pipes::new(PIPES_MAX),
         spare: Vec::new(),
-        file: setup.file,
+        file,
         mapped,
-        mode: setup.mode,
+        mode,
         traces: Traces::of_this_thread(),
         begun: None,
         is_told_to_stop: false,
     };
     server.watch_listener()?;
     server.run()?;
-    Ok(server.counts())
+    let traced = server.begun.map_or(Traced::default(), |begun| server.traces.since(begun));
+    Ok(Served { enters: server.ring.enters, traced })
 }
 
 impl Server {
@@ -191,13 +184,6 @@ impl Server {
             self.serve_waiting()?;
         }
         Ok(())
-    }
-
-    fn counts(&self) -> Served {
-        Served {
-            enters: self.ring.enters,
-            traced: self.begun.map_or(Traced::default(), |begun| self.traces.since(begun)),
-        }
     }
 
     fn handle(&mut self, chain: Finished) -> Result<(), Failure> {
@@ -225,41 +211,35 @@ impl Server {
             };
             socket.set_nodelay(true).doing("set TCP_NODELAY")?;
             socket.set_nonblocking(true).doing("set O_NONBLOCK")?;
-            self.connections.push(Some(Connection {
+            self.connections.push(Connection {
                 socket,
                 requests: VecDeque::new(),
                 received: Vec::new(),
                 range: Range { at: 0, left: 0 },
                 phase: Phase::Idle,
-                is_closing: false,
-            }));
+            });
             self.receive(self.connections.len() - 1, vec![0; RECEIVE_BYTES])?;
         }
     }
 
     fn socket(&self, index: usize) -> RawFd {
-        let connection = self.connections[index].as_ref().expect("the connection is open");
-        connection.socket.as_raw_fd()
-    }
-
-    fn connection(&mut self, index: usize) -> &mut Connection {
-        self.connections[index].as_mut().expect("the connection is open")
+        self.connections[index].socket.as_raw_fd()
     }
 
     fn receive(&mut self, index: usize, buffer: Vec<u8>) -> Result<(), Failure> {
-        let op = Op::Receive { socket: self.socket(index), buffer, flags: 0 };
+        let op = Op::Receive { socket: self.socket(index), buffer };
         self.ring.push(Tag::Receive(index).number(), vec![op]).doing("push")
     }
 
     fn received(&mut self, index: usize, mut chain: Finished) -> Result<(), Failure> {
-        let Some(connection) = self.connections[index].as_mut() else { return Ok(()) };
+        let connection = &mut self.connections[index];
         let Some(Op::Receive { buffer, .. }) = chain.ops.pop() else {
             unreachable!("a receive is a chain of its own")
         };
         let count = usize::try_from(chain.results[0]).unwrap_or(0);
         if count == 0 {
-            connection.is_closing = true;
-            return self.close_if_quiet(index);
+            // The other side is gone; what is in flight to it ends by itself.
+            return Ok(());
         }
         connection.received.extend_from_slice(&buffer[..count]);
         while let Some(range) = connection.next_request() {
@@ -271,25 +251,8 @@ impl Server {
         if is_idle { self.next_answer(index) } else { Ok(()) }
     }
 
-    /// Closes a connection that has no chain of its own in flight but perhaps a receive.
-    fn close_if_quiet(&mut self, index: usize) -> Result<(), Failure> {
-        match self.connection(index).phase {
-            Phase::Idle | Phase::Waiting => self.connections[index] = None,
-            Phase::Header
-            | Phase::BothHops { .. }
-            | Phase::SecondHop { .. }
-            | Phase::Full { .. }
-            | Phase::Copying => {
-                // Frees a hop or a send that waits for room in the socket.
-                let socket = &self.connection(index).socket;
-                let _already_gone = socket.shutdown(std::net::Shutdown::Both);
-            }
-        }
-        Ok(())
-    }
-
     fn next_answer(&mut self, index: usize) -> Result<(), Failure> {
-        let connection = self.connection(index);
+        let connection = &mut self.connections[index];
         let Some(range) = connection.requests.pop_front() else {
             connection.phase = Phase::Idle;
             return Ok(());
@@ -301,7 +264,7 @@ impl Server {
         }
         let socket = self.socket(index);
         let buffer = range.left.to_le_bytes().to_vec();
-        self.start(index, vec![Op::Send { socket, buffer, from: 0, to: HEADER_BYTES }])
+        self.start(index, vec![Op::Send { socket, buffer, len: HEADER_BYTES }])
     }
 
     fn start(&mut self, index: usize, ops: Vec<Op>) -> Result<(), Failure> {
@@ -310,7 +273,7 @@ impl Server {
 
     /// Goes on with a range, or with the next request when it is whole.
     fn go_on(&mut self, index: usize) -> Result<(), Failure> {
-        if self.connection(index).range.left == 0 {
+        if self.connections[index].range.left == 0 {
             return self.next_answer(index);
         }
         match self.mode {
@@ -323,18 +286,17 @@ impl Server {
 
     fn splice(&mut self, index: usize) -> Result<(), Failure> {
         let Some(pipe) = self.take_pipe()? else {
-            self.connection(index).phase = Phase::Waiting;
+            self.connections[index].phase = Phase::Waiting;
             self.waiting.push_back(index);
             return Ok(());
         };
-        let Range { at, left } = self.connection(index).range;
+        let Range { at, left } = self.connections[index].range;
         let bytes = left.min(hop_bytes_max(at));
         let len = u32::try_from(bytes).expect("a hop is below 1 MiB");
         let (file, socket) = (self.file.as_raw_fd(), self.socket(index));
-        let flags = 0;
-        let first = Op::Splice { from: file, at: Some(at), to: pipe.input(), len, flags };
-        let second = Op::Splice { from: pipe.out(), at: None, to: socket, len, flags };
-        self.connection(index).phase = Phase::BothHops { pipe, bytes };
+        let first = Op::Splice { from: file, at: Some(at), to: pipe.input(), len };
+        let second = Op::Splice { from: pipe.out(), at: None, to: socket, len };
+        self.connections[index].phase = Phase::BothHops { pipe, bytes };
         self.start(index, vec![first, second])
     }
 
@@ -345,8 +307,7 @@ impl Server {
             return Ok(Some(pipe));
         }
         while let Some(index) = self.holders.pop_front() {
-            let Some(connection) = self.connections[index].as_mut() else { continue };
-            let Phase::Full { pipe } = &mut connection.phase else { continue };
+            let Phase::Full { pipe } = &mut self.connections[index].phase else { continue };
             let Some(pipe) = pipe.take() else { continue };
             self.pipes.give_back(pipe);
             return self.pipes.take();
@@ -355,17 +316,11 @@ impl Server {
     }
 
     fn serve_waiting(&mut self) -> Result<(), Failure> {
-        for _ in 0..self.waiting.len() {
-            let Some(index) = self.waiting.pop_front() else { break };
-            if self.connections[index].is_some() {
-                self.go_on(index)?;
-            }
-        }
-        Ok(())
+        std::mem::take(&mut self.waiting).into_iter().try_for_each(|index| self.go_on(index))
     }
 
     fn sendfile(&mut self, index: usize) -> Result<(), Failure> {
-        let connection = self.connections[index].as_mut().expect("the connection is open");
+        let connection = &mut self.connections[index];
         while connection.range.left > 0 {
             let Range { mut at, left } = connection.range;
             let bytes = usize_of(left.min(SENDFILE_BYTES_MAX));
@@ -379,25 +334,24 @@ impl Server {
     }
 
     fn copy(&mut self, index: usize) -> Result<(), Failure> {
-        let Range { at, left } = self.connection(index).range;
+        let Range { at, left } = self.connections[index].range;
         let len = usize_of(left.min(COPY_BYTES_MAX));
-        self.connection(index).phase = Phase::Copying;
+        self.connections[index].phase = Phase::Copying;
         // A read of a cached range completes inline on the ring too, so it is a system call here.
         let mut buffer = self.spare.pop().unwrap_or_else(|| vec![0; usize_of(COPY_BYTES_MAX)]);
         let count = rustix::io::pread(&self.file, &mut buffer[..len], at).doing("read")?;
         assert_eq!(count, len, "the file ended early");
         let socket = self.socket(index);
-        let (from, to) = (0, len);
         let send = match self.mode {
-            Mode::ReadSendZeroCopy => Op::SendZeroCopy { socket, buffer, from, to },
-            _ => Op::Send { socket, buffer, from, to },
+            Mode::ReadSendZeroCopy => Op::SendZeroCopy { socket, buffer, len },
+            _ => Op::Send { socket, buffer, len },
         };
         self.start(index, vec![send])
     }
 
     fn send_mapped(&mut self, index: usize) -> Result<(), Failure> {
-        let Range { at, left } = self.connection(index).range;
-        self.connection(index).phase = Phase::Copying;
+        let Range { at, left } = self.connections[index].range;
+        self.connections[index].phase = Phase::Copying;
         let len = u32::try_from(left.min(SENDFILE_BYTES_MAX)).expect("1 MiB at most");
         let file = self.mapped.clone().expect("the file is mapped in this mode");
         let socket = self.socket(index);
@@ -408,7 +362,7 @@ impl Server {
         if pipe.is_some() {
             self.holders.push_back(index);
         }
-        self.connection(index).phase = Phase::Full { pipe };
+        self.connections[index].phase = Phase::Full { pipe };
         let socket = self.socket(index);
         self.start(index, vec![Op::PollWritable { socket }])
     }
@@ -418,28 +372,24 @@ impl Server {
         if let Some(pipe) = pipe {
             self.pipes.give_back(pipe);
         }
-        self.connections[index] = None;
+        let connection = &mut self.connections[index];
+        connection.phase = Phase::Idle;
+        let _already_gone = connection.socket.shutdown(Shutdown::Both);
         Ok(())
     }
 
     fn transferred(&mut self, index: usize, mut chain: Finished) -> Result<(), Failure> {
-        let connection = self.connection(index);
-        let phase = std::mem::replace(&mut connection.phase, Phase::Idle);
+        let phase = std::mem::replace(&mut self.connections[index].phase, Phase::Idle);
         if matches!(phase, Phase::Copying)
             && let Some(Op::Send { buffer, .. } | Op::SendZeroCopy { buffer, .. }) = chain.ops.pop()
         {
             self.spare.push(buffer);
         }
-        let connection = self.connection(index);
-        let chain = &chain;
-        if connection.is_closing {
-            return self.fail(index, pipe_after(phase, chain));
-        }
         match phase {
             Phase::Idle | Phase::Waiting => unreachable!("nothing was in flight"),
             Phase::Header if chain.results[0] == 8 => self.go_on(index),
             Phase::Header => self.fail(index, None),
-            Phase::BothHops { pipe, bytes } => self.after_both_hops(index, pipe, (bytes, chain)),
+            Phase::BothHops { pipe, bytes } => self.after_both_hops(index, pipe, (bytes, &chain)),
             Phase::SecondHop { pipe } => self.after_second_hop(index, pipe, chain.results[0]),
             Phase::Full { pipe: Some(pipe) } => self.second_hop(index, pipe),
             Phase::Full { pipe: None } => self.go_on(index),
@@ -468,8 +418,8 @@ impl Server {
         let len = u32::try_from(pipe.holds).expect("a pipe holds 1 MiB at most");
         assert!(len > 0);
         let (from, to) = (pipe.out(), self.socket(index));
-        self.connection(index).phase = Phase::SecondHop { pipe };
-        self.start(index, vec![Op::Splice { from, at: None, to, len, flags: 0 }])
+        self.connections[index].phase = Phase::SecondHop { pipe };
+        self.start(index, vec![Op::Splice { from, at: None, to, len }])
     }
 
     fn after_second_hop(
@@ -486,7 +436,7 @@ impl Server {
             _ => return self.fail(index, Some(pipe)),
         };
         pipe.holds -= moved;
-        self.connection(index).range.advance(moved);
+        self.connections[index].range.advance(moved);
         if pipe.holds > 0 {
             return self.wait_for_room(index, Some(pipe));
         }
@@ -497,28 +447,11 @@ impl Server {
     fn after_copy(&mut self, index: usize, result: i32) -> Result<(), Failure> {
         match u64::try_from(result) {
             Ok(count) if count > 0 => {
-                self.connection(index).range.advance(count);
+                self.connections[index].range.advance(count);
                 self.go_on(index)
             }
             _ => self.fail(index, None),
         }
-    }
-}
-
-/// The pipe of a chain that nobody waits for any more, with what it holds now.
-fn pipe_after(phase: Phase, chain: &Finished) -> Option<Pipe> {
-    let moved = |member: usize| u64::try_from(chain.results[member]).unwrap_or(0);
-    match phase {
-        Phase::BothHops { mut pipe, .. } => {
-            pipe.holds = moved(0) - moved(1);
-            Some(pipe)
-        }
-        Phase::SecondHop { mut pipe } => {
-            pipe.holds -= moved(0);
-            Some(pipe)
-        }
-        Phase::Full { pipe } => pipe,
-        Phase::Idle | Phase::Header | Phase::Waiting | Phase::Copying => None,
     }
 }
 

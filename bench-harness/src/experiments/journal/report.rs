@@ -333,7 +333,6 @@ mod tests {
     use std::time::Duration;
 
     use uringlog::log::journal::JournalCounters;
-    use uringlog::ring::RingCounters;
 
     use super::super::run::journal_options;
     use super::super::shard::Handed;
@@ -359,7 +358,7 @@ mod tests {
             others: 0.0,
             turn,
             latency: Latency::new(),
-            ring: RingCounters::default(),
+            ring: [0; 3],
             traced: Traced::default(),
             workers: 0,
             settling: half.clone(),

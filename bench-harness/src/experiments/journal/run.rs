@@ -204,8 +204,8 @@ pub struct Measured {
     pub quiet: Histogram<u64>,
     pub handed: Handed,
     pub journal: JournalCounters,
-    /// What the ring counted; zeros without one.
-    pub ring: RingCounters,
+    /// The ring's chains, entries and enters; zeros without one.
+    pub ring: [u64; 3],
     /// What the kernel's tracepoints counted, of the pool's threads too.
     pub traced: Traced,
     /// Threads that the kernel ran for the ring at the end.
@@ -252,7 +252,7 @@ fn measure(
     (journal, warm): (Option<JournalFile>, Option<&Warm>),
 ) -> Result<Measured, Failure> {
     let traces = Traces::of_this_thread();
-    let counters = Rc::default();
+    let counters: Rc<Shared<RingCounters>> = Rc::default();
     // The pool's threads may run anywhere, so they come before the pin; the ring's workers stay
     // with the shard, as in the server.
     let early =
@@ -272,7 +272,9 @@ fn measure(
     let (before, start) = (counters.get(), traces.start());
     let mut measured = drive(&mut shard, &mut maker, limits, warm)?;
     measured.traced = traces.since(start);
-    measured.ring = ring_since(counters.get(), before);
+    let after = counters.get();
+    measured.ring =
+        [after.chains - before.chains, after.sqes - before.sqes, after.enters - before.enters];
     measured.workers = measure::kernel_workers();
     Ok(measured)
 }
@@ -319,7 +321,7 @@ fn drive(
         latency,
         settling,
         quiet,
-        ring: RingCounters::default(),
+        ring: [0; 3],
         traced: Traced::default(),
         workers: 0,
         handed: handed_since(shard.handed(), handed),
@@ -345,28 +347,6 @@ fn one_turn(shard: &mut Shard, maker: &mut Maker, limits: Limits) -> Result<Turn
         whole.is_syncing_segments |= turned.is_syncing_segments;
     }
     Ok(whole)
-}
-
-fn ring_since(after: RingCounters, before: RingCounters) -> RingCounters {
-    RingCounters {
-        chains: after.chains - before.chains,
-        linked_sqes: after.linked_sqes - before.linked_sqes,
-        sqes: after.sqes - before.sqes,
-        enters: after.enters - before.enters,
-        splices: after.splices - before.splices,
-        read_aheads: after.read_aheads - before.read_aheads,
-        syncs: after.syncs - before.syncs,
-        offloaded_syncs: after.offloaded_syncs - before.offloaded_syncs,
-        durable_writes: after.durable_writes - before.durable_writes,
-        fixed_writes: after.fixed_writes - before.fixed_writes,
-        direct_writes: after.direct_writes - before.direct_writes,
-        direct_fixed_writes: after.direct_fixed_writes - before.direct_fixed_writes,
-        direct_bytes: after.direct_bytes - before.direct_bytes,
-        short_writes: after.short_writes - before.short_writes,
-        punts: after.punts - before.punts,
-        waited: after.waited - before.waited,
-        inline_plans: after.inline_plans - before.inline_plans,
-    }
 }
 
 fn handed_since(after: Handed, before: Handed) -> Handed {

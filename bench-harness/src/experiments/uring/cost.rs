@@ -1,8 +1,9 @@
 //! What a way costs at a point, and how the ring does against the best of the others there.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::measure::{Traced, f64_of, u64_of};
+use crate::failure::Failure;
+use crate::measure::{self, Traced, Traces, f64_of, u64_of};
 use crate::record::{Better, Latency, Recorder, Table, Unit, unit};
 
 /// What stands for losses where the ring got nothing done in a point's time.
@@ -26,16 +27,15 @@ pub enum Side {
 }
 
 /// What was measured of a way at a point.
-pub struct Cost<'a> {
-    pub way: &'a str,
-    pub side: Side,
+pub struct Cost {
     pub operations: u64,
     pub bytes: u64,
     pub wall: Duration,
     pub cpu: Duration,
     pub traced: Traced,
+    /// Kernel workers of the ring that were seen.
     pub workers: usize,
-    pub latency: &'a Latency,
+    pub latency: Latency,
 }
 
 /// The measures that ways are compared by.
@@ -59,33 +59,71 @@ impl Outcome {
     }
 }
 
-impl Cost<'_> {
+impl Cost {
+    /// Of work that returns a latency for each of its operations, which move so many bytes each.
+    pub fn of(
+        traces: &Traces,
+        bytes: u64,
+        work: impl FnOnce() -> Result<Latency, Failure>,
+    ) -> Result<Cost, Failure> {
+        let cpu = measure::process_cpu();
+        let (traced, started) = (traces.start(), Instant::now());
+        let latency = work()?;
+        let wall = started.elapsed();
+        let traced = traces.since(traced);
+        let cpu = measure::process_cpu() - cpu;
+        // Those without work stay for some seconds.
+        let workers = measure::kernel_workers();
+        let operations = latency.total().len();
+        Ok(Cost { operations, bytes: operations * bytes, wall, cpu, traced, workers, latency })
+    }
+
+    /// Of one operation after the other, until the time is over or `count_max` are done.
+    pub fn of_repeated(
+        (time, count_max): (Duration, u64),
+        bytes: u64,
+        mut operation: impl FnMut() -> Result<(), Failure>,
+    ) -> Result<Cost, Failure> {
+        Cost::of(&Traces::of_this_thread(), bytes, || {
+            let (started, mut latency) = (Instant::now(), Latency::new());
+            for _ in (0..count_max).take_while(|_| started.elapsed() < time) {
+                let begun = Instant::now();
+                operation()?;
+                latency.record(begun.elapsed());
+            }
+            Ok(latency)
+        })
+    }
+
     /// Records it as the way's, under the operation's name.
-    pub fn record(&self, operation: &str, recorder: &mut Recorder) -> Outcome {
-        recorder.as_engine(self.way);
+    pub fn record(
+        &self,
+        (way, side): (&str, Side),
+        operation: &str,
+        recorder: &mut Recorder,
+    ) -> Outcome {
+        recorder.as_engine(way);
         let name = |what: &str| format!("{operation}_{what}");
-        let throughput = f64_of(self.bytes) / self.wall.as_secs_f64();
+        let throughput = f64_of(self.bytes) / self.wall.as_secs_f64().max(1e-9);
         let cpu = self.cpu.as_secs_f64() / (f64_of(self.bytes.max(1)) / 1e9);
         recorder.figure(&name("throughput"), throughput.round(), unit::BYTES_PER_SECOND);
         recorder.figure(&name("cpu"), cpu, unit::CPU_SECONDS_PER_GB);
-        let per_operation = |count: u64| f64_of(count) / f64_of(self.operations.max(1));
         let Traced { system_calls, punts } = self.traced;
         for (what, count) in [("system_calls", system_calls), ("punted", punts)] {
             if let Some(count) = count {
-                recorder.figure(&name(what), per_operation(count), PER_OPERATION);
+                self.per_operation(recorder, &name(what), count);
             }
         }
         recorder.figure(&name("workers"), u64_of(self.workers), unit::COUNT.told());
-        recorder.latency(operation, self.latency);
+        recorder.latency(operation, &self.latency);
         let p99 = f64_of(self.latency.total().value_at_quantile(0.99));
-        Outcome { way: self.way.to_owned(), side: self.side, throughput, p99, cpu }
+        Outcome { way: way.to_owned(), side, throughput, p99, cpu }
     }
-}
 
-/// A further count for one operation.
-pub fn per_operation(recorder: &mut Recorder, name: &str, (count, operations): (u64, u64)) {
-    let value = f64_of(count) / f64_of(operations.max(1));
-    recorder.figure(name, value, PER_OPERATION);
+    /// Records a count as that of one operation.
+    pub fn per_operation(&self, recorder: &mut Recorder, name: &str, count: u64) {
+        recorder.figure(name, f64_of(count) / f64_of(self.operations.max(1)), PER_OPERATION);
+    }
 }
 
 /// The points of a part, compared.
@@ -189,7 +227,7 @@ fn short(value: f64) -> String {
 
 /// What holds for every part.
 pub fn notes(recorder: &mut Recorder) {
-    let traced = crate::measure::Traces::of_this_thread().start();
+    let traced = Traces::of_this_thread().start();
     if traced.system_calls.is_none() || traced.punts.is_none() {
         recorder.note(
             "uring: the kernel's tracepoints are not permitted here (they need root, or a \

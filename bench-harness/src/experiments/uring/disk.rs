@@ -4,15 +4,15 @@
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use uringlog::disk::Aligned;
 
-use super::cost::{Cost, Outcome, Side};
+use super::cost::{Cost, Side};
 use super::{new_file, pictures, point_time};
 use crate::cell::Context;
 use crate::failure::{DoingTo, Failure};
-use crate::measure::{self, Traces, u64_of, usize_of};
+use crate::measure::{Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
 
 /// How the blocks get to the device.
@@ -98,42 +98,18 @@ fn patterns(
             _ => shuffled(blocks, context.seed),
         };
         recorder.vary("pattern", pattern);
-        let written = write(context, (path, way), (&order, block))?;
-        *rate = written.record((name, block), recorder).throughput;
+        // Workers that an earlier ring has left are not this way's.
+        let cost = Cost { workers: 0, ..write(context, (path, way), (&order, block))? };
+        *rate = cost.record((name, Side::Aside), "write", recorder).throughput;
     }
     Ok(rates)
-}
-
-struct Written {
-    blocks: u64,
-    wall: Duration,
-    cpu: Duration,
-    latency: Latency,
-    traced: measure::Traced,
-}
-
-impl Written {
-    fn record(&self, (way, block): (&str, u64), recorder: &mut Recorder) -> Outcome {
-        let cost = Cost {
-            way,
-            side: Side::Aside,
-            operations: self.blocks,
-            bytes: self.blocks * block,
-            wall: self.wall,
-            cpu: self.cpu,
-            traced: self.traced,
-            workers: 0,
-            latency: &self.latency,
-        };
-        cost.record("write", recorder)
-    }
 }
 
 fn write(
     context: &Context,
     (path, way): (&Path, Way),
     (order, block): (&[u64], u64),
-) -> Result<Written, Failure> {
+) -> Result<Cost, Failure> {
     let mut options = File::options();
     options.read(true).write(true);
     if way == Way::Direct {
@@ -143,31 +119,26 @@ fn write(
     let mut memory = Aligned::new(usize_of(block));
     memory.set_length(usize_of(block));
     memory.memory_mut().fill(0x5a);
-    let (traces, cpu) = (Traces::of_this_thread(), measure::process_cpu());
-    let traced = traces.start();
-    let mut latency = Latency::new();
-    let (started, time) = (Instant::now(), point_time(context));
-    let mut blocks = 0;
-    for number in order {
-        let begun = Instant::now();
-        file.write_all_at(memory.bytes(), number * block).doing_to("write", path)?;
-        if way == Way::SyncedEach {
+    let time = point_time(context);
+    Cost::of(&Traces::of_this_thread(), block, || {
+        let (started, mut latency) = (Instant::now(), Latency::new());
+        for (blocks, number) in (1_u64..).zip(order) {
+            let begun = Instant::now();
+            file.write_all_at(memory.bytes(), number * block).doing_to("write", path)?;
+            if way == Way::SyncedEach {
+                file.sync_data().doing_to("sync", path)?;
+            }
+            latency.record(begun.elapsed());
+            // Enough of them for a rate, whatever the time.
+            if time <= started.elapsed() && 4 <= blocks {
+                break;
+            }
+        }
+        if way == Way::SyncedOnce {
             file.sync_data().doing_to("sync", path)?;
         }
-        latency.record(begun.elapsed());
-        blocks += 1;
-        // Enough of them for a rate, whatever the time.
-        if time <= started.elapsed() && 4 <= blocks {
-            break;
-        }
-    }
-    if way == Way::SyncedOnce {
-        file.sync_data().doing_to("sync", path)?;
-    }
-    let wall = started.elapsed();
-    let traced = traces.since(traced);
-    let cpu = measure::process_cpu() - cpu;
-    Ok(Written { blocks, wall, cpu, latency, traced })
+        Ok(latency)
+    })
 }
 
 /// The numbers below `count`, each once, in an order that follows from the seed.
@@ -183,13 +154,6 @@ fn shuffled(count: u64, seed: u64) -> Vec<u64> {
     numbers
 }
 
-/// How many of these follow the one before them: what makes an order sequential.
-#[cfg(test)]
-fn successors(order: &[u64]) -> f64 {
-    let count = order.windows(2).filter(|it| it[0] + 1 == it[1]).count();
-    measure::f64_of(u64_of(count))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,7 +161,8 @@ mod tests {
     #[test]
     fn disorder_holds_each_block_once() {
         let order = shuffled(1000, 1);
-        assert!(successors(&order) < 20.0);
+        let successors = order.windows(2).filter(|it| it[0] + 1 == it[1]);
+        assert!(successors.count() < 20);
         let mut sorted = order.clone();
         sorted.sort_unstable();
         assert_eq!(sorted, (0..1000).collect::<Vec<u64>>());

@@ -9,7 +9,6 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -17,8 +16,8 @@ use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{new_file, pictures, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
-use crate::measure::{self, Traces, u64_of, usize_of};
-use crate::record::{Latency, Recorder};
+use crate::measure::{u64_of, usize_of};
+use crate::record::Recorder;
 use crate::sys::mapping::Mapping;
 use crate::sys::{Op, Ring};
 
@@ -128,25 +127,12 @@ fn measure_way(
     let appends_max = (LOG_BYTES_MAX / bytes).min(INDEX_BYTES / u64_of(TIME_ENTRY.len()) - 1);
     // The first one finds nothing ready.
     appender.append()?;
-    let (traces, cpu) = (Traces::of_this_thread(), measure::process_cpu());
-    let (traced, started) = (traces.start(), Instant::now());
-    let mut latency = Latency::new();
-    while started.elapsed() < point_time(context) && appender.appends < appends_max {
-        let begun = Instant::now();
-        appender.append()?;
-        latency.record(begun.elapsed());
-    }
-    let wall = started.elapsed().max(Duration::from_nanos(1));
-    let traced = traces.since(traced);
-    let cpu = measure::process_cpu() - cpu;
-    let appends = appender.appends;
+    let limits = (point_time(context), appends_max - 1);
+    let cost = Cost::of_repeated(limits, bytes, || appender.append())?;
     drop(appender);
-    files.check(appends, (bytes, way != Way::LogOnly))?;
-    let operations = appends - 1;
+    files.check(1 + cost.operations, (bytes, way != Way::LogOnly))?;
     files.paths.iter().try_for_each(|path| super::remove(path))?;
-    let (bytes, latency, workers) = (operations * bytes, &latency, measure::kernel_workers());
-    let cost = Cost { way: name, side, operations, bytes, wall, cpu, traced, workers, latency };
-    Ok(cost.record("indexed_append", recorder))
+    Ok(cost.record((name, side), "indexed_append", recorder))
 }
 
 struct Appender<'a> {

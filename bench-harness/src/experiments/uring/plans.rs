@@ -5,17 +5,13 @@
 //! is varied at a time: partitions, bytes of a batch, whether acknowledgements wait for a sync, and
 //! whether batches of a partition that come together share a plan and its sync.
 
-use std::time::Duration;
-
 use uringlog::Durability;
 use uringlog::shard::JournalOptions;
 
-use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
+use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{pictures, point_time};
 use crate::cell::Context;
-use crate::experiments::journal::run::{
-    Cell, Limits, Measured, Variant, journal_options, run as run_variant,
-};
+use crate::experiments::journal::run::{self, Cell, Limits, Measured, Variant, journal_options};
 use crate::failure::Failure;
 use crate::measure::{u64_of, usize_of};
 use crate::parameters::Scale;
@@ -37,6 +33,14 @@ struct Point {
     is_grouped: bool,
 }
 
+/// What a way has done at a point.
+struct Appends {
+    variant: Variant,
+    cost: Cost,
+    /// Of all batches, by the name of their figure.
+    counts: Vec<(&'static str, u64)>,
+}
+
 /// Every point. One that several sweeps have in common is measured once, and recorded for each.
 ///
 /// # Errors
@@ -54,13 +58,12 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             progress.advance(1);
             // Without syncs a journal has nothing to take over.
             if point.is_synced || !variant.has_journal() {
-                measured.push((variant, measure(context, (point, variant), recorder)?));
+                measured.push(measure(context, (point, variant), recorder)?);
             }
         }
         for (number, sweep) in sweeps.into_iter().enumerate() {
             point.vary(sweep, recorder);
-            let outcomes: Vec<Outcome> =
-                measured.iter().map(|(way, it)| record(*way, it, recorder)).collect();
+            let outcomes: Vec<Outcome> = measured.iter().map(|it| record(it, recorder)).collect();
             if number == 0 {
                 ratios.point(recorder, &point.label(), &outcomes);
             }
@@ -156,14 +159,13 @@ impl Point {
     fn limits(&self, context: &Context) -> Limits {
         let durability = if self.is_synced { Durability::Device } else { Durability::PageCache };
         Limits {
-            bytes: u64::MAX,
             time: point_time(context),
             core: context.parameters.flag("pinned").then_some(0),
             durability,
             batches: u32::try_from(self.batches).expect("at most 128"),
             is_grouped: self.is_grouped,
-            is_warmed: false,
             first_turns: self.first_turns(context.scale),
+            ..Limits::default()
         }
     }
 }
@@ -172,45 +174,35 @@ fn measure(
     context: &Context,
     (point, variant): (Point, Variant),
     recorder: &mut Recorder,
-) -> Result<Measured, Failure> {
+) -> Result<Appends, Failure> {
     let plan_bytes_max = JournalOptions::default().plan_bytes_max.0;
     let journal = journal_options(context.parameters.number("journal_bytes"), plan_bytes_max);
     let work = (variant, point.cell());
-    let measured = run_variant(&context.folder, work, point.limits(context), journal)?;
+    let measured = run::run(&context.folder, work, point.limits(context), journal)?;
     // How disturbed the points are, in the order in which they were taken.
     recorder.as_engine("none");
     recorder.sample("cpu_of_others", measured.others, unit::RATIO);
     recorder.counter("bytes_appended", measured.bytes);
-    Ok(measured)
+    let Measured { batches, bytes, wall, cpu, traced, workers, latency, handed, ring, .. } =
+        measured;
+    let mut counts = vec![("append_syncs", handed.syncs + handed.durable_writes)];
+    if variant.is_ring() {
+        counts.extend(["append_chains", "append_entries", "append_enters"].into_iter().zip(ring));
+    }
+    let cost = Cost { operations: batches, bytes, wall, cpu, traced, workers, latency };
+    Ok(Appends { variant, cost, counts })
 }
 
-fn record(variant: Variant, measured: &Measured, recorder: &mut Recorder) -> Outcome {
+fn record(Appends { variant, cost, counts }: &Appends, recorder: &mut Recorder) -> Outcome {
     let side = match (variant.is_ring(), variant.has_journal()) {
         (true, false) => Side::Ring,
         (true, true) => Side::RingWithJournal,
         (false, false) => Side::Other,
         (false, true) => Side::OtherWithJournal,
     };
-    let cost = Cost {
-        way: variant.name(),
-        side,
-        operations: measured.batches,
-        bytes: measured.bytes,
-        wall: measured.wall.max(Duration::from_nanos(1)),
-        cpu: measured.cpu,
-        traced: measured.traced,
-        workers: measured.workers,
-        latency: &measured.latency,
-    };
-    let outcome = cost.record("append", recorder);
-    let counts = [
-        ("append_syncs", measured.handed.syncs + measured.handed.durable_writes),
-        ("append_chains", measured.ring.chains),
-        ("append_entries", measured.ring.sqes),
-        ("append_enters", measured.ring.enters),
-    ];
-    for (name, count) in counts.into_iter().take(if variant.is_ring() { 4 } else { 1 }) {
-        per_operation(recorder, name, (count, measured.batches));
+    let outcome = cost.record((variant.name(), side), "append", recorder);
+    for (name, count) in counts {
+        cost.per_operation(recorder, name, *count);
     }
     outcome
 }
@@ -220,7 +212,7 @@ fn notes(recorder: &mut Recorder) {
         "uring, plans: `linked` is the ring engine, `journal` the same with its commit journal; \
          `unlinked` hands each step over when the one before it is over. `serial` is the \
          plain-file engine (`pwritev` and fdatasync on the shard's thread), `pwrite` the same \
-         with a call for each piece of a write, `pool` the same with syncs on eight threads; \
+         with a call for each piece of a write, `pool` the same with syncs on 32 threads; \
          `plain-journal` and `pool-journal` have the commit journal without the ring. Latency is \
          that of a turn: all batches that came together are acknowledged. `append_syncs` counts \
          what was handed over: steps that sync, and durable writes of the journal.",

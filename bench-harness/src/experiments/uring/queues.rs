@@ -16,7 +16,7 @@ use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{new_file, pictures, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
-use crate::measure::{self, Traced, Traces, u64_of, usize_of};
+use crate::measure::{Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 
@@ -50,16 +50,6 @@ struct Load {
     bytes: u64,
     is_synced: bool,
     time: Duration,
-}
-
-/// What was done, counted in writes.
-struct Done {
-    latency: Latency,
-    writes: u64,
-    wall: Duration,
-    cpu: Duration,
-    traced: Traced,
-    workers: usize,
 }
 
 /// Every depth, with and without syncs.
@@ -123,49 +113,19 @@ fn measure_way(
         },
         Way::Calls | Way::Threads => None,
     };
-    let cpu = measure::process_cpu();
-    let (traced, started) = (traces.start(), Instant::now());
-    let latency = match (way, &mut ring) {
-        (_, Some(ring)) => by_ring(ring, load)?,
-        (Way::Threads, None) => by_threads(&files, load)?,
+    let cost = Cost::of(&traces, load.bytes, || match (way, &mut ring) {
+        (_, Some(ring)) => by_ring(ring, load),
+        (Way::Threads, None) => by_threads(&files, load),
         (_, None) => {
             let mut latency = Latency::new();
             by_calls(&files, load, |at, took| latency.record_at(at, took))?;
-            latency
+            Ok(latency)
         }
-    };
-    let wall = started.elapsed();
-    let traced = traces.since(traced);
-    let cpu = measure::process_cpu() - cpu;
-    // Those without work stay for some seconds.
-    let workers = measure::kernel_workers();
+    })?;
     drop(ring);
-    let writes = latency.total().len();
-    check_files(&files, (writes, load.bytes))?;
-    let done = Done { latency, writes, wall, cpu, traced, workers };
+    check_files(&files, (cost.operations, load.bytes))?;
     paths.iter().try_for_each(|path| super::remove(path))?;
-    Ok(Some(done.record((name, side), (load.bytes, recorder))))
-}
-
-impl Done {
-    fn record(
-        &self,
-        (way, side): (&str, Side),
-        (bytes, recorder): (u64, &mut Recorder),
-    ) -> Outcome {
-        let cost = Cost {
-            way,
-            side,
-            operations: self.writes,
-            bytes: self.writes * bytes,
-            wall: self.wall,
-            cpu: self.cpu,
-            traced: self.traced,
-            workers: self.workers,
-            latency: &self.latency,
-        };
-        cost.record("queued_write", recorder)
-    }
+    Ok(Some(cost.record((name, side), "queued_write", recorder)))
 }
 
 fn ring(setup: RingSetup, files: &[File], load: Load) -> std::io::Result<WriteRing> {

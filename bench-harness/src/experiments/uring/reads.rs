@@ -8,17 +8,16 @@ mod pipes;
 mod server;
 
 use std::fs::File;
-use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
 
-use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
+use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{pictures, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, u64_of};
 use crate::record::{Better, Recorder, Unit};
-use many::{Many, Read, fill, measure_many};
+use many::{Many, fill, measure_many};
 use server::Mode;
 
 const WAYS: [(Mode, &str, Side); 5] = [
@@ -123,21 +122,10 @@ fn measure_way(
         time: point_time(context),
     };
     let before = device_bytes();
-    let Read { latency, answers, wall, cpu, workers, enters, traced } = measure_many(file, many)?;
+    let (cost, enters) = measure_many(file, many)?;
     let read = device_bytes().zip(before).map(|(after, before)| after - before);
-    let cost = Cost {
-        way,
-        side,
-        operations: answers,
-        bytes: answers * point.answer_bytes,
-        wall: wall.max(Duration::from_nanos(1)),
-        cpu,
-        traced,
-        workers,
-        latency: &latency,
-    };
-    let outcome = cost.record("read", recorder);
-    per_operation(recorder, "read_enters", (enters, answers));
+    let outcome = cost.record((way, side), "read", recorder);
+    cost.per_operation(recorder, "read_enters", enters);
     if let Some(read) = read {
         recorder.figure("device_bytes_read", read, DEVICE_BYTES);
     }

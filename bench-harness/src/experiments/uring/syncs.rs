@@ -8,18 +8,17 @@ use std::fs::File;
 use std::io::IoSlice;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::ReadWriteFlags;
 use uringlog::disk::{Aligned, BLOCK_BYTES};
 
-use super::cost::{Cost, Outcome, Ratios, Side, per_operation};
+use super::cost::{Cost, Outcome, Ratios, Side};
 use super::{pictures, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
-use crate::measure::{self, Traces, u64_of, usize_of};
-use crate::record::{Latency, Recorder};
+use crate::measure::{u64_of, usize_of};
+use crate::record::Recorder;
 use crate::sys::write_range_out;
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 
@@ -150,27 +149,13 @@ fn measure_way(
     // The first one finds nothing ready.
     appender.append()?;
     appender.rewritten = 0;
-    let (traces, cpu) = (Traces::of_this_thread(), measure::process_cpu());
-    let (traced, started) = (traces.start(), Instant::now());
-    let mut latency = Latency::new();
-    let mut appends = 0;
-    while started.elapsed() < point_time(context) && appender.end + bytes <= FILE_BYTES_MAX {
-        let begun = Instant::now();
-        appender.append()?;
-        latency.record(begun.elapsed());
-        appends += 1;
-    }
-    let wall = started.elapsed().max(Duration::from_nanos(1));
-    let traced = traces.since(traced);
-    let cpu = measure::process_cpu() - cpu;
-    let workers = measure::kernel_workers();
+    let limits = (point_time(context), FILE_BYTES_MAX / bytes - 1);
+    let cost = Cost::of_repeated(limits, bytes, || appender.append())?;
     let rewritten = appender.rewritten;
-    appender.check(&path, 1 + appends)?;
+    appender.check(&path, 1 + cost.operations)?;
     super::remove(&path)?;
-    let (operations, bytes, latency) = (appends, appends * bytes, &latency);
-    let cost = Cost { way: name, side, operations, bytes, wall, cpu, traced, workers, latency };
-    let outcome = cost.record("synced_write", recorder);
-    per_operation(recorder, "rewritten_bytes", (rewritten, appends));
+    let outcome = cost.record((name, side), "synced_write", recorder);
+    cost.per_operation(recorder, "rewritten_bytes", rewritten);
     Ok(Some(outcome))
 }
 

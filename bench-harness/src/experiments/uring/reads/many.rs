@@ -14,9 +14,10 @@ use tokio::net::TcpStream;
 
 use super::server::{self, Mode, STOP_BYTES, Served};
 use crate::engines::server::block_on;
+use crate::experiments::uring::cost::Cost;
 use crate::experiments::uring::{join, when_ready};
 use crate::failure::{Doing, Failure};
-use crate::measure::{self, Traced, u64_of, usize_of};
+use crate::measure::{self, u64_of, usize_of};
 use crate::record::Latency;
 
 const CLIENT_CORE: usize = 1;
@@ -34,20 +35,6 @@ pub struct Many {
     pub is_once: bool,
     /// After so long no more is asked for.
     pub time: Duration,
-}
-
-/// What came of it.
-pub struct Read {
-    /// From the request to the last byte of its answer.
-    pub latency: Latency,
-    pub answers: u64,
-    pub wall: Duration,
-    /// Of the process without the readers: the server and its kernel workers.
-    pub cpu: Duration,
-    /// Kernel workers at most, as far as looking every few milliseconds tells.
-    pub workers: usize,
-    pub enters: u64,
-    pub traced: Traced,
 }
 
 /// Writes bytes that tell their position.
@@ -92,11 +79,14 @@ fn greatest_common_divisor(one: u64, other: u64) -> u64 {
     if other == 0 { one } else { greatest_common_divisor(other, one % other) }
 }
 
-/// A server of the file, and its readers.
+/// A server of the file, and its readers: the cost, and how often the server entered its ring.
+///
+/// A latency lasts from the request to the last byte of its answer. CPU time is that of the server
+/// and its kernel workers, which are counted every few milliseconds.
 ///
 /// # Errors
 /// Whatever fails, and an answer with other bytes than the file.
-pub fn measure_many(file: &File, many: Many) -> Result<Read, Failure> {
+pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
     assert!(many.answer_bytes.is_multiple_of(WORD_BYTES));
     assert!(0 < many.slots());
     let file = file.try_clone().doing("share the served file")?;
@@ -117,7 +107,8 @@ pub fn measure_many(file: &File, many: Many) -> Result<Read, Failure> {
     let Served { enters, traced } = join(server)?;
     let Readers { latency, answers, wall, cpu } = outcome?;
     let cpu = all.saturating_sub(cpu + own);
-    Ok(Read { latency, answers, wall, cpu, workers, enters, traced })
+    let bytes = answers * many.answer_bytes;
+    Ok((Cost { operations: answers, bytes, wall, cpu, traced, workers, latency }, enters))
 }
 
 fn stop(address: SocketAddr) -> Result<(), Failure> {
@@ -232,8 +223,8 @@ mod tests {
         let modes =
             [Mode::ReadSend, Mode::Sendfile, Mode::Splice, Mode::ReadSendZeroCopy, Mode::Mapped];
         for mode in modes {
-            let read = measure_many(&file, many(mode)).expect("answers");
-            assert_eq!(read.answers, 26, "{mode:?}");
+            let (read, _) = measure_many(&file, many(mode)).expect("answers");
+            assert_eq!(read.operations, 26, "{mode:?}");
             assert_eq!(read.latency.total().len(), 26, "{mode:?}");
         }
     }

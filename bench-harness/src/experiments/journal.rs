@@ -11,8 +11,6 @@ mod shard;
 mod sizes;
 mod steps;
 
-use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -225,11 +223,8 @@ fn one_round(
 fn write(options: &Options, results: &Results) -> Result<(), Failure> {
     let Some(path) = &options.out else { return Ok(()) };
     std::fs::write(path, results.markdown()).doing("write the report")?;
-    let mut raw = File::create(path.with_extension("jsonl")).doing("open the raw figures")?;
-    for run in &results.runs {
-        writeln!(raw, "{}", run.json()).doing("write the raw figures")?;
-    }
-    Ok(())
+    let raw: String = results.runs.iter().map(|run| run.json().to_string() + "\n").collect();
+    std::fs::write(path.with_extension("jsonl"), raw).doing("write the raw figures")
 }
 
 #[cfg(test)]

@@ -5,16 +5,15 @@
 //! comes to a sync goes to the pool, and goes on behind it when the sync is over: steps of one plan
 //! stay in order, and plans overtake each other.
 
-use std::collections::{HashMap, VecDeque};
-use std::fs::File;
-use std::os::fd::AsFd;
+use std::collections::VecDeque;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use uringlog::disk::plain::PlainDisk;
-use uringlog::disk::plan::{Place, Steps};
+use uringlog::disk::plan::Steps;
 use uringlog::disk::{
     Disk, DiskError, FileId, Finished, Lane, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
@@ -24,25 +23,18 @@ use crate::failure::{Doing, Failure};
 /// Threads that sync: as many as the ring has workers by default.
 pub const THREADS: usize = 32;
 
-/// A plan of which a step is a sync, and that step's number.
-struct Parked {
+/// A sync that a thread is to make: of which plan, which step, and of which file or directory.
+struct Job {
     plan: Plan,
     step: usize,
+    file: Result<Arc<OwnedFd>, PathBuf>,
 }
 
-/// A sync that a thread is to make.
-struct Job {
-    parked: Parked,
-    file: Result<Arc<File>, PathBuf>,
-}
-
-type Synced = (Parked, rustix::io::Result<()>);
+type Synced = (Plan, usize, rustix::io::Result<()>);
 
 /// A [`Disk`] on plain files and a pool of threads.
 pub struct PoolDisk {
     plain: PlainDisk,
-    /// Descriptors of their own for the pool's threads: the plain disk doesn't give its away.
-    files: HashMap<FileId, Arc<File>>,
     jobs: Option<Sender<Job>>,
     synced: Receiver<Synced>,
     under_way: usize,
@@ -63,7 +55,6 @@ impl PoolDisk {
         let threads: Result<Vec<_>, _> = (0..THREADS).map(spawn).collect();
         Ok(PoolDisk {
             plain: PlainDisk::new(files_max, None),
-            files: HashMap::new(),
             jobs: Some(jobs),
             synced,
             under_way: 0,
@@ -76,8 +67,8 @@ impl PoolDisk {
     fn go_on(&mut self, mut plan: Plan, from: usize) {
         for step in from..plan.steps.len() {
             let file = match &plan.steps[step] {
-                Step::Sync { file } => match self.files.get(file) {
-                    Some(open) => Ok(open.clone()),
+                Step::Sync { file } => match self.plain.share(*file) {
+                    Some(open) => Ok(open),
                     None => return self.fail(plan, step, errors::not_open()),
                 },
                 Step::SyncDirectory { directory } => Err(directory.to_path_buf()),
@@ -89,9 +80,8 @@ impl PoolDisk {
                     }
                 },
             };
-            let job = Job { parked: Parked { plan, step }, file };
             let jobs = self.jobs.as_ref().expect("the pool lives as long as the disk");
-            jobs.send(job).expect("its threads wait for jobs");
+            jobs.send(Job { plan, step, file }).expect("its threads wait for jobs");
             self.under_way += 1;
             return;
         }
@@ -105,32 +95,16 @@ impl PoolDisk {
 
     /// One step, as the plain-file disk carries it out.
     fn one(&mut self, plan: &mut Plan, step: usize) -> Result<(), StepFailure> {
-        let opened = match &plan.steps[step] {
-            Step::Create { file, place }
-            | Step::Open { file, place }
-            | Step::OpenDirect { file, place } => Some((*file, path_of(place))),
-            Step::Close { file } => {
-                self.files.remove(file);
-                None
-            }
-            _ => None,
-        };
         let nothing = Step::Close { file: FileId { owner: u32::MAX, number: u32::MAX } };
         let taken = std::mem::replace(&mut plan.steps[step], nothing);
         let tag = PlanTag { owner: plan.tag.owner, lane: Lane::Append, number: 0 };
         let mut done = self.plain.run(Plan { tag, steps: Steps::from_iter([taken]) });
         plan.steps[step] = done.plan.steps.pop().expect("it comes home");
-        if let (Ok(()), Some((file, path))) = (done.result, opened)
-            && let Ok(open) = File::options().read(true).write(true).open(path)
-        {
-            self.files.insert(file, Arc::new(open));
-        }
         done.result
     }
 
-    fn take_synced(&mut self, (parked, result): Synced) {
+    fn take_synced(&mut self, (plan, step, result): Synced) {
         self.under_way -= 1;
-        let Parked { plan, step } = parked;
         match result {
             Ok(()) => self.go_on(plan, step + 1),
             Err(errno) => self.fail(plan, step, errors::classify(errno.raw_os_error())),
@@ -138,20 +112,16 @@ impl PoolDisk {
     }
 }
 
-fn path_of(place: &Place) -> PathBuf {
-    place.directory.join(&*place.name)
-}
-
 /// What a thread of the pool does until the disk is dropped.
 fn work(jobs: &Mutex<Receiver<Job>>, done: &Sender<Synced>) {
     loop {
         let job = jobs.lock().expect("no thread panics with it").recv();
-        let Ok(Job { parked, file }) = job else { return };
+        let Ok(Job { plan, step, file }) = job else { return };
         let result = match file {
-            Ok(file) => rustix::fs::fdatasync(file.as_fd()),
+            Ok(file) => rustix::fs::fdatasync(&*file),
             Err(directory) => sync_directory(&directory),
         };
-        if done.send((parked, result)).is_err() {
+        if done.send((plan, step, result)).is_err() {
             return;
         }
     }
@@ -204,6 +174,7 @@ impl Drop for PoolDisk {
 
 #[cfg(test)]
 mod tests {
+    use uringlog::disk::Place;
     use uringlog::units::Position;
 
     use super::*;

@@ -7,12 +7,10 @@
 //! memory and without.
 
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, fadvise};
 use uringlog::Durability;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::format::journal::{RECORDS_START, file_name};
@@ -21,10 +19,11 @@ use uringlog::log::JournalReplay;
 use uringlog::shard::JournalOptions;
 use uringlog::shard::journals::replay_journals;
 
-use super::report::spread;
+use super::report::{heading, spread};
 use super::run::{self, Cell, Maker};
 use super::shard::{Shard, remove_logs, sync_file_system};
 use super::{Place, sizes};
+use crate::experiments::page_cache;
 use crate::failure::{Doing, Failure};
 use crate::machine::{self, Machine};
 use crate::measure::usize_of;
@@ -76,15 +75,6 @@ struct Filled<'a> {
     logs: Vec<(PathBuf, Vec<u8>)>,
 }
 
-struct Row {
-    label: String,
-    cell: Cell,
-    crash: Crash,
-    is_cold: bool,
-    seconds: Vec<f64>,
-    last: JournalReplay,
-}
-
 /// Fills and replays in every folder.
 pub fn run(options: &Options) -> Result<(), Failure> {
     uringlog::ring::limits::raise_nofile();
@@ -100,13 +90,14 @@ pub fn run(options: &Options) -> Result<(), Failure> {
                 (Crash::Process, true),
                 (Crash::Process, false),
             ] {
-                let mut row = row(&place.label, *cell, (crash, is_cold));
+                let (mut seconds, mut last) = (Vec::new(), JournalReplay::default());
                 for _ in 0..options.rounds {
                     let (took, replayed) = filled.replay(crash, is_cold)?;
-                    row.seconds.push(took.as_secs_f64());
-                    row.last = replayed;
+                    seconds.push(took.as_secs_f64());
+                    last = replayed;
                 }
-                eprintln!("{}", row.line());
+                let row = row((&place.label, *cell), (crash, is_cold), &last, &seconds);
+                eprintln!("{row}");
                 rows.push(row);
             }
             remove_logs(root.path(), cell.partitions)?;
@@ -115,13 +106,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let report = markdown(&machines, &rows, journal_bytes(options));
     println!("{report}");
     let Some(path) = &options.out else { return Ok(()) };
-    let mut file = File::create(path).doing("open the report")?;
-    file.write_all(report.as_bytes()).doing("write the report")
-}
-
-fn row(label: &str, cell: Cell, (crash, is_cold): (Crash, bool)) -> Row {
-    let (label, seconds) = (label.to_owned(), Vec::new());
-    Row { label, cell, crash, is_cold, seconds, last: JournalReplay::default() }
+    std::fs::write(path, report).doing("write the report")
 }
 
 fn journal_bytes(options: &Options) -> u64 {
@@ -137,7 +122,7 @@ fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>,
     shard.keep_records();
     let mut maker = Maker::new(cell);
     while shard.journal_counters().full == 0 {
-        maker.make()?;
+        maker.make();
         shard.turn(&mut maker.batches)?;
     }
     drop(shard);
@@ -169,8 +154,7 @@ impl Filled<'_> {
         sync_file_system(self.root)?;
         for path in self.logs.iter().map(|(path, _)| path).chain([&self.journal]) {
             if is_cold {
-                let file = File::open(path).doing("open a file")?;
-                fadvise(&file, 0, None, Advice::DontNeed).doing("drop a file's pages")?;
+                page_cache::drop_file(path)?;
             } else {
                 std::fs::read(path).doing("read a file")?;
             }
@@ -199,44 +183,29 @@ impl Filled<'_> {
     }
 }
 
-impl Row {
-    fn line(&self) -> String {
-        let Row { label, cell, crash, .. } = self;
-        let pages = if self.is_cold { "cold" } else { "warm" };
-        let (mut written, mut present, mut records) = (0, 0, 0);
-        for journal in &self.last.journals {
-            written += journal.written.0;
-            present += journal.present.0;
-            records += journal.records;
-        }
-        format!(
-            "| {label} | {cell} | {} | {pages} | {records} | {written} | {present} | {} |",
-            crash.name(),
-            spread(&self.seconds),
-        )
+fn row(
+    (label, cell): (&str, Cell),
+    (crash, is_cold): (Crash, bool),
+    last: &JournalReplay,
+    seconds: &[f64],
+) -> String {
+    let pages = if is_cold { "cold" } else { "warm" };
+    let (mut written, mut present, mut records) = (0, 0, 0);
+    for journal in &last.journals {
+        written += journal.written.0;
+        present += journal.present.0;
+        records += journal.records;
     }
+    let (crash, time) = (crash.name(), spread(seconds));
+    format!("| {label} | {cell} | {crash} | {pages} | {records} | {written} | {present} | {time} |")
 }
 
-fn markdown(machines: &[Machine], rows: &[Row], bytes: u64) -> String {
-    let mut text = String::from("# Replaying a full journal\n\n");
-    let head = format!("- {}, revision {}\n", machine::host(), machine::revision());
-    text.push_str(&head);
-    for machine in machines {
-        text.push_str(&machine.line());
-        text.push('\n');
-    }
-    let journal = format!("- journal of {bytes} bytes, filled\n");
-    text.push_str(&journal);
-    text.push_str(&format!("- `{}`\n\n", machine::command()));
-    text.push_str(
-        "| file system | filled with | crash of | pages | records | bytes written | \
-         bytes in place | seconds |\n|---|---|---|---|---|---|---|---|\n",
-    );
-    for row in rows {
-        text.push_str(&row.line());
-        text.push('\n');
-    }
-    text
+fn markdown(machines: &[Machine], rows: &[String], bytes: u64) -> String {
+    let mut text = heading("Replaying a full journal", machines);
+    text += &format!("- journal of {bytes} bytes, filled\n- `{}`\n\n", machine::command());
+    text += "| file system | filled with | crash of | pages | records | bytes written | \
+             bytes in place | seconds |\n|---|---|---|---|---|---|---|---|\n";
+    rows.iter().fold(text, |text, row| text + row + "\n")
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use uringlog::shard::JournalOptions;
 
-use super::run::{Cell, Limits, Measured, Variant};
+use super::run::{Cell, Limits, Measured, Variant, histogram};
 use crate::machine::{self, Machine};
 use crate::measure::f64_of;
 
@@ -33,10 +33,6 @@ pub struct Results {
     load_before: String,
     journal: JournalOptions,
     limits: Limits,
-}
-
-fn empty() -> Histogram<u64> {
-    super::run::histogram()
 }
 
 fn ms(histogram: &Histogram<u64>, quantile: f64) -> f64 {
@@ -150,11 +146,7 @@ impl Results {
             u64::MAX => "none".to_owned(),
             bytes => bytes.to_string(),
         };
-        let mut text = String::from("# The commit journal\n\n");
-        let _ = writeln!(text, "- {}, revision {}", machine::host(), machine::revision());
-        for machine in &self.machines {
-            let _ = writeln!(text, "{}", machine.line());
-        }
+        let mut text = heading("The commit journal", &self.machines);
         let Limits { bytes: most, time, core, .. } = self.limits;
         let core = core.map_or("not pinned".to_owned(), |core| format!("pinned to core {core}"));
         let _ = writeln!(
@@ -173,23 +165,12 @@ impl Results {
     }
 
     fn cells(&self, label: &str) -> Vec<Cell> {
-        let mut cells: Vec<Cell> = Vec::new();
-        for run in self.runs.iter().filter(|run| run.label == label) {
-            if !cells.contains(&run.cell) {
-                cells.push(run.cell);
-            }
-        }
-        cells
+        distinct(self.runs.iter().filter(|run| run.label == label).map(|run| run.cell))
     }
 
     fn variants(&self, label: &str, cell: Cell) -> Vec<Variant> {
-        let mut variants: Vec<Variant> = Vec::new();
-        for run in self.runs.iter().filter(|run| run.label == label && run.cell == cell) {
-            if !variants.contains(&run.variant) {
-                variants.push(run.variant);
-            }
-        }
-        variants
+        let runs = self.runs.iter().filter(|run| run.label == label && run.cell == cell);
+        distinct(runs.map(|run| run.variant))
     }
 
     fn of(&self, label: &str, cell: Cell, variant: Variant) -> impl Iterator<Item = &Run> {
@@ -274,7 +255,7 @@ impl Results {
     /// p99.9 of turns while files are synced for the journal's sake, and of the others, over all
     /// rounds; `None` where there were too few of either.
     fn settling(&self, label: &str, cell: Cell) -> Option<(f64, f64)> {
-        let (mut settling, mut quiet) = (empty(), empty());
+        let (mut settling, mut quiet) = (histogram(), histogram());
         for run in self.of(label, cell, Variant::Journal) {
             settling.add(&run.measured.settling).expect("both have the same bounds");
             quiet.add(&run.measured.quiet).expect("both have the same bounds");
@@ -282,6 +263,12 @@ impl Results {
         let enough = P999_TURNS_MIN <= settling.len() && P999_TURNS_MIN <= quiet.len();
         enough.then(|| (ms(&settling, 0.999), ms(&quiet, 0.999)))
     }
+}
+
+/// The title of a report, and where it was measured.
+pub fn heading(title: &str, machines: &[Machine]) -> String {
+    let text = format!("# {title}\n\n- {}, revision {}\n", machine::host(), machine::revision());
+    machines.iter().fold(text, |text, machine| text + &machine.line() + "\n")
 }
 
 const EXPLANATION: &str = "\
@@ -295,6 +282,17 @@ threads included), without what making batches took; the kernel's own threads ar
 `syncs/turn` counts those for the journal's space, too; `settles` are partitions synced for it, \
 `full` plans that synced their own file since it was full, `large` those over the limit.
 ";
+
+/// Each once, in the order of its first appearance.
+fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
+    let mut found = Vec::new();
+    for one in all {
+        if !found.contains(&one) {
+            found.push(one);
+        }
+    }
+    found
+}
 
 fn sorted(values: &[f64]) -> Vec<f64> {
     let mut values = values.to_vec();
@@ -343,10 +341,10 @@ mod tests {
     const MIDDLE: Cell = Cell { partitions: 16, batch_bytes: 16 << 10 };
 
     fn run(variant: Variant, round: usize, turn_us: u64, cpu: Duration) -> Run {
-        let mut turn = empty();
+        let mut turn = histogram();
         let turns = 2 * P999_TURNS_MIN;
         turn.record_n(turn_us * 1000, turns).expect("in range");
-        let mut half = empty();
+        let mut half = histogram();
         half.record_n(turn_us * 1000, turns / 2).expect("in range");
         let wall = Duration::from_micros(turn_us * turns);
         let measured = Measured {

@@ -8,7 +8,6 @@ use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use hdrhistogram::Histogram;
 use uringlog::disk::Disk;
 use uringlog::disk::plain::PlainDisk;
@@ -17,11 +16,12 @@ use uringlog::log::journal::JournalCounters;
 use uringlog::ring::{RingCounters, RingDisk, RingOptions};
 use uringlog::shard::journals::prepare_journals;
 use uringlog::shard::{JournalFile, JournalMode, JournalOptions};
-use uringlog::{BatchBuilder, ByteCount, Codec, Durability, NewRecord, RecordBatch, now};
+use uringlog::{ByteCount, Durability, RecordBatch, now};
 
 use super::pool::PoolDisk;
-use super::shard::{Handed, Shard, Turned, remove_logs, sync_file_system, turn_bytes};
+use super::shard::{Handed, Shard, Turned, remove_logs, sync_file_system};
 use super::steps::{CountedRing, StepDisk};
+use crate::engines::batches;
 use crate::experiments::warm::Warm;
 use crate::failure::Failure;
 use crate::measure::{self, Traced, Traces};
@@ -136,7 +136,7 @@ pub struct Cell {
 
 impl Cell {
     pub fn turn_bytes(self) -> u64 {
-        turn_bytes(self.partitions, self.batch_bytes)
+        u64::from(self.partitions) * measure::u64_of(self.batch_bytes)
     }
 }
 
@@ -265,7 +265,7 @@ fn measure(
     let mut shard = Shard::create(disk, root, logs, journal)?;
     let mut maker = Maker::new(cell);
     for _ in 0..limits.first_turns {
-        maker.make()?;
+        maker.make();
         shard.turn(&mut maker.batches)?;
     }
     sync_file_system(root)?;
@@ -285,7 +285,8 @@ fn drive(
     limits: Limits,
     warm: Option<&Warm>,
 ) -> Result<Measured, Failure> {
-    let (handed, journal) = (shard.handed(), shard.journal_counters());
+    shard.take_handed();
+    let journal = shard.journal_counters();
     let warm_so_far = || warm.map_or(Duration::ZERO, Warm::cpu);
     let (cpu, warm_cpu) = (measure::process_cpu(), warm_so_far());
     let machine_cpu = measure::machine_cpu();
@@ -324,7 +325,7 @@ fn drive(
         ring: [0; 3],
         traced: Traced::default(),
         workers: 0,
-        handed: handed_since(shard.handed(), handed),
+        handed: shard.take_handed(),
         journal: counted_since(shard.journal_counters(), journal),
         is_cut: is_cut && bytes < limits.bytes,
     })
@@ -333,7 +334,7 @@ fn drive(
 /// All batches of a turn at once, or one after the other.
 fn one_turn(shard: &mut Shard, maker: &mut Maker, limits: Limits) -> Result<Turned, Failure> {
     for _ in 0..limits.batches {
-        maker.make()?;
+        maker.make();
     }
     if limits.is_grouped {
         return shard.turn(&mut maker.batches);
@@ -347,15 +348,6 @@ fn one_turn(shard: &mut Shard, maker: &mut Maker, limits: Limits) -> Result<Turn
         whole.is_syncing_segments |= turned.is_syncing_segments;
     }
     Ok(whole)
-}
-
-fn handed_since(after: Handed, before: Handed) -> Handed {
-    Handed {
-        plans: after.plans - before.plans,
-        syncs: after.syncs - before.syncs,
-        settling_syncs: after.settling_syncs - before.settling_syncs,
-        durable_writes: after.durable_writes - before.durable_writes,
-    }
 }
 
 fn counted_since(after: JournalCounters, before: JournalCounters) -> JournalCounters {
@@ -382,29 +374,18 @@ pub struct Maker {
 
 impl Maker {
     pub fn new(cell: Cell) -> Maker {
-        let mut state = 0x2545_f491_4f6c_dd1d_u64;
-        let random = |_| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            state.to_be_bytes()[0]
-        };
         let bytes = cell.batch_bytes.saturating_sub(BATCH_BYTES_AROUND_MAX).max(1);
-        let value = (0..bytes).map(random).collect();
+        let value = batches::bytes(bytes, 0x2545_f491_4f6c_dd1d);
         Maker { cell, value, batches: Vec::new(), wall: Duration::ZERO, cpu: Duration::ZERO }
     }
 
     /// One batch with one record for each partition.
-    pub fn make(&mut self) -> Result<(), Failure> {
+    pub fn make(&mut self) {
         let (started, cpu) = (Instant::now(), measure::thread_cpu());
-        let mut builder = BatchBuilder::new(Codec::None);
-        builder.push(&NewRecord::value(now(), &self.value));
-        let batch = builder.build();
-        for _ in 0..self.cell.partitions {
-            let copy = RecordBatch::decode(BytesMut::from(batch.as_bytes()));
-            self.batches.push(copy.map_err(|error| Failure::Wrong(error.to_string()))?);
-        }
+        let batch = batches::uniform(&[&self.value], now());
+        self.batches.extend((0..self.cell.partitions).map(|_| batches::copy(&batch)));
         self.wall += started.elapsed();
         self.cpu += measure::thread_cpu().saturating_sub(cpu);
-        Ok(())
     }
 }
 
@@ -461,7 +442,7 @@ mod tests {
     fn batches_are_as_long_as_they_are_said_to_be() {
         for batch_bytes in [1 << 10, 16 << 10, 1 << 20] {
             let mut maker = Maker::new(Cell { partitions: 2, batch_bytes });
-            maker.make().expect("a batch for each");
+            maker.make();
             assert_eq!(maker.batches.len(), 2);
             let real = maker.batches[0].as_bytes().len();
             assert!((batch_bytes - 16..=batch_bytes).contains(&real), "{real}");

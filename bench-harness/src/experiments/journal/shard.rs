@@ -15,7 +15,6 @@ use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::{Durability, RecordBatch, now};
 
 use crate::failure::{Doing, Failure};
-use crate::measure::u64_of;
 
 /// How often the logs are asked for chores that no append waits for (flushes of sealed segments).
 const CHORES_EVERY: Duration = Duration::from_secs(1);
@@ -76,7 +75,6 @@ impl Shard {
             shard.create_log(root, number, durability);
         }
         shard.turn_until(|log| !log.is_planned())?;
-        shard.handed = Handed::default();
         Ok(shard)
     }
 
@@ -92,7 +90,6 @@ impl Shard {
         };
         let (log, mut plan) = PartitionLog::create(spec, now());
         // Names need not survive a crash here; thousands of syncs would take longer than the run.
-        let is_sync = |step: &Step| matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
         let steps = plan.steps.into_iter().filter(|step| !is_sync(step));
         plan.steps = Steps::from_iter(steps);
         self.logs.insert(log);
@@ -109,9 +106,9 @@ impl Shard {
         self.keeps_records = true;
     }
 
-    /// What was handed to the disk so far.
-    pub fn handed(&self) -> Handed {
-        self.handed
+    /// What was handed to the disk since this was asked last.
+    pub fn take_handed(&mut self) -> Handed {
+        std::mem::take(&mut self.handed)
     }
 
     /// One turn: as many batches for each log, one log after the other, until all are shown.
@@ -169,9 +166,8 @@ impl Shard {
         let handed = &mut self.handed;
         handed.plans += 1;
         for step in &plan.steps {
-            let is_sync = matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. });
-            let is_syncing_segments = is_sync && plan.tag.lane == Lane::Housekeeping;
-            handed.syncs += u64::from(is_sync);
+            let is_syncing_segments = is_sync(step) && plan.tag.lane == Lane::Housekeeping;
+            handed.syncs += u64::from(is_sync(step));
             handed.settling_syncs += u64::from(is_syncing_segments);
             handed.durable_writes += u64::from(matches!(step, Step::WriteDurable { .. }));
         }
@@ -203,6 +199,10 @@ impl Shard {
     }
 }
 
+fn is_sync(step: &Step) -> bool {
+    matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. })
+}
+
 /// What every file of the file system holds is on the device.
 pub fn sync_file_system(root: &Path) -> Result<(), Failure> {
     let root = std::fs::File::open(root).doing("open the folder")?;
@@ -216,9 +216,4 @@ pub fn remove_logs(root: &Path, partitions: u32) -> Result<(), Failure> {
         std::fs::remove_dir_all(folder).doing("remove a partition")?;
     }
     Ok(())
-}
-
-/// Bytes in batches of one turn.
-pub fn turn_bytes(partitions: u32, batch_bytes: usize) -> u64 {
-    u64::from(partitions) * u64_of(batch_bytes)
 }

@@ -69,7 +69,7 @@ use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::cell::{Context, Experiment};
+use crate::cell::{Context, Experiment, rounds};
 use crate::failure::{DoingTo, Failure};
 use crate::parameters::Scaled;
 use crate::record::Recorder;
@@ -152,14 +152,7 @@ fn point_time(context: &Context) -> Duration {
 
 /// The ways in the order in which this round takes them: none always follows the same other one.
 fn in_turn<T: Copy>(context: &Context, ways: &[T]) -> Vec<T> {
-    let mut ways = ways.to_vec();
-    let round = usize::try_from(context.round).expect("usize is 64 bits");
-    let shift = round % ways.len().max(1);
-    ways.rotate_left(shift);
-    if round % 2 == 1 {
-        ways.reverse();
-    }
-    ways
+    rounds::order(ways.len(), context.round).into_iter().map(|at| ways[at]).collect()
 }
 
 /// A new file to be read and written.

@@ -72,7 +72,7 @@ use std::time::Duration;
 use crate::cell::{Context, Experiment, rounds};
 use crate::failure::{DoingTo, Failure};
 use crate::parameters::Scaled;
-use crate::record::Recorder;
+use crate::record::{Picture, Recorder};
 use crate::sys::Ring;
 
 /// See the module.
@@ -104,21 +104,22 @@ fn when_ready<T, R>(server: Thread<T>, told: &Receiver<R>) -> Result<(Thread<T>,
 }
 
 type Part = fn(&Context, &mut Recorder) -> Result<(), Failure>;
+type Pictures = fn() -> Vec<Picture>;
 
-const PARTS: [(&str, Part); 7] = [
-    ("disk", disk::run),
-    ("plans", plans::run),
-    ("socket", socket::run),
-    ("reads", reads::run),
-    ("queues", queues::run),
-    ("syncs", syncs::run),
-    ("index", index::run),
+const PARTS: [(&str, Part, Pictures); 7] = [
+    ("disk", disk::run, pictures::disk),
+    ("plans", plans::run, pictures::plans),
+    ("socket", socket::run, pictures::socket),
+    ("reads", reads::run, pictures::reads),
+    ("queues", queues::run, pictures::queues),
+    ("syncs", syncs::run, pictures::syncs),
+    ("index", index::run, pictures::index),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     uringlog::ring::limits::raise_nofile();
     let asked = context.parameters.choice("part");
-    for (name, part) in PARTS.iter().filter(|(name, _)| asked == "all" || asked == *name) {
+    for (name, part, pictures) in PARTS.iter().filter(|it| asked == "all" || asked == it.0) {
         context.check()?;
         if *name != "disk"
             && let Err(error) = Ring::new(8)
@@ -128,6 +129,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         restore(context, recorder);
         recorder.vary("part", *name);
         part(context, recorder)?;
+        pictures().into_iter().for_each(|it| recorder.picture(it.only("part", *name)));
     }
     restore(context, recorder);
     cost::notes(recorder);

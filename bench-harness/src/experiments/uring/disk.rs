@@ -9,7 +9,7 @@ use std::time::Instant;
 use uringlog::disk::Aligned;
 
 use super::cost::{Cost, Side};
-use super::{new_file, pictures, point_time};
+use super::{new_file, point_time};
 use crate::cell::Context;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{Traces, u64_of, usize_of};
@@ -71,7 +71,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          random blocks back in order. `direct` goes past the cache and ends when the device has \
          taken the block, which its own cache may still hold.",
     );
-    pictures::disk(recorder);
     super::remove(&path)
 }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::cost::{Cost, Outcome, Ratios, Side};
-use super::{new_file, pictures, point_time};
+use super::{new_file, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{u64_of, usize_of};
@@ -68,7 +68,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          the kernel when it likes, a full disk comes as SIGBUS, and a store into a page that is \
          under write-back may wait.",
     );
-    pictures::index(recorder);
     Ok(())
 }
 

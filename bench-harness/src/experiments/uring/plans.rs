@@ -9,7 +9,7 @@ use uringlog::Durability;
 use uringlog::shard::JournalOptions;
 
 use super::cost::{Cost, Outcome, Ratios, Side};
-use super::{pictures, point_time};
+use super::point_time;
 use crate::cell::Context;
 use crate::experiments::journal::run::{self, Cell, Limits, Measured, Variant, journal_options};
 use crate::failure::Failure;
@@ -71,8 +71,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     ratios.finish(recorder);
     notes(recorder);
-    pictures::plans(recorder);
-    pictures::noise(recorder);
     Ok(())
 }
 

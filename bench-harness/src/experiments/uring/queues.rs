@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::cost::{Cost, Outcome, Ratios, Side};
-use super::{new_file, pictures, point_time};
+use super::{new_file, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
 use crate::measure::{Traces, u64_of, usize_of};
@@ -86,7 +86,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          spins, too, for 100 us before it waits by a call. `threads` are at most 16, each with \
          its share of the files.",
     );
-    pictures::queues(recorder);
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use std::fs::File;
 use rustix::fs::{Advice, fadvise};
 
 use super::cost::{Cost, Outcome, Ratios, Side};
-use super::{pictures, point_time};
+use super::point_time;
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, u64_of};
@@ -70,7 +70,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     ratios.finish(recorder);
     notes(recorder);
-    pictures::reads(recorder);
     super::remove(&path)
 }
 

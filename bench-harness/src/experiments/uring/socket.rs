@@ -8,7 +8,7 @@ mod storage;
 
 use std::time::Duration;
 
-use super::{pictures, point_time};
+use super::point_time;
 use crate::cell::Context;
 use crate::failure::Failure;
 use crate::measure;
@@ -67,6 +67,5 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          two index entries for each plan, `due` the entries only when they are due, `late` in \
          pages; `pwrite` is `due` by system calls.",
     );
-    pictures::socket(recorder);
     Ok(())
 }

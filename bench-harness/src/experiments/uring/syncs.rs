@@ -14,7 +14,7 @@ use rustix::io::ReadWriteFlags;
 use uringlog::disk::{Aligned, BLOCK_BYTES};
 
 use super::cost::{Cost, Outcome, Ratios, Side};
-use super::{pictures, point_time};
+use super::point_time;
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{u64_of, usize_of};
@@ -112,7 +112,6 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
          `sync_file_range` is not durable: neither metadata nor the device's cache is written. It \
          and `not-synced` are shown beside the others and are nobody's best.",
     );
-    pictures::syncs(recorder);
     Ok(())
 }
 

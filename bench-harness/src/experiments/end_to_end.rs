@@ -60,7 +60,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::Server;
 use crate::failure::Failure;
 use crate::measure::u64_of;
-use crate::parameters::{Kind, Parameter, Scaled, number, same};
+use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 pub use sweep::{ACKS, scheduled};
@@ -74,7 +74,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: EngineName::SERVERS,
     tiers: Tier::ALL,
     file_systems: true,
-    seconds: Scaled { quick: 4, normal: 89, full: 1300 },
+    seconds: scaled(4, 89, 1300),
     run,
 };
 
@@ -88,40 +88,35 @@ const PARAMETERS: &[Parameter] = &[
         unit: "",
         help: "which of them",
     },
-    Parameter {
-        name: "percents",
-        kind: Kind::Numbers {
-            default: Scaled {
-                quick: &[10, 50, 100],
-                normal: &[10, 25, 50, 75, 90, 100],
-                full: &[10, 20, 30, 40, 50, 60, 70, 80, 90, 100],
-            },
-            min: 1,
-            max: 200,
+    numbers(
+        "percents",
+        Scaled {
+            quick: &[10, 50, 100],
+            normal: &[10, 25, 50, 75, 90, 100],
+            full: &[10, 20, 30, 40, 50, 60, 70, 80, 90, 100],
         },
-        unit: "percent",
-        help: "shares of the maximum that are offered",
-    },
-    Parameter {
-        name: "rates",
-        kind: Kind::Numbers {
-            default: Scaled {
-                quick: &[250, 1000],
-                normal: &[500, 1000, 2000, 8000, 20_000, 50_000],
-                full: &[500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000],
-            },
-            min: 0,
-            max: 10_000_000,
+        (1, 200),
+        "percent",
+        "shares of the maximum that are offered",
+    ),
+    numbers(
+        "rates",
+        Scaled {
+            quick: &[250, 1000],
+            normal: &[500, 1000, 2000, 8000, 20_000, 50_000],
+            full: &[500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000],
         },
-        unit: "requests/s",
-        help: "offered to every engine, up to its maximum; 0: none; with `rate` only if set",
-    },
-    Parameter {
-        name: "rate",
-        kind: Kind::Number { default: Scaled::same(0), min: 0, max: 10_000_000 },
-        unit: "requests/s",
-        help: "what 100 percent is; 0: the maximum is found first",
-    },
+        (0, 10_000_000),
+        "requests/s",
+        "offered to every engine, up to its maximum; 0: none; with `rate` only if set",
+    ),
+    number(
+        "rate",
+        same(0),
+        (0, 10_000_000),
+        "requests/s",
+        "what 100 percent is; 0: the maximum is found first",
+    ),
     seconds("seconds", (0.12, 2.0, 10.0), "time of a point that counts"),
     seconds("warm_up_seconds", (0.05, 0.25, 1.0), "time of a point before that"),
     seconds("maximum_seconds", (0.12, 1.5, 5.0), "time of the search for a maximum"),
@@ -133,16 +128,13 @@ const PARAMETERS: &[Parameter] = &[
     number("batch_records", same(10), (1, 100_000), "", "records in a batch"),
     number("record_bytes", same(1000), (16, 1 << 20), "bytes", "value of a record"),
     number("fetch_bytes", same(64 << 10), (1, 64 << 20), "bytes", "that a fetch may bring"),
-    Parameter {
-        name: "fetch_data_mib",
-        kind: Kind::Number {
-            default: Scaled { quick: 2, normal: 64, full: 256 },
-            min: 1,
-            max: 1 << 20,
-        },
-        unit: "MiB",
-        help: "of records that fetches read from",
-    },
+    number(
+        "fetch_data_mib",
+        scaled(2, 64, 256),
+        (1, 1 << 20),
+        "MiB",
+        "of records that fetches read from",
+    ),
     Parameter {
         name: "acks",
         kind: Kind::Choice { default: "all", of: ACKS },
@@ -155,31 +147,33 @@ const PARAMETERS: &[Parameter] = &[
         unit: "",
         help: "change batch size, partitions and acks, too, one at a time",
     },
-    Parameter {
-        name: "batch_records_sweep",
-        kind: Kind::Numbers { default: Scaled::same(&[1, 10, 100, 500]), min: 1, max: 100_000 },
-        unit: "",
-        help: "points when batch_records is varied",
-    },
-    Parameter {
-        name: "partitions_sweep",
-        kind: Kind::Numbers { default: Scaled::same(&[1, 4, 16, 64]), min: 1, max: 1000 },
-        unit: "",
-        help: "points when partitions is varied",
-    },
-    Parameter {
-        name: "varied_percents",
-        kind: Kind::Numbers { default: Scaled::same(&[50, 90]), min: 1, max: 200 },
-        unit: "percent",
-        help: "shares of the maximum that are offered then",
-    },
+    numbers(
+        "batch_records_sweep",
+        Scaled::same(&[1, 10, 100, 500]),
+        (1, 100_000),
+        "",
+        "points when batch_records is varied",
+    ),
+    numbers(
+        "partitions_sweep",
+        Scaled::same(&[1, 4, 16, 64]),
+        (1, 1000),
+        "",
+        "points when partitions is varied",
+    ),
+    numbers(
+        "varied_percents",
+        Scaled::same(&[50, 90]),
+        (1, 200),
+        "percent",
+        "shares of the maximum that are offered then",
+    ),
     number(
         "point_mib_max",
         same(4096),
         (1, 1 << 30),
         "MiB",
-        "that one point may write: it is shorter \
-            where that would be more",
+        "that one point may write: it is shorter where that would be more",
     ),
 ];
 

@@ -11,10 +11,10 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::{batches, library};
 use crate::failure::Failure;
 use crate::measure::u64_of;
-use crate::parameters::{Kind, Parameter, Scaled};
+use crate::parameters::{Parameter, Scaled, number, same, scaled};
 use crate::record::latency::{parse_log, total};
 use crate::record::picture::names;
-use crate::record::{self, Latency, Picture, Recorder, unit};
+use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -29,28 +29,15 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "delay_ms",
-        kind: Kind::Number { default: Scaled::same(5), min: 1, max: 1000 },
-        unit: "ms",
-        help: "how much later a delayed sync begins; more on a slow disk, unless set",
-    },
-    Parameter {
-        name: "delay_every",
-        kind: Kind::Number { default: Scaled::same(1000), min: 200, max: 100_000 },
-        unit: "syncs",
-        help: "one sync of so many is delayed",
-    },
-    Parameter {
-        name: "delays",
-        kind: Kind::Number {
-            default: Scaled { quick: 4, normal: 10, full: 20 },
-            min: 1,
-            max: 1000,
-        },
-        unit: "",
-        help: "how many delayed syncs there are",
-    },
+    number(
+        "delay_ms",
+        same(5),
+        (1, 1000),
+        "ms",
+        "how much later a delayed sync begins; more on a slow disk, unless set",
+    ),
+    number("delay_every", same(1000), (200, 100_000), "syncs", "one sync of so many is delayed"),
+    number("delays", scaled(4, 10, 20), (1, 1000), "", "how many delayed syncs there are"),
 ];
 
 /// How many times the disk's own 99th percentile a delay has to be to stand out.
@@ -181,7 +168,7 @@ fn check(
 }
 
 fn pictures(recorder: &mut Recorder) {
-    let kind = record::Kind::Percentiles { latencies: names(&["append"]) };
+    let kind = Kind::Percentiles { latencies: names(&["append"]) };
     recorder.picture(Picture::new(
         "known-delay",
         "A known delay in the histogram",

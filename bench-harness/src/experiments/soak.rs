@@ -45,7 +45,7 @@ use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
 use crate::failure::Failure;
 use crate::measure::f64_of;
-use crate::parameters::{Kind, Parameter, Scaled};
+use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
 use crate::record::Recorder;
 
 use findings::Findings;
@@ -75,16 +75,22 @@ const PARAMETERS: &[Parameter] = &[
     decimal("seconds", (1.6, 60.0, 3600.0), "s", "time that counts"),
     decimal("warm_up_seconds", (0.2, 5.0, 60.0), "s", "time before that: Java is slow at first"),
     decimal("slice_seconds", (0.2, 2.0, 30.0), "s", "time between two values of a series"),
-    scaled("rate", (600, 500, 500), (1, 1_000_000), "requests/s", "batches that are sent"),
-    scaled("partitions", (1, 4, 4), (1, 1000), "", "of the topic"),
-    scaled("connections", (1, 4, 4), (1, 1000), "", "that take the batches by turns"),
-    scaled("batch_records", (10, 10, 10), (1, 100_000), "", "records in a batch"),
-    scaled("record_bytes", (1000, 1000, 1000), (16, 65_536), "bytes", "value of a record"),
-    scaled("segment_mib", (1, 4, 16), (1, 1024), "MiB", "segment.bytes"),
-    scaled("retention_mib", (5, 16, 64), (1, 1 << 20), "MiB", "retention.bytes of a partition"),
-    scaled(
+    number("rate", scaled(600, 500, 500), (1, 1_000_000), "requests/s", "batches that are sent"),
+    number("partitions", scaled(1, 4, 4), (1, 1000), "", "of the topic"),
+    number("connections", scaled(1, 4, 4), (1, 1000), "", "that take the batches by turns"),
+    number("batch_records", same(10), (1, 100_000), "", "records in a batch"),
+    number("record_bytes", same(1000), (16, 65_536), "bytes", "value of a record"),
+    number("segment_mib", scaled(1, 4, 16), (1, 1024), "MiB", "segment.bytes"),
+    number(
+        "retention_mib",
+        scaled(5, 16, 64),
+        (1, 1 << 20),
+        "MiB",
+        "retention.bytes of a partition",
+    ),
+    number(
         "retention_check_ms",
-        (200, 1000, 5000),
+        scaled(200, 1000, 5000),
         (10, 3_600_000),
         "ms",
         "log.retention.check.interval.ms",
@@ -100,17 +106,6 @@ const fn decimal(
     let default = Scaled { quick, normal, full };
     let kind = Kind::Decimal { default, min: 0.05, max: 1_000_000.0 };
     Parameter { name, kind, unit, help }
-}
-
-const fn scaled(
-    name: &'static str,
-    (quick, normal, full): (u64, u64, u64),
-    (min, max): (u64, u64),
-    unit: &'static str,
-    help: &'static str,
-) -> Parameter {
-    let default = Scaled { quick, normal, full };
-    Parameter { name, kind: Kind::Number { default, min, max }, unit, help }
 }
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {

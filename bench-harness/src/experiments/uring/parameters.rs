@@ -1,6 +1,6 @@
 //! What can be set.
 
-use crate::parameters::{Kind, Parameter, Scaled, number, numbers};
+use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
 
 const MIB: u64 = 1 << 20;
 
@@ -17,14 +17,14 @@ pub const PARAMETERS: &[Parameter] = &[
     },
     number(
         "point_ms",
-        Scaled { quick: 15, normal: 100, full: 2000 },
+        scaled(15, 100, 2000),
         (1, 600_000),
         "ms",
         "how long each way is measured at each point",
     ),
     number(
         "disk_bytes",
-        Scaled { quick: 4 * MIB, normal: 128 * MIB, full: 1024 * MIB },
+        scaled(4 * MIB, 128 * MIB, 1024 * MIB),
         (MIB, 64 << 30),
         "bytes",
         "disk: length of the file that is written",
@@ -60,38 +60,33 @@ pub const PARAMETERS: &[Parameter] = &[
     ),
     number(
         "middle_partitions",
-        Scaled { quick: 8, normal: 16, full: 16 },
+        scaled(8, 16, 16),
         (1, 2000),
         "",
         "plans: partitions where something else is swept",
     ),
     number(
         "middle_batch_bytes",
-        Scaled::same(16_384),
+        same(16_384),
         (128, MIB),
         "bytes",
         "plans: bytes of a batch where something else is swept",
     ),
     number(
         "group_batches",
-        Scaled { quick: 8, normal: 16, full: 16 },
+        scaled(8, 16, 16),
         (2, 128),
         "",
         "plans: batches of a partition that come together, where group commit is swept",
     ),
     number(
         "journal_bytes",
-        Scaled { quick: 4 * MIB, normal: 64 * MIB, full: 64 * MIB },
+        scaled(4 * MIB, 64 * MIB, 64 * MIB),
         (MIB, 1 << 30),
         "bytes",
         "plans: length of the commit journal's file",
     ),
-    Parameter {
-        name: "pinned",
-        kind: Kind::Flag { default: true },
-        unit: "",
-        help: "plans: the shard's thread and its kernel workers stay on the first core",
-    },
+    flag("pinned", true, "plans: the shard's thread and its kernel workers stay on the first core"),
     numbers(
         "in_flight",
         Scaled { quick: &[16], normal: &[1, 16, 64], full: &[1, 4, 16, 64] },
@@ -119,21 +114,21 @@ pub const PARAMETERS: &[Parameter] = &[
     ),
     number(
         "middle_answer_bytes",
-        Scaled::same(65_536),
+        same(65_536),
         (8, 16 * MIB),
         "bytes",
         "reads: bytes of an answer where connections are swept",
     ),
     number(
         "middle_connections",
-        Scaled::same(8),
+        same(8),
         (1, 1024),
         "",
         "reads: connections where bytes are swept",
     ),
     number(
         "read_bytes",
-        Scaled { quick: 16 * MIB, normal: 128 * MIB, full: 1024 * MIB },
+        scaled(16 * MIB, 128 * MIB, 1024 * MIB),
         (16 * MIB, 64 << 30),
         "bytes",
         "reads: length of the file that is served",
@@ -145,7 +140,7 @@ pub const PARAMETERS: &[Parameter] = &[
         "",
         "queues: writes under way, each to a file of its own",
     ),
-    number("queued_bytes", Scaled::same(4096), (1, MIB), "bytes", "queues: bytes of a write"),
+    number("queued_bytes", same(4096), (1, MIB), "bytes", "queues: bytes of a write"),
     numbers(
         "synced_bytes",
         Scaled {
@@ -159,7 +154,7 @@ pub const PARAMETERS: &[Parameter] = &[
     ),
     number(
         "indexed_bytes",
-        Scaled::same(5000),
+        same(5000),
         (1, MIB),
         "bytes",
         "index: bytes of an append, each with an index entry",

@@ -27,11 +27,10 @@
 use std::fs;
 use std::time::Duration;
 
-use uringlog::client::Acks;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::load::drive::drive;
-use super::load::{Kind, Measured, Pace, Plan, Reach};
+use super::load::{Kind, Measured, Plan};
 use super::warm;
 use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Experiment, Tier};
@@ -82,8 +81,6 @@ const IN_FLIGHT_BYTES: u64 = 2 << 20;
 const IN_FLIGHT_MAX: u64 = 64;
 /// Of what fetches read from, at least.
 const FETCH_DATA_BYTES: u64 = 16 << 20;
-/// What is written beforehand takes as long as it takes.
-const FILL_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
@@ -255,22 +252,16 @@ fn plan(context: &Context, point: Point) -> Plan {
     let batch = batches::length(point.batch_records, RECORD_BYTES);
     let in_flight = (IN_FLIGHT_BYTES / batch).clamp(1, IN_FLIGHT_MAX);
     let is_alone = point.load == Load::RoundTrip;
+    let kind = if point.load == Load::Fetch { Kind::Fetch } else { Kind::Produce };
     Plan {
-        kind: if point.load == Load::Fetch { Kind::Fetch } else { Kind::Produce },
-        bootstrap: String::new(),
-        topic: "load".to_owned(),
-        topic_settings: Vec::new(),
         partitions: i32::try_from(point.partitions).expect("bounded by the table"),
-        pace: Pace::Closed { requests_max: u64::MAX },
         connections: if is_alone { 1 } else { CONNECTIONS },
-        reach: Reach::ItsShare,
         in_flight: if is_alone { 1 } else { usize_of(in_flight) },
         batch_records: usize_of(point.batch_records),
         record_bytes: usize_of(RECORD_BYTES),
-        acks: Acks::All,
         fetch_bytes: i32::try_from(batch).expect("bounded by the table"),
-        warm_up: Duration::ZERO,
         counted: Duration::from_millis(context.parameters.number("turn_ms")),
+        ..Plan::new(kind, "", "load")
     }
 }
 
@@ -278,8 +269,7 @@ fn plan(context: &Context, point: Point) -> Plan {
 fn fill(plan: &Plan, point: Point) -> Plan {
     let batches = FETCH_DATA_BYTES / batches::length(point.batch_records, RECORD_BYTES);
     let whole_turns = point.partitions.next_multiple_of(CONNECTIONS.unsigned_abs().into());
-    let pace = Pace::Closed { requests_max: batches.max(whole_turns) };
-    Plan { kind: Kind::Produce, pace, counted: FILL_MAX, ..plan.clone() }
+    plan.fill(batches.max(whole_turns))
 }
 
 fn record(

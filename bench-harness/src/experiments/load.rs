@@ -17,10 +17,10 @@ mod tally;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::task::LocalSet;
 use uringlog::client::Acks;
 
-use crate::failure::{Doing, Failure};
+use crate::engines::server::block_on;
+use crate::failure::Failure;
 use crate::measure::{self, f64_of};
 pub use drive::{Kind, Pace, Plan, Reach};
 pub use send::{STAMP_BYTES, keyed_batch};
@@ -116,20 +116,13 @@ pub fn run(load: &Load) -> Result<(), Failure> {
     if let Some(core) = options.core {
         measure::pin(core)?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let mut watch = |_: Duration, _: &mut Tally| Ok(());
-    let driven = drive::drive(options.plan(kind), &mut watch);
-    let measured = LocalSet::new().block_on(&runtime.doing("runtime")?, driven)?;
+    let measured = block_on(drive::drive(options.plan(kind), &mut |_, _| Ok(())))?;
     report::write(&measured, options)
 }
 
 impl Options {
     fn plan(&self, kind: Kind) -> Plan {
         Plan {
-            kind,
-            bootstrap: self.bootstrap.clone(),
-            topic: self.topic.clone(),
-            topic_settings: Vec::new(),
             partitions: self.partitions,
             pace: Pace::Rate(f64_of(self.rate)),
             connections: self.connections,
@@ -141,6 +134,7 @@ impl Options {
             fetch_bytes: self.fetch_bytes,
             warm_up: Duration::from_secs(self.warm_up_seconds),
             counted: Duration::from_secs(self.seconds),
+            ..Plan::new(kind, &self.bootstrap, &self.topic)
         }
     }
 }

@@ -19,11 +19,9 @@
 use std::fs;
 use std::time::Duration;
 
-use uringlog::client::Acks;
-
 use super::load::drive::drive;
 use super::load::served::{Observed, observe};
-use super::load::{Kind as Load, Pace, Plan, Reach};
+use super::load::{Kind as Load, Pace, Plan};
 use super::page_cache;
 use super::warm::{self, Warm};
 use crate::cell::{Context, EngineName, Experiment, Tier};
@@ -67,8 +65,6 @@ const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static
 const SERVER: &str = "server";
 const COLD_TOPIC: &str = "cold";
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// What is written beforehand takes as long as it takes.
-const FILL_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy)]
 struct Point {
@@ -171,9 +167,7 @@ fn beside_cold_readers(
     recorder: &mut Recorder,
 ) -> Result<Observed, Failure> {
     let cold = Plan { topic: COLD_TOPIC.to_owned(), ..plan.clone() };
-    let pace = Pace::Closed { requests_max: context.parameters.number("cold_batches") };
-    let fill = Plan { pace, warm_up: Duration::ZERO, counted: FILL_MAX, ..cold.clone() };
-    carry_out(context, server, fill)?;
+    carry_out(context, server, cold.fill(context.parameters.number("cold_batches")))?;
     for partition in 0..cold.partitions {
         page_cache::drop_folder(&server.data.join(format!("{COLD_TOPIC}-{partition}")))?;
     }
@@ -199,21 +193,15 @@ fn plan(context: &Context, server: &Server, point: Point) -> Plan {
     let bounded = |number: u64| i32::try_from(number).expect("bounded by the table");
     let counted = Duration::from_millis(parameters.number("point_ms"));
     Plan {
-        kind: Load::Produce,
-        bootstrap: server.address.clone(),
-        topic: "load".to_owned(),
-        topic_settings: Vec::new(),
         partitions: bounded(point.partitions),
         pace: Pace::Rate(f64_of(parameters.number("rate"))),
         connections: bounded(point.connections),
-        reach: Reach::ItsShare,
-        in_flight: 64,
         batch_records: parameters.length("batch_records"),
         record_bytes: parameters.length("record_bytes"),
-        acks: Acks::All,
         fetch_bytes: 64 << 10,
         warm_up: counted / 3,
         counted,
+        ..Plan::new(Load::Produce, &server.address, "load")
     }
 }
 

@@ -35,11 +35,11 @@ mod pictures;
 
 use std::time::Duration;
 
-use uringlog::client::{Acks, timestamp};
+use uringlog::client::timestamp;
 
 use super::end_to_end;
 use super::load::served::{Observed, observe};
-use super::load::{Kind as Load, Pace, Plan, Reach, Tally};
+use super::load::{Kind as Load, Pace, Plan, Tally};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
@@ -175,9 +175,6 @@ fn plan(context: &Context, server: &Server) -> Plan {
         |name: &str, of: &str| (name.to_owned(), (parameters.number(of) * MIB).to_string());
     let seconds = |name: &str| Duration::from_secs_f64(parameters.decimal(name));
     Plan {
-        kind: Load::EndToEnd,
-        bootstrap: server.address.clone(),
-        topic: TOPIC.to_owned(),
         topic_settings: vec![
             setting("segment.bytes", "segment_mib"),
             setting("retention.bytes", "retention_mib"),
@@ -186,14 +183,11 @@ fn plan(context: &Context, server: &Server) -> Plan {
         partitions: number("partitions"),
         pace: Pace::Rate(f64_of(parameters.number("rate"))),
         connections: number("connections"),
-        reach: Reach::ItsShare,
-        in_flight: 64,
         batch_records: parameters.length("batch_records"),
         record_bytes: parameters.length("record_bytes"),
-        acks: Acks::All,
-        fetch_bytes: 1 << 20,
         warm_up: seconds("warm_up_seconds"),
         counted: seconds("seconds"),
+        ..Plan::new(Load::EndToEnd, &server.address, TOPIC)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::Usage;
 use crate::experiments::load::served::{Observed, observe};
-use crate::experiments::load::{Kind, Pace, Plan, Reach, Tally};
+use crate::experiments::load::{Kind, Pace, Plan, Tally};
 use crate::experiments::warm::Warm;
 use crate::failure::Failure;
 use crate::measure::f64_of;
@@ -17,8 +17,6 @@ use crate::terminal::Task;
 
 /// Batches up to this are taken by topics without a setting.
 const BATCH_BYTES_DEFAULT: u64 = 1 << 20;
-/// What is written beforehand takes as long as it takes.
-const FILL_MAX: Duration = Duration::from_secs(3600);
 const MIB: u64 = 1 << 20;
 
 /// Load that nobody looks at.
@@ -29,12 +27,12 @@ pub fn warm_up(context: &Context, server: &mut Server) -> Result<(), Failure> {
     let sweeps = sweep::sweeps(context);
     let Some(sweep) = sweeps.first() else { return Ok(()) };
     let counted = seconds(context, sweep::warm_up_of(context));
-    let topic = "warm-up".to_owned();
-    let plan = plan(context, server, (Kind::EndToEnd, &sweep.shape, topic.clone()));
+    let topic = "warm-up";
+    let plan = plan(context, server, (Kind::EndToEnd, &sweep.shape, topic));
     let plan = Plan { counted, ..closed(context, plan) };
     let observed = observe(context, server, (plan, counted), &mut |_, _, _| ())?;
     observed.measured.broken_off.map_or(Ok(()), Err)?;
-    delete(server, &topic)
+    delete(server, topic)
 }
 
 /// The maximum of the sweep, then its points; each is recorded as soon as it is there. Returns the
@@ -109,12 +107,7 @@ impl Steps<'_> {
         let parameters = &self.context.parameters;
         let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
         let requests_max = sweep::requests_for(parameters.number("fetch_data_mib") * MIB, batch);
-        let mut shape = self.sweep.shape.clone();
-        "all".clone_into(&mut shape.acks);
-        let what = (Kind::Produce, &shape, self.topic.clone());
-        let plan = plan(self.context, self.server, what);
-        let pace = Pace::Closed { requests_max };
-        let plan = Plan { pace, warm_up: Duration::ZERO, counted: FILL_MAX, ..plan };
+        let plan = self.plan(&self.topic).fill(requests_max);
         let every = Duration::from_secs(1);
         let filled = observe(self.context, self.server, (plan, every), &mut |_, _, _| ())?;
         filled.measured.broken_off.map_or(Ok(()), Err)
@@ -128,8 +121,7 @@ impl Steps<'_> {
     ) -> Result<f64, Failure> {
         let parameters = &self.context.parameters;
         let topic = self.topic_of("maximum");
-        let what = (self.sweep.kind, &self.sweep.shape, topic.clone());
-        let plan = closed(self.context, plan(self.context, self.server, what));
+        let plan = closed(self.context, self.plan(&topic));
         let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
         let most = parameters.number("point_mib_max") * MIB;
         let requests_max = match self.sweep.kind {
@@ -165,8 +157,7 @@ impl Steps<'_> {
         let parameters = &self.context.parameters;
         let label = offer.shown();
         let topic = self.topic_of(&label.replace(|it: char| !it.is_ascii_alphanumeric(), ""));
-        let what = (self.sweep.kind, &self.sweep.shape, topic.clone());
-        let mut plan = Plan { pace: Pace::Rate(rate), ..plan(self.context, self.server, what) };
+        let mut plan = Plan { pace: Pace::Rate(rate), ..self.plan(&topic) };
         if self.sweep.kind != Kind::Fetch {
             let batch = sweep::batch_bytes(&self.sweep.shape, parameters);
             let times = (plan.warm_up, plan.counted);
@@ -195,6 +186,10 @@ impl Steps<'_> {
         let source = "an open loop offers what its rate says, whatever becomes of it";
         recorder.expect("requests_beside_the_schedule", (had.abs_diff(scheduled), 0), source);
         self.emptied(&topic)
+    }
+
+    fn plan(&self, topic: &str) -> Plan {
+        plan(self.context, self.server, (self.sweep.kind, &self.sweep.shape, topic))
     }
 
     /// A fetch reads what was written for all points; others begin anew.
@@ -258,8 +253,7 @@ fn seconds(context: &Context, name: &str) -> Duration {
     Duration::from_secs_f64(context.parameters.decimal(name))
 }
 
-fn plan(context: &Context, server: &Server, of: (Kind, &Shape, String)) -> Plan {
-    let (kind, shape, topic) = of;
+fn plan(context: &Context, server: &Server, (kind, shape, topic): (Kind, &Shape, &str)) -> Plan {
     let parameters = &context.parameters;
     let number = |name: &str| i32::try_from(parameters.number(name)).expect("bounded by the table");
     let batch = sweep::batch_bytes(shape, parameters);
@@ -268,15 +262,9 @@ fn plan(context: &Context, server: &Server, of: (Kind, &Shape, String)) -> Plan 
         topic_settings.push(("max.message.bytes".to_owned(), batch.to_string()));
     }
     Plan {
-        kind,
-        bootstrap: server.address.clone(),
-        topic,
         topic_settings,
         partitions: i32::try_from(shape.partitions).expect("bounded by the table"),
-        // To be changed by the caller.
-        pace: Pace::Closed { requests_max: u64::MAX },
         connections: number("connections"),
-        reach: Reach::ItsShare,
         in_flight: parameters.length("in_flight"),
         batch_records: usize::try_from(shape.batch_records).expect("usize is 64 bits"),
         record_bytes: parameters.length("record_bytes"),
@@ -284,6 +272,7 @@ fn plan(context: &Context, server: &Server, of: (Kind, &Shape, String)) -> Plan 
         fetch_bytes: number("fetch_bytes"),
         warm_up: seconds(context, "warm_up_seconds"),
         counted: seconds(context, "seconds"),
+        ..Plan::new(kind, &server.address, topic)
     }
 }
 

@@ -85,6 +85,44 @@ pub struct Plan {
     pub counted: Duration,
 }
 
+/// What is written beforehand takes as long as it takes.
+const FILL_MAX: Duration = Duration::from_secs(3600);
+
+impl Plan {
+    /// The least load, flat out and for no time: callers set what they mean to vary.
+    pub fn new(kind: Kind, bootstrap: &str, topic: &str) -> Plan {
+        Plan {
+            kind,
+            bootstrap: bootstrap.to_owned(),
+            topic: topic.to_owned(),
+            topic_settings: Vec::new(),
+            partitions: 1,
+            pace: Pace::Closed { requests_max: u64::MAX },
+            connections: 1,
+            reach: Reach::ItsShare,
+            in_flight: 64,
+            batch_records: 1,
+            record_bytes: send::STAMP_BYTES,
+            acks: Acks::All,
+            fetch_bytes: 1 << 20,
+            warm_up: Duration::ZERO,
+            counted: Duration::ZERO,
+        }
+    }
+
+    /// The same batches, so many of them and flat out, for fetches to read.
+    pub fn fill(&self, requests_max: u64) -> Plan {
+        Plan {
+            kind: Kind::Produce,
+            pace: Pace::Closed { requests_max },
+            acks: Acks::All,
+            warm_up: Duration::ZERO,
+            counted: FILL_MAX,
+            ..self.clone()
+        }
+    }
+}
+
 /// What all tasks of a run share; one thread.
 pub struct Run {
     pub plan: Plan,
@@ -332,31 +370,11 @@ async fn ends(client: &Client, plan: &Plan) -> Result<Vec<i64>, Failure> {
 mod tests {
     use super::*;
 
-    fn plan(partitions: i32, connections: i32, reach: Reach) -> Plan {
-        Plan {
-            kind: Kind::Produce,
-            bootstrap: String::new(),
-            topic: String::new(),
-            topic_settings: Vec::new(),
-            partitions,
-            pace: Pace::Rate(1.0),
-            connections,
-            reach,
-            in_flight: 1,
-            batch_records: 1,
-            record_bytes: send::STAMP_BYTES,
-            acks: Acks::All,
-            fetch_bytes: 1,
-            warm_up: Duration::ZERO,
-            counted: Duration::ZERO,
-        }
-    }
-
     #[test]
     fn connections_share_the_partitions() {
         let of = |partitions, connections, reach| {
-            let plan = plan(partitions, connections, reach);
-            (0..connections).map(|it| partitions_of(&plan, it)).collect::<Vec<_>>()
+            let plan = Plan { partitions, connections, reach, ..Plan::new(Kind::Produce, "", "") };
+            (0..plan.connections).map(|it| partitions_of(&plan, it)).collect::<Vec<_>>()
         };
         assert_eq!(of(5, 2, Reach::ItsShare), [vec![0, 2, 4], vec![1, 3]]);
         assert_eq!(of(2, 3, Reach::ItsShare), [[0], [1], [0]]);

@@ -221,28 +221,12 @@ pub fn ms(ns: u64) -> f64 {
 
 #[cfg(test)]
 pub mod tests {
-    use super::super::{Kind, Reach};
+    use super::super::Kind;
     use super::*;
-    use uringlog::client::Acks;
 
     pub fn measured(pace: Pace, (latency, late): (Duration, Duration)) -> Measured {
-        let plan = Plan {
-            kind: Kind::Produce,
-            bootstrap: String::new(),
-            topic: String::new(),
-            topic_settings: Vec::new(),
-            partitions: 1,
-            pace,
-            connections: 1,
-            reach: Reach::OnePartition,
-            in_flight: 1,
-            batch_records: 1,
-            record_bytes: 16,
-            acks: Acks::All,
-            fetch_bytes: 1,
-            warm_up: Duration::from_secs(1),
-            counted: Duration::from_secs(9),
-        };
+        let (warm_up, counted) = (Duration::from_secs(1), Duration::from_secs(9));
+        let plan = Plan { pace, warm_up, counted, ..Plan::new(Kind::Produce, "", "") };
         let mut tally = Tally::new();
         for _ in 0..100 {
             tally.scheduled(late, true);

@@ -7,12 +7,12 @@ use super::sweep::{self, Offer, Shape, Sweep};
 use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::Usage;
-use crate::experiments::load::served::{Observed, observe};
+use crate::experiments::load::served::{Observed, explained, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Tally};
 use crate::experiments::warm::Warm;
 use crate::failure::Failure;
 use crate::measure::f64_of;
-use crate::record::{Recorder, unit};
+use crate::record::{Recorder, Table, unit};
 use crate::terminal::Task;
 
 /// Batches up to this are taken by topics without a setting.
@@ -69,7 +69,7 @@ impl Steps<'_> {
     fn all(
         &mut self,
         recorder: &mut Recorder,
-        table: &mut crate::record::Table,
+        table: &mut Table,
         progress: &Task,
     ) -> Result<(), Failure> {
         if self.sweep.kind == Kind::Fetch {
@@ -114,11 +114,7 @@ impl Steps<'_> {
     }
 
     /// Requests a second.
-    fn maximum(
-        &mut self,
-        recorder: &mut Recorder,
-        table: &mut crate::record::Table,
-    ) -> Result<f64, Failure> {
+    fn maximum(&mut self, recorder: &mut Recorder, table: &mut Table) -> Result<f64, Failure> {
         let parameters = &self.context.parameters;
         let topic = self.topic_of("maximum");
         let plan = closed(self.context, self.plan(&topic));
@@ -152,7 +148,7 @@ impl Steps<'_> {
         &mut self,
         (offer, rate): (Offer, f64),
         recorder: &mut Recorder,
-        table: &mut crate::record::Table,
+        table: &mut Table,
     ) -> Result<(), Failure> {
         let parameters = &self.context.parameters;
         let label = offer.shown();
@@ -181,7 +177,6 @@ impl Steps<'_> {
         record::point(recorder, self.sweep, &point, table);
         observed.measured.broken_off.map_or(Ok(()), Err)?;
         let had = observed.measured.tally.scheduled_count();
-        recorder.figure("scheduled_requests", had, unit::COUNT.told());
         // A difference, so that all points are one line of the report.
         let source = "an open loop offers what its rate says, whatever becomes of it";
         recorder.expect("requests_beside_the_schedule", (had.abs_diff(scheduled), 0), source);
@@ -286,8 +281,5 @@ fn delete(server: &mut Server, topic: &str) -> Result<(), Failure> {
     let deleted = server::block_on(async {
         server.client().await?.delete_topic(topic).await.map_err(Failure::from)
     });
-    deleted.map_err(|failure| match server.ending(Duration::from_secs(2)) {
-        Some(how) => Failure::Wrong(how),
-        None => failure,
-    })
+    deleted.map_err(|failure| explained(server, failure))
 }

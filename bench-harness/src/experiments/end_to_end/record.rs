@@ -6,12 +6,10 @@ use super::sweep::{self, Offer, Sweep, figure_name, name};
 use crate::cell::Context;
 use crate::engines::usage::Usage;
 use crate::experiments::load::Kind;
-use crate::experiments::load::served::Observed;
+use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND};
 use crate::measure::f64_of;
-use crate::record::{Better, Recorder, Table, Unit, unit};
+use crate::record::{Recorder, Table, unit};
 
-pub const REQUESTS_PER_SECOND: Unit = Unit { name: "requests/s", better: Better::Higher };
-pub const CORES: Unit = Unit { name: "cores", better: Better::None };
 /// How the server's memory over time is called.
 pub const MEMORY: &str = "server memory";
 /// And its CPU.
@@ -101,26 +99,20 @@ fn maximum(recorder: &mut Recorder, point: &Point<'_>) {
 
 fn scheduled(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
     let (measured, of) = (&point.observed.measured, figure_name(kind));
-    let tally = &measured.tally;
-    recorder.latency(&format!("{of}_latency"), &tally.latencies);
-    if kind == Kind::EndToEnd {
-        recorder.latency(&format!("{of}_acknowledged"), &tally.acknowledged);
-    }
+    point.observed.record(&of, recorder);
     let offered = point.offered.unwrap_or_default();
-    let told = REQUESTS_PER_SECOND.told();
-    recorder.figure("offered_rate", offered, told);
-    recorder.figure("answered_rate", measured.answered_rate(), told);
+    recorder.figure("offered_rate", offered, REQUESTS_PER_SECOND.told());
     recorder.figure("throughput", measured.bytes_rate().round(), unit::BYTES_PER_SECOND.told());
-    recorder.figure("unanswered_requests", tally.open(), unit::COUNT.told());
-    server(recorder, point.observed);
+    if let Some(cost) = point.observed.cost() {
+        recorder.figure("server_cpu_seconds", cost.cpu.as_secs_f64(), unit::SECONDS.told());
+    }
+    if let Some(memory) = point.observed.memory() {
+        recorder.figure("server_memory", memory, unit::BYTES.told());
+    }
     let generator = measured.busy() * measured.wall.as_secs_f64();
     recorder.figure("generator_cpu_seconds", generator, unit::SECONDS.told());
-    recorder.figure("generator_busy", measured.busy(), unit::RATIO);
-    recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());
-    let is_bottleneck = measured.bottleneck().is_some();
-    recorder.figure("generator_is_bottleneck", u64::from(is_bottleneck), unit::COUNT.told());
-    let p99 = tally.latencies.total().value_at_quantile(0.99);
-    if is_bottleneck {
+    let p99 = measured.tally.latencies.total().value_at_quantile(0.99);
+    if measured.bottleneck().is_some() {
         recorder.figure(&format!("{of}_latency_p99_of_a_late_generator"), p99, unit::NS.told());
     }
     let Offer::Share(percent) = point.offer else { return };
@@ -129,19 +121,6 @@ fn scheduled(recorder: &mut Recorder, kind: Kind, point: &Point<'_>) {
     recorder.figure(&format!("{of}_latency_p99_at_rate"), p99, unit::NS.told());
     recorder.vary("rate", point.rate_given);
     recorder.vary("percent", percent);
-}
-
-fn server(recorder: &mut Recorder, observed: &Observed) {
-    if let Some(cost) = observed.cost() {
-        recorder.figure("server_cpu_seconds", cost.cpu.as_secs_f64(), unit::SECONDS.told());
-        recorder.figure("server_cpu_cores", cost.cores(), CORES);
-        if 0 < cost.bytes {
-            recorder.figure("server_cpu_per_gb", cost.per_gigabyte(), unit::CPU_SECONDS_PER_GB);
-        }
-    }
-    if let Some(memory) = observed.memory() {
-        recorder.figure("server_memory", memory, unit::BYTES.told());
-    }
 }
 
 /// What there is of it, under names that no other point has.

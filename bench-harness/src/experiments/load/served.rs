@@ -3,13 +3,17 @@
 
 use std::time::Duration;
 
-use super::drive::{Plan, drive};
+use super::drive::{Kind, Plan, drive};
 use super::tally::{Measured, Tally};
 use crate::cell::Context;
 use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
 use crate::failure::Failure;
 use crate::measure::f64_of;
+use crate::record::{Better, Recorder, Unit, unit};
+
+pub const REQUESTS_PER_SECOND: Unit = Unit { name: "requests/s", better: Better::Higher };
+pub const CORES: Unit = Unit { name: "cores", better: Better::None };
 
 /// A connection may fail that long before the server's process is seen to have ended.
 const END_AFTER_FAILURE: Duration = Duration::from_secs(2);
@@ -65,6 +69,28 @@ impl Observed {
         let all = self.samples.iter().map(|it| it.1).chain(self.end);
         all.map(|it| it.memory_bytes).max()
     }
+
+    /// The figures of an open loop that went on to its end; its latencies are named after `load`.
+    pub fn record(&self, load: &str, recorder: &mut Recorder) {
+        let (measured, tally) = (&self.measured, &self.measured.tally);
+        recorder.latency(&format!("{load}_latency"), &tally.latencies);
+        if measured.plan.kind == Kind::EndToEnd {
+            recorder.latency(&format!("{load}_acknowledged"), &tally.acknowledged);
+        }
+        recorder.figure("answered_rate", measured.answered_rate(), REQUESTS_PER_SECOND.told());
+        recorder.figure("scheduled_requests", tally.scheduled_count(), unit::COUNT.told());
+        recorder.figure("unanswered_requests", tally.open(), unit::COUNT.told());
+        if let Some(cost) = self.cost() {
+            recorder.figure("server_cpu_cores", cost.cores(), CORES);
+            if 0 < cost.bytes {
+                recorder.figure("server_cpu_per_gb", cost.per_gigabyte(), unit::CPU_SECONDS_PER_GB);
+            }
+        }
+        recorder.figure("generator_busy", measured.busy(), unit::RATIO);
+        recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());
+        let is_bottleneck = u64::from(measured.bottleneck().is_some());
+        recorder.figure("generator_is_bottleneck", is_bottleneck, unit::COUNT.told());
+    }
 }
 
 /// Is told how long the load has gone on, what came of it, and how the server's process was since
@@ -113,7 +139,7 @@ pub fn observe(
 }
 
 /// A lost connection says less than that the server has ended.
-fn explained(server: &mut Server, failure: Failure) -> Failure {
+pub fn explained(server: &mut Server, failure: Failure) -> Failure {
     match failure {
         Failure::Interrupted | Failure::Usage(_) | Failure::Skipped(_) => failure,
         _ => match server.ending(END_AFTER_FAILURE) {

@@ -30,7 +30,6 @@ const SPAN_MIN: f64 = 300.0;
 const OPEN: Unit = Unit { name: "open", better: Better::None };
 const PER_HOUR: Unit = Unit { name: "per hour", better: Better::None };
 const BYTES_PER_HOUR: Unit = Unit { name: "bytes per hour", better: Better::None };
-const CORES: Unit = Unit { name: "cores", better: Better::None };
 
 /// A slice of time, at its end.
 #[derive(Clone, Copy, Debug)]
@@ -196,22 +195,8 @@ pub fn whole(recorder: &mut Recorder, observed: &Observed) {
         ));
         return;
     }
-    recorder.latency("produce_to_consume_latency", &tally.latencies);
-    recorder.latency("produce_to_consume_acknowledged", &tally.acknowledged);
-    let rate = Unit { name: "requests/s", better: Better::None };
-    recorder.figure("answered_rate", measured.answered_rate(), rate);
-    recorder.figure("scheduled_requests", tally.scheduled_count(), unit::COUNT.told());
-    recorder.figure("unanswered_requests", tally.open(), unit::COUNT.told());
-    if let Some(cost) = observed.cost().filter(|it| 0 < it.bytes) {
-        recorder.figure("server_cpu_cores", cost.cores(), CORES);
-        recorder.figure("server_cpu_per_gb", cost.per_gigabyte(), unit::CPU_SECONDS_PER_GB);
-    }
-    recorder.figure("generator_busy", measured.busy(), unit::RATIO);
-    recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());
-    let bottleneck = measured.bottleneck();
-    let is_bottleneck = u64::from(bottleneck.is_some());
-    recorder.figure("generator_is_bottleneck", is_bottleneck, unit::COUNT.told());
-    if let Some(why) = bottleneck {
+    observed.record("produce_to_consume", recorder);
+    if let Some(why) = measured.bottleneck() {
         recorder.note(&format!(
             "Mark: the load generator itself was the bottleneck ({why}); latencies say more of it \
              than of the server."

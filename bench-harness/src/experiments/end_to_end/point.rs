@@ -47,11 +47,11 @@ pub fn sweep(
     progress: &Task,
 ) -> Result<Option<f64>, Failure> {
     record::begin(recorder, sweep);
-    let mut table = record::table(context, sweep);
+    let table = record::table(context, sweep);
     let topic = format!("{}-{number}", sweep::name(sweep.kind));
-    let mut steps = Steps { context, server, sweep, topic, maximum: None };
-    let outcome = steps.all(recorder, &mut table, progress);
-    let maximum = steps.maximum;
+    let mut steps = Steps { context, server, sweep, recorder, table, topic, maximum: None };
+    let outcome = steps.all(progress);
+    let Steps { recorder, table, maximum, .. } = steps;
     recorder.table(table);
     record::end(context, recorder);
     outcome.map(|()| maximum)
@@ -61,41 +61,38 @@ struct Steps<'a> {
     context: &'a Context,
     server: &'a mut Server,
     sweep: &'a Sweep,
+    recorder: &'a mut Recorder,
+    table: Table,
     topic: String,
     maximum: Option<f64>,
 }
 
 impl Steps<'_> {
-    fn all(
-        &mut self,
-        recorder: &mut Recorder,
-        table: &mut Table,
-        progress: &Task,
-    ) -> Result<(), Failure> {
+    fn all(&mut self, progress: &Task) -> Result<(), Failure> {
         if self.sweep.kind == Kind::Fetch {
             self.fill()?;
         }
         let given = self.context.parameters.number("rate");
-        let rate = if 0 < given { f64_of(given) } else { self.maximum(recorder, table)? };
+        let rate = if 0 < given { f64_of(given) } else { self.maximum()? };
         progress.advance(1);
         for percent in self.sweep.percents.clone() {
-            recorder.vary("percent", percent);
+            self.recorder.vary("percent", percent);
             let offered = rate * f64_of(percent) / 100.0;
-            let outcome = self.point((Offer::Share(percent), offered), recorder, table);
-            recorder.forget("percent");
+            let outcome = self.point(Offer::Share(percent), offered);
+            self.recorder.forget("percent");
             outcome?;
             progress.advance(1);
         }
         for fixed in self.sweep.rates.clone() {
-            recorder.vary("fixed_rate", fixed);
+            self.recorder.vary("fixed_rate", fixed);
             // Beyond the maximum, latency says only for how long the queue was let grow.
             let outcome = if given == 0 && rate < f64_of(fixed) {
-                recorder.figure("rate_beyond_maximum", 1, unit::COUNT.told());
+                self.recorder.figure("rate_beyond_maximum", 1, unit::COUNT.told());
                 Ok(())
             } else {
-                self.point((Offer::Fixed(fixed), f64_of(fixed)), recorder, table)
+                self.point(Offer::Fixed(fixed), f64_of(fixed))
             };
-            recorder.forget("fixed_rate");
+            self.recorder.forget("fixed_rate");
             outcome?;
             progress.advance(1);
         }
@@ -114,7 +111,7 @@ impl Steps<'_> {
     }
 
     /// Requests a second.
-    fn maximum(&mut self, recorder: &mut Recorder, table: &mut Table) -> Result<f64, Failure> {
+    fn maximum(&mut self) -> Result<f64, Failure> {
         let parameters = &self.context.parameters;
         let topic = self.topic_of("maximum");
         let plan = closed(self.context, self.plan(&topic));
@@ -125,11 +122,11 @@ impl Steps<'_> {
             Kind::Produce | Kind::EndToEnd => sweep::requests_for(most, batch),
         };
         let plan = Plan { pace: Pace::Closed { requests_max }, ..plan };
-        let observed = self.observed(plan, "maximum", recorder)?;
+        let observed = self.observed(plan, "maximum")?;
         let point =
             Point { offer: Offer::Maximum, offered: None, rate_given: 0, observed: &observed };
         let rate = observed.measured.answered_rate();
-        record::point(recorder, self.sweep, &point, table);
+        record::point(self.recorder, self.sweep, &point, &mut self.table);
         let bytes = observed.measured.bytes_rate();
         observed.measured.broken_off.map_or(Ok(()), Err)?;
         self.emptied(&topic)?;
@@ -144,12 +141,7 @@ impl Steps<'_> {
         Ok(rate)
     }
 
-    fn point(
-        &mut self,
-        (offer, rate): (Offer, f64),
-        recorder: &mut Recorder,
-        table: &mut Table,
-    ) -> Result<(), Failure> {
+    fn point(&mut self, offer: Offer, rate: f64) -> Result<(), Failure> {
         let parameters = &self.context.parameters;
         let label = offer.shown();
         let topic = self.topic_of(&label.replace(|it: char| !it.is_ascii_alphanumeric(), ""));
@@ -161,25 +153,21 @@ impl Steps<'_> {
             let (warm_up, counted, is_cut) = sweep::within(times, rate * f64_of(batch), most);
             plan = Plan { warm_up, counted, ..plan };
             if is_cut {
-                recorder.note(
+                self.recorder.note(
                     "Points that would have written more than point_mib_max are as much shorter.",
                 );
             }
         }
         let scheduled = sweep::scheduled(rate, plan.warm_up + plan.counted);
-        let observed = self.observed(plan, &label, recorder)?;
-        let point = Point {
-            offer,
-            offered: Some(rate),
-            rate_given: self.context.parameters.number("rate"),
-            observed: &observed,
-        };
-        record::point(recorder, self.sweep, &point, table);
+        let observed = self.observed(plan, &label)?;
+        let rate_given = parameters.number("rate");
+        let point = Point { offer, offered: Some(rate), rate_given, observed: &observed };
+        record::point(self.recorder, self.sweep, &point, &mut self.table);
         observed.measured.broken_off.map_or(Ok(()), Err)?;
         let had = observed.measured.tally.scheduled_count();
         // A difference, so that all points are one line of the report.
         let source = "an open loop offers what its rate says, whatever becomes of it";
-        recorder.expect("requests_beside_the_schedule", (had.abs_diff(scheduled), 0), source);
+        self.recorder.expect("requests_beside_the_schedule", (had.abs_diff(scheduled), 0), source);
         self.emptied(&topic)
     }
 
@@ -213,33 +201,28 @@ impl Steps<'_> {
         }
     }
 
-    fn observed(
-        &mut self,
-        plan: Plan,
-        label: &str,
-        recorder: &mut Recorder,
-    ) -> Result<Observed, Failure> {
+    fn observed(&mut self, plan: Plan, label: &str) -> Result<Observed, Failure> {
         /// Looks at the server's process in a point.
         const LOOKS: u32 = 10;
         let every = (plan.warm_up + plan.counted) / LOOKS;
         let every = every.clamp(Duration::from_millis(20), Duration::from_secs(1));
         let event = format!("{} {label}", sweep::name(self.sweep.kind));
         let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(self.bytes_expected(&plan)));
-        let begun = recorder.elapsed();
-        recorder.event_at("load", begun, &event);
-        recorder.flush();
+        let begun = self.recorder.elapsed();
+        self.recorder.event_at("load", begun, &event);
+        self.recorder.flush();
         let mut before: Option<Usage> = None;
         let mut each = |elapsed: Duration, tally: &mut Tally, samples: &[Usage]| {
             if let Some(warm) = &warm {
                 warm.used(tally.bytes_ever());
             }
             for usage in samples {
-                record::sample(recorder, begun + elapsed, (before, usage));
+                record::sample(self.recorder, begun + elapsed, (before, usage));
                 before = Some(*usage);
             }
         };
         let observed = observe(self.context, self.server, (plan, every), &mut each)?;
-        recorder.flush();
+        self.recorder.flush();
         Ok(observed)
     }
 }

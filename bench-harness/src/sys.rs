@@ -48,8 +48,6 @@ pub enum Op {
     Splice { from: RawFd, at: Option<u64>, to: RawFd, len: u32 },
     /// Completes when the socket takes bytes again, or failed.
     PollWritable { socket: RawFd },
-    /// Completes when there are bytes or the other side has closed.
-    PollReadable { socket: RawFd },
 }
 
 /// What became of one chain: its operations with their buffers, and one result each (bytes or
@@ -249,16 +247,9 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
             opcode::Splice::new(types::Fd(*from), at, types::Fd(*to), -1, *len).build()
         }
         Op::PollWritable { socket } => {
-            opcode::PollAdd::new(types::Fd(*socket), poll_mask(libc::POLLOUT)).build()
-        }
-        Op::PollReadable { socket } => {
-            opcode::PollAdd::new(types::Fd(*socket), poll_mask(libc::POLLIN)).build()
+            opcode::PollAdd::new(types::Fd(*socket), libc::POLLOUT.unsigned_abs().into()).build()
         }
     }
-}
-
-fn poll_mask(events: libc::c_short) -> u32 {
-    u32::from(events.unsigned_abs())
 }
 
 /// Maps a file that nobody writes to or shortens any more, for reading.

@@ -64,6 +64,7 @@ mod socket;
 mod syncs;
 
 use std::fs::File;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
@@ -155,6 +156,17 @@ fn point_time(context: &Context) -> Duration {
 /// The ways in the order in which this round takes them: none always follows the same other one.
 fn in_turn<T: Copy>(context: &Context, ways: &[T]) -> Vec<T> {
     rounds::order(ways.len(), context.round).into_iter().map(|at| ways[at]).collect()
+}
+
+/// Both ends of a connection on loopback: the client's, and the server's, which doesn't block.
+fn connection() -> std::io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let client = TcpStream::connect(listener.local_addr()?)?;
+    let (server, _) = listener.accept()?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    server.set_nonblocking(true)?;
+    Ok((client, server))
 }
 
 /// A new file to be read and written.

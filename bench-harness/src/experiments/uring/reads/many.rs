@@ -3,7 +3,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::mpsc;
 use std::thread;
@@ -12,10 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::server::{self, Mode, STOP_BYTES, Served};
+use super::server::{self, Mode, Served};
 use crate::engines::server::block_on;
 use crate::experiments::uring::cost::Cost;
-use crate::experiments::uring::{join, when_ready};
+use crate::experiments::uring::{connection, join, when_ready};
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, u64_of, usize_of};
 use crate::record::Latency;
@@ -90,11 +89,16 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
     assert!(many.answer_bytes.is_multiple_of(WORD_BYTES));
     assert!(0 < many.slots());
     let file = file.try_clone().doing("share the served file")?;
+    let ends: std::io::Result<(Vec<_>, Vec<_>)> =
+        (0..=many.connections).map(|_| connection()).collect();
+    let (mut streams, sockets) = ends.doing("connect")?;
+    // One more than there are readers keeps the server until the clocks are read.
+    let idle = streams.pop();
     let (ready, told) = mpsc::channel();
-    let server = thread::spawn(move || server::serve(file, many.mode, &ready));
-    let (server, address) = when_ready(server, &told)?;
+    let server = thread::spawn(move || server::serve((file, many.mode), sockets, &ready));
+    let (server, ()) = when_ready(server, &told)?;
     let (process, own) = (measure::process_cpu(), measure::thread_cpu());
-    let readers = thread::spawn(move || read(address, many));
+    let readers = thread::spawn(move || read(streams, many));
     let mut workers = measure::kernel_workers();
     while !readers.is_finished() {
         thread::sleep(Duration::from_millis(5));
@@ -103,18 +107,12 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
     let outcome = join(readers);
     let all = measure::process_cpu() - process;
     let own = measure::thread_cpu() - own;
-    stop(address)?;
+    drop(idle);
     let Served { enters, traced } = join(server)?;
     let Readers { latency, answers, wall, cpu } = outcome?;
     let cpu = all.saturating_sub(cpu + own);
     let bytes = answers * many.answer_bytes;
     Ok((Cost { operations: answers, bytes, wall, cpu, traced, workers, latency }, enters))
-}
-
-fn stop(address: SocketAddr) -> Result<(), Failure> {
-    let mut stream = std::net::TcpStream::connect(address).doing("connect")?;
-    let request = [0, STOP_BYTES].map(u64::to_le_bytes);
-    std::io::Write::write_all(&mut stream, request.as_flattened()).doing("stop the server")
 }
 
 struct Readers {
@@ -132,15 +130,14 @@ struct Shared {
     latency: RefCell<Latency>,
 }
 
-fn read(address: SocketAddr, many: Many) -> Result<Readers, Failure> {
+fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Failure> {
     measure::pin(CLIENT_CORE)?;
     let cpu = measure::thread_cpu();
     block_on(async {
         let mut streams = Vec::new();
-        for _ in 0..many.connections {
-            let stream = TcpStream::connect(address).await.doing("connect")?;
-            stream.set_nodelay(true).doing("set TCP_NODELAY")?;
-            streams.push(stream);
+        for end in ends {
+            end.set_nonblocking(true).doing("set O_NONBLOCK")?;
+            streams.push(TcpStream::from_std(end).doing("watch a socket")?);
         }
         let started = Instant::now();
         let shared = Rc::new(Shared {

@@ -7,8 +7,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::ErrorKind;
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -20,9 +19,7 @@ use crate::sys::mapping::Mapping;
 use crate::sys::{Finished, Op, Ring};
 
 /// Position and length.
-pub const REQUEST_BYTES: usize = 2 * size_of::<u64>();
-/// A request for so many bytes ends the server.
-pub const STOP_BYTES: u64 = u64::MAX;
+const REQUEST_BYTES: usize = 2 * size_of::<u64>();
 const CORE: usize = 0;
 /// Pipes in the pool, as many as the product has at most.
 const PIPES_MAX: usize = 32;
@@ -93,35 +90,9 @@ struct Connection {
     phase: Phase,
 }
 
-/// What a chain belongs to.
-#[derive(Clone, Copy)]
-enum Tag {
-    Listener,
-    Receive(usize),
-    Transfer(usize),
-}
-
-impl Tag {
-    fn number(self) -> u64 {
-        match self {
-            Self::Listener => 0,
-            Self::Receive(index) => u64_of(index * 2 + 2),
-            Self::Transfer(index) => u64_of(index * 2 + 3),
-        }
-    }
-
-    fn of(number: u64) -> Self {
-        match usize_of(number) {
-            0 => Self::Listener,
-            even if even % 2 == 0 => Self::Receive(even / 2 - 1),
-            odd => Self::Transfer((odd - 3) / 2),
-        }
-    }
-}
-
 struct Server {
+    /// A chain's tag is twice the index of its connection, and one more for a transfer.
     ring: Ring,
-    listener: TcpListener,
     connections: Vec<Connection>,
     waiting: VecDeque<usize>,
     /// Who holds a pipe while its socket is full, the longest first; entries may be out of date.
@@ -136,25 +107,26 @@ struct Server {
     traces: Traces,
     /// What these stood at when the first request came.
     begun: Option<Traced>,
-    is_told_to_stop: bool,
+    /// Connections that the other side has not closed.
+    open: usize,
 }
 
-/// Serves until it is asked to stop. Tells its address once it listens.
-pub fn serve(file: File, mode: Mode, ready: &Sender<SocketAddr>) -> Result<Served, Failure> {
+/// Serves until all readers have closed. Tells when it is ready.
+pub fn serve(
+    (file, mode): (File, Mode),
+    sockets: Vec<TcpStream>,
+    ready: &Sender<()>,
+) -> Result<Served, Failure> {
     measure::pin(CORE)?;
     let ring = Ring::new(RING_ENTRIES).doing("ring")?;
-    let listener = TcpListener::bind("127.0.0.1:0").doing("listen")?;
-    listener.set_nonblocking(true).doing("set O_NONBLOCK")?;
-    let told = ready.send(listener.local_addr().doing("address")?);
-    told.map_err(|_| Failure::Wrong("nobody waits for the server".to_owned()))?;
     let mapped = match mode {
         Mode::Mapped => Some(Arc::new(Mapping::read_only(&file).doing("map the file")?)),
         _ => None,
     };
     let mut server = Server {
         ring,
-        listener,
-        connections: Vec::new(),
+        open: sockets.len(),
+        connections: sockets.into_iter().map(Connection::new).collect(),
         waiting: VecDeque::new(),
         holders: VecDeque::new(),
         pipes: Pipes::new(PIPES_MAX),
@@ -164,9 +136,11 @@ pub fn serve(file: File, mode: Mode, ready: &Sender<SocketAddr>) -> Result<Serve
         mode,
         traces: Traces::of_this_thread(),
         begun: None,
-        is_told_to_stop: false,
     };
-    server.watch_listener()?;
+    for index in 0..server.open {
+        server.receive(index, vec![0; RECEIVE_BYTES])?;
+    }
+    ready.send(()).map_err(|_| Failure::Wrong("nobody waits for the server".to_owned()))?;
     server.run()?;
     let traced = server.begun.map_or(Traced::default(), |begun| server.traces.since(begun));
     Ok(Served { enters: server.ring.enters, traced })
@@ -175,51 +149,19 @@ pub fn serve(file: File, mode: Mode, ready: &Sender<SocketAddr>) -> Result<Serve
 impl Server {
     fn run(&mut self) -> Result<(), Failure> {
         let mut finished = Vec::new();
-        while !self.is_told_to_stop {
+        while 0 < self.open {
             self.ring.submit_and_wait(1).doing("enter")?;
             self.ring.reap(&mut finished);
             for chain in finished.drain(..) {
-                self.handle(chain)?;
+                let index = usize_of(chain.tag / 2);
+                match chain.tag % 2 {
+                    0 => self.received(index, chain)?,
+                    _ => self.transferred(index, chain)?,
+                }
             }
             self.serve_waiting()?;
         }
         Ok(())
-    }
-
-    fn handle(&mut self, chain: Finished) -> Result<(), Failure> {
-        match Tag::of(chain.tag) {
-            Tag::Listener => {
-                self.accept()?;
-                self.watch_listener()
-            }
-            Tag::Receive(index) => self.received(index, chain),
-            Tag::Transfer(index) => self.transferred(index, chain),
-        }
-    }
-
-    fn watch_listener(&mut self) -> Result<(), Failure> {
-        let socket = self.listener.as_raw_fd();
-        self.ring.push(Tag::Listener.number(), vec![Op::PollReadable { socket }]).doing("push")
-    }
-
-    fn accept(&mut self) -> Result<(), Failure> {
-        loop {
-            let socket = match self.listener.accept() {
-                Ok((socket, _)) => socket,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error).doing("accept"),
-            };
-            socket.set_nodelay(true).doing("set TCP_NODELAY")?;
-            socket.set_nonblocking(true).doing("set O_NONBLOCK")?;
-            self.connections.push(Connection {
-                socket,
-                requests: VecDeque::new(),
-                received: Vec::new(),
-                range: Range { at: 0, left: 0 },
-                phase: Phase::Idle,
-            });
-            self.receive(self.connections.len() - 1, vec![0; RECEIVE_BYTES])?;
-        }
     }
 
     fn socket(&self, index: usize) -> RawFd {
@@ -228,7 +170,7 @@ impl Server {
 
     fn receive(&mut self, index: usize, buffer: Vec<u8>) -> Result<(), Failure> {
         let op = Op::Receive { socket: self.socket(index), buffer };
-        self.ring.push(Tag::Receive(index).number(), vec![op]).doing("push")
+        self.ring.push(u64_of(2 * index), vec![op]).doing("push")
     }
 
     fn received(&mut self, index: usize, mut chain: Finished) -> Result<(), Failure> {
@@ -239,11 +181,11 @@ impl Server {
         let count = usize::try_from(chain.results[0]).unwrap_or(0);
         if count == 0 {
             // The other side is gone; what is in flight to it ends by itself.
+            self.open -= 1;
             return Ok(());
         }
         connection.received.extend_from_slice(&buffer[..count]);
         while let Some(range) = connection.next_request() {
-            self.is_told_to_stop |= range.left == STOP_BYTES;
             connection.requests.push_back(range);
         }
         let is_idle = matches!(connection.phase, Phase::Idle);
@@ -268,7 +210,7 @@ impl Server {
     }
 
     fn start(&mut self, index: usize, ops: Vec<Op>) -> Result<(), Failure> {
-        self.ring.push(Tag::Transfer(index).number(), ops).doing("push")
+        self.ring.push(u64_of(2 * index + 1), ops).doing("push")
     }
 
     /// Goes on with a range, or with the next request when it is whole.
@@ -464,6 +406,11 @@ impl Range {
 }
 
 impl Connection {
+    fn new(socket: TcpStream) -> Connection {
+        let (requests, range) = (VecDeque::new(), Range { at: 0, left: 0 });
+        Connection { socket, requests, received: Vec::new(), range, phase: Phase::Idle }
+    }
+
     fn next_request(&mut self) -> Option<Range> {
         let (at, rest) = self.received.split_first_chunk::<{ size_of::<u64>() }>()?;
         let left = rest.first_chunk::<{ size_of::<u64>() }>()?;

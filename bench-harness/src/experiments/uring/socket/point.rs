@@ -6,7 +6,6 @@
 //! thread on the other core is the client; its CPU time is not counted, that of the kernel's
 //! workers is.
 
-use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
@@ -14,7 +13,7 @@ use std::time::Duration;
 
 use super::storage::Variant;
 use super::{FRAME_BYTES, client, server};
-use crate::experiments::uring::{join, when_ready};
+use crate::experiments::uring::{connection, join, when_ready};
 use crate::failure::{Doing, Failure};
 use crate::measure::{self, f64_of, u64_of};
 use crate::sys::TraceCount;
@@ -47,15 +46,4 @@ pub fn measured(
     let rate = f64_of(sent.frames * u64_of(FRAME_BYTES)) / sent.wall.as_secs_f64() / 1e6;
     let cpu = per_frame(process.saturating_sub(own + sent.cpu).as_secs_f64() * 1e6);
     Ok([Some(rate), Some(cpu), enters, punts, Some(f64_of(sent.frames) / f64_of(plans.max(1)))])
-}
-
-/// The client's end and the server's.
-fn connection() -> std::io::Result<(TcpStream, TcpStream)> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let client = TcpStream::connect(listener.local_addr()?)?;
-    let (server, _) = listener.accept()?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    server.set_nonblocking(true)?;
-    Ok((client, server))
 }

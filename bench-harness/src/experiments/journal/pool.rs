@@ -15,9 +15,10 @@ use std::thread::{self, JoinHandle};
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::plan::Steps;
 use uringlog::disk::{
-    Disk, DiskError, FileId, Finished, Lane, Listed, Plan, PlanTag, Step, StepFailure, errors,
+    Disk, DiskError, Finished, Lane, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
 
+use super::steps::lend;
 use crate::failure::{Doing, Failure};
 
 /// Threads that sync: as many as the ring has workers by default.
@@ -95,8 +96,7 @@ impl PoolDisk {
 
     /// One step, as the plain-file disk carries it out.
     fn one(&mut self, plan: &mut Plan, step: usize) -> Result<(), StepFailure> {
-        let nothing = Step::Close { file: FileId { owner: u32::MAX, number: u32::MAX } };
-        let taken = std::mem::replace(&mut plan.steps[step], nothing);
+        let taken = lend(&mut plan.steps[step]);
         let tag = PlanTag { owner: plan.tag.owner, lane: Lane::Append, number: 0 };
         let mut done = self.plain.run(Plan { tag, steps: Steps::from_iter([taken]) });
         plan.steps[step] = done.plan.steps.pop().expect("it comes home");
@@ -174,7 +174,7 @@ impl Drop for PoolDisk {
 
 #[cfg(test)]
 mod tests {
-    use uringlog::disk::Place;
+    use uringlog::disk::{FileId, Place};
     use uringlog::units::Position;
 
     use super::*;

@@ -6,12 +6,12 @@ use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 use std::rc::Rc;
 
+use uringlog::ByteCount;
 use uringlog::disk::plan::Steps;
 use uringlog::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure,
 };
 use uringlog::ring::{RingCounters, RingDisk};
-use uringlog::{ByteCount, units::Position};
 
 use crate::measure::u64_of;
 
@@ -64,14 +64,13 @@ pub struct StepDisk<D> {
     finished: VecDeque<Finished>,
 }
 
-/// A plan whose steps are carried out one by one.
+/// A plan whose steps are carried out one by one, and how far it has come.
 struct Parted {
-    tag: PlanTag,
-    /// In reverse.
-    to_do: Vec<Step>,
-    done: Vec<Step>,
-    /// How many of these each step of the plan was made of.
-    pieces: Vec<usize>,
+    plan: Plan,
+    step: usize,
+    /// Of a write that goes piece by piece: the pieces that were handed over, and their bytes.
+    pieces: usize,
+    bytes: ByteCount,
 }
 
 impl<D: Disk> StepDisk<D> {
@@ -95,87 +94,52 @@ impl<D: Disk> StepDisk<D> {
 
     fn start_next(&mut self, number: u64) {
         let parted = self.under_way.get_mut(&number).expect("it is under way");
-        let step = parted.to_do.pop().expect("there is a next step");
-        let tag = PlanTag { number, ..parted.tag };
+        let step = match &mut parted.plan.steps[parted.step] {
+            Step::Write { file, at, parts } if self.is_piece_by_piece => {
+                let (part, at) = (parts[parted.pieces].clone(), *at + parted.bytes);
+                parted.pieces += 1;
+                parted.bytes += ByteCount(u64_of(part.len()));
+                Step::Write { file: *file, at, parts: [part].into_iter().collect() }
+            }
+            step => lend(step),
+        };
+        let tag = PlanTag { number, ..parted.plan.tag };
         self.inner.submit(Plan { tag, steps: Steps::from_iter([step]) });
     }
 
-    /// A step is over; so may be its plan.
-    fn step_over(&mut self, finished: Finished) {
-        let number = finished.plan.tag.number;
+    /// A step or a piece is over; so may be its plan.
+    fn step_over(&mut self, Finished { plan: mut done, result }: Finished) {
+        let number = done.tag.number;
         let parted = self.under_way.get_mut(&number).expect("it is under way");
-        parted.done.extend(finished.plan.steps);
-        if finished.result.is_ok() && !parted.to_do.is_empty() {
+        let result = result.map_err(|failure| StepFailure { step: parted.step, ..failure });
+        let is_whole = match &mut parted.plan.steps[parted.step] {
+            Step::Write { parts, .. } if self.is_piece_by_piece => parted.pieces == parts.len(),
+            lent => {
+                *lent = done.steps.pop().expect("it comes home");
+                true
+            }
+        };
+        if is_whole {
+            (parted.step, parted.pieces, parted.bytes) = (parted.step + 1, 0, ByteCount(0));
+        }
+        if result.is_ok() && parted.step < parted.plan.steps.len() {
             return self.start_next(number);
         }
-        let parted = self.under_way.remove(&number).expect("it was there");
-        self.finished.push_back(parted.whole(finished.result));
+        let plan = self.under_way.remove(&number).expect("it was there").plan;
+        self.finished.push_back(Finished { plan, result });
     }
 }
 
-impl Parted {
-    fn new(plan: Plan, is_piece_by_piece: bool) -> Parted {
-        let (mut to_do, mut pieces) = (Vec::new(), Vec::new());
-        for step in plan.steps {
-            let before = to_do.len();
-            match step {
-                Step::Write { file, at, parts } if is_piece_by_piece => {
-                    split(&mut to_do, (file, at), parts);
-                }
-                step => to_do.push(step),
-            }
-            pieces.push(to_do.len() - before);
-        }
-        to_do.reverse();
-        Parted { tag: plan.tag, to_do, done: Vec::new(), pieces }
-    }
-
-    /// The plan as it came, and what became of it.
-    fn whole(mut self, result: Result<(), StepFailure>) -> Finished {
-        let failed_at = self.done.len() - 1;
-        let mut steps = self.done.into_iter().chain(std::iter::from_fn(|| self.to_do.pop()));
-        let mut whole = Steps::new();
-        let (mut begin, mut failed) = (0, 0);
-        for (index, count) in self.pieces.iter().copied().enumerate() {
-            if (begin..begin + count).contains(&failed_at) {
-                failed = index;
-            }
-            begin += count;
-            let mut first = steps.next().expect("each step has a piece");
-            for _ in 1..count {
-                join(&mut first, steps.next().expect("all pieces are there"));
-            }
-            whole.push(first);
-        }
-        let result = result.map_err(|failure| StepFailure { step: failed, ..failure });
-        Finished { plan: Plan { tag: self.tag, steps: whole }, result }
-    }
-}
-
-fn split(
-    to_do: &mut Vec<Step>,
-    (file, mut at): (FileId, Position),
-    parts: uringlog::disk::plan::Parts,
-) {
-    for part in parts {
-        let length = ByteCount(u64_of(part.len()));
-        to_do.push(Step::Write { file, at, parts: [part].into_iter().collect() });
-        at += length;
-    }
-}
-
-fn join(first: &mut Step, next: Step) {
-    let (Step::Write { parts, .. }, Step::Write { parts: more, .. }) = (first, next) else {
-        unreachable!("only writes are split")
-    };
-    parts.extend(more);
+/// Takes a step out of its plan, which holds a placeholder until it is put back.
+pub fn lend(step: &mut Step) -> Step {
+    std::mem::replace(step, Step::Close { file: FileId { owner: u32::MAX, number: u32::MAX } })
 }
 
 impl<D: Disk> Disk for StepDisk<D> {
     fn submit(&mut self, plan: Plan) {
         let number = self.next;
         self.next += 1;
-        self.under_way.insert(number, Parted::new(plan, self.is_piece_by_piece));
+        self.under_way.insert(number, Parted { plan, step: 0, pieces: 0, bytes: ByteCount(0) });
         self.start_next(number);
     }
 
@@ -219,6 +183,7 @@ impl<D: Disk> Disk for StepDisk<D> {
 mod tests {
     use uringlog::disk::plain::PlainDisk;
     use uringlog::disk::{Lane, Place};
+    use uringlog::units::Position;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::fs::File;
 
 use rustix::fs::{Advice, fadvise};
 
-use super::cost::{Cost, Outcome, Ratios, Side};
+use super::cost::{Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};

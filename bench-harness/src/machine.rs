@@ -22,9 +22,6 @@ pub struct FileSystem {
     pub free_bytes: u64,
 }
 
-/// What `journal` and `replay` call it.
-pub type Machine = FileSystem;
-
 impl FileSystem {
     /// Looks where a folder lies.
     pub fn of(path: &Path, label: &str) -> Result<FileSystem, Failure> {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use uringlog::shard::JournalOptions;
 
 use crate::failure::{Doing, Failure};
-use crate::machine::{self, Machine};
+use crate::machine::{self, FileSystem};
 use report::{Results, Run};
 use run::{Cell, Limits, Variant};
 
@@ -180,7 +180,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     uringlog::ring::limits::raise_nofile();
     let mut results = Results::new(options.journal(), limits);
     for place in &options.dirs {
-        results.machines.push(Machine::of(&place.path, &place.label)?);
+        results.machines.push(FileSystem::of(&place.path, &place.label)?);
     }
     for place in &options.dirs {
         let root = tempfile::tempdir_in(&place.path).doing("make a folder for the logs")?;

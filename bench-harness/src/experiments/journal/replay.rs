@@ -25,7 +25,7 @@ use super::shard::{Shard, remove_logs, sync_file_system};
 use super::{Place, sizes};
 use crate::experiments::page_cache;
 use crate::failure::{Doing, Failure};
-use crate::machine::{self, Machine};
+use crate::machine::{self, FileSystem};
 use crate::measure::usize_of;
 
 const FILES_MAX: usize = 8192;
@@ -80,7 +80,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     uringlog::ring::limits::raise_nofile();
     let (mut machines, mut rows) = (Vec::new(), Vec::new());
     for place in &options.dirs {
-        machines.push(Machine::of(&place.path, &place.label)?);
+        machines.push(FileSystem::of(&place.path, &place.label)?);
         for cell in &options.cells {
             let root = tempfile::tempdir_in(&place.path).doing("make a folder for the logs")?;
             let filled = fill(root.path(), *cell, options)?;
@@ -200,7 +200,7 @@ fn row(
     format!("| {label} | {cell} | {crash} | {pages} | {records} | {written} | {present} | {time} |")
 }
 
-fn markdown(machines: &[Machine], rows: &[String], bytes: u64) -> String {
+fn markdown(machines: &[FileSystem], rows: &[String], bytes: u64) -> String {
     let mut text = heading("Replaying a full journal", machines);
     text += &format!("- journal of {bytes} bytes, filled\n- `{}`\n\n", machine::command());
     text += "| file system | filled with | crash of | pages | records | bytes written | \

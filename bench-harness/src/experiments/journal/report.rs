@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use uringlog::shard::JournalOptions;
 
 use super::run::{Cell, Limits, Measured, Variant, histogram};
-use crate::machine::{self, Machine};
+use crate::machine::{self, FileSystem};
 use crate::measure::f64_of;
 
 /// One partition, single small batches.
@@ -27,7 +27,7 @@ pub struct Run {
 
 /// Everything measured so far.
 pub struct Results {
-    pub machines: Vec<Machine>,
+    pub machines: Vec<FileSystem>,
     pub runs: Vec<Run>,
     pub load_after: String,
     load_before: String,
@@ -266,7 +266,7 @@ impl Results {
 }
 
 /// The title of a report, and where it was measured.
-pub fn heading(title: &str, machines: &[Machine]) -> String {
+pub fn heading(title: &str, machines: &[FileSystem]) -> String {
     let text = format!("# {title}\n\n- {}, revision {}\n", machine::host(), machine::revision());
     machines.iter().fold(text, |text, machine| text + &machine.line() + "\n")
 }

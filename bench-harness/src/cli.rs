@@ -69,9 +69,6 @@ struct Replaced {
 }
 
 /// Does what the command line says.
-///
-/// # Errors
-/// What went wrong, for the user.
 pub fn execute(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::List => {

@@ -33,9 +33,6 @@ pub struct Noise {
 }
 
 /// One pass in a folder on the file system under test.
-///
-/// # Errors
-/// When the folder can't be written to.
 pub fn measure(folder: &Path) -> Result<(u64, u64), Failure> {
     let started = Instant::now();
     let mut state = 1u64;

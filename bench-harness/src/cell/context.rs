@@ -18,9 +18,6 @@ pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// From now on signals are caught.
-    ///
-    /// # Errors
-    /// When the system refuses handlers.
     pub fn listen() -> Result<Interrupt, Failure> {
         let interrupt = Interrupt::default();
         for signal in [libc::SIGINT, libc::SIGTERM] {

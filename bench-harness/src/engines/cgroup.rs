@@ -45,9 +45,6 @@ impl Parent {
     }
 
     /// A child whose processes and their page cache may take so many bytes.
-    ///
-    /// # Errors
-    /// Without the permission.
     pub fn capped(&self, name: &str, bytes: u64) -> Result<Cgroup, Failure> {
         let child = self.child(name)?;
         write(&child.folder, child.file("memory.limit_in_bytes", "memory.max"), bytes)?;

@@ -36,9 +36,6 @@ pub struct Segment {
 }
 
 /// The segments of a partition by base offset. Files with a suffix (`.deleted`) are left out.
-///
-/// # Errors
-/// A directory that can't be read.
 pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
     let mut segments = BTreeMap::new();
     for (name, size) in listing(directory)? {
@@ -57,9 +54,6 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
 }
 
 /// Names and sizes of all files, as `ls -l` lists them.
-///
-/// # Errors
-/// A directory that can't be read.
 pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, Failure> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).doing_to("list", directory)? {

@@ -61,9 +61,6 @@ impl Librdkafka {
 
     /// Starts a producer with `acks=all`. `options` are the example's, separated by spaces, as in
     /// `-s 1000 -X linger.ms=5`.
-    ///
-    /// # Errors
-    /// When it doesn't start.
     pub fn produce(
         &self,
         (address, topic): (&str, &str),
@@ -74,9 +71,6 @@ impl Librdkafka {
     }
 
     /// Starts a consumer of partition 0 at an offset.
-    ///
-    /// # Errors
-    /// When it doesn't start.
     pub fn consume(
         &self,
         (address, topic): (&str, &str),
@@ -102,9 +96,6 @@ impl Librdkafka {
 
 impl Running {
     /// From now on it gets only the CPU time that nobody else wants.
-    ///
-    /// # Errors
-    /// When its process is gone.
     pub fn lower_priority(&self) -> Result<(), Failure> {
         setpriority_pgrp(Some(Pid::from_child(&self.child)), 19).doing("lower a client's priority")
     }

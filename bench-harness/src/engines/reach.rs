@@ -26,9 +26,6 @@ pub enum Reach<'a> {
 impl Reach<'_> {
     /// A new topic with settings.
     ///
-    /// # Errors
-    /// When it is refused.
-    ///
     /// # Panics
     /// For a setting that the table below doesn't have.
     pub async fn topic(&self, topic: (&str, u32), settings: Settings<'_>) -> Result<Sink, Failure> {
@@ -74,9 +71,6 @@ pub(super) fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
 /// Has work done by the library and then through the wire, as far as the engine is both and the
 /// parameter `through` (`both`, `library`, `wire`) asks for it; figures carry that parameter with
 /// `library` or `wire`. Kafka is reached by the wire only.
-///
-/// # Errors
-/// Those of the work, and of starting and stopping what it is done on.
 pub fn by_each(
     context: &Context,
     recorder: &mut Recorder,

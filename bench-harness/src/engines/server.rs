@@ -85,9 +85,6 @@ impl Server {
 
     /// The same for an experiment that reads the files right after an acknowledgement. Like Kafka
     /// and the library, uringlog then writes each batch to its segment first.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
     pub fn start_writing_through(
         context: &Context,
         name: &str,
@@ -99,9 +96,6 @@ impl Server {
     }
 
     /// The same with uringlog on this address; Kafka keeps the port that its folder has.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
     pub fn start_on(
         context: &Context,
         at: (&str, &str),
@@ -112,17 +106,11 @@ impl Server {
     }
 
     /// The same for a cell that has several engines, each in a folder of its name.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
     pub fn start_as(context: &Context, engine: EngineName) -> Result<Server, Failure> {
         Server::start_confined(context, engine, &[], &Confinement::default())
     }
 
     /// The same with settings, and confined.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
     pub fn start_confined(
         context: &Context,
         engine: EngineName,
@@ -156,9 +144,6 @@ impl Server {
     }
 
     /// A client of it.
-    ///
-    /// # Errors
-    /// When it doesn't answer.
     pub async fn client(&self) -> Result<Client, Failure> {
         Ok(Client::connect(&self.address, ClientOptions::default()).await?)
     }
@@ -178,9 +163,6 @@ impl Server {
 
     /// Puts a paused uringlog that was started on one core as if it had had these: only its shard,
     /// and the threads that keep to a shard's core, stay. New threads take after the main one.
-    ///
-    /// # Errors
-    /// When its process is gone.
     pub fn spread_over(&self, cores: &[usize]) -> Result<(), Failure> {
         let mut set = CpuSet::new();
         cores.iter().for_each(|it| set.set(*it));
@@ -201,9 +183,6 @@ impl Server {
 
     /// It does nothing until [`Server::resume`]. uringlog's system calls under way, such as a sync,
     /// are waited for.
-    ///
-    /// # Errors
-    /// When its process is gone.
     pub fn pause(&self) -> Result<(), Failure> {
         kill_process(self.pid(), Signal::STOP).doing("pause the server")?;
         if matches!(self.process, Process::Kafka { .. }) {
@@ -215,9 +194,6 @@ impl Server {
     }
 
     /// It goes on after [`Server::pause`].
-    ///
-    /// # Errors
-    /// When its process is gone.
     pub fn resume(&self) -> Result<(), Failure> {
         kill_process(self.pid(), Signal::CONT).doing("resume the server")
     }
@@ -263,9 +239,6 @@ impl Server {
     }
 
     /// SIGKILL, and its end is awaited: what it had only in its memory is gone.
-    ///
-    /// # Errors
-    /// When it can't be waited for.
     pub fn kill(mut self) -> Result<(), Failure> {
         self.is_told = true;
         self.end().doing("kill the server")
@@ -442,18 +415,12 @@ fn port_of(properties: &str) -> Option<u16> {
 }
 
 /// A port of the loopback device that nobody has now.
-///
-/// # Errors
-/// When there is none.
 pub fn free_port() -> Result<u16, Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
     Ok(listener.local_addr().doing("find a free port")?.port())
 }
 
 /// Runs client work to its end, on this thread.
-///
-/// # Errors
-/// Those of the work.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.doing("make a runtime for the client")?;

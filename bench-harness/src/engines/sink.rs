@@ -32,9 +32,6 @@ pub struct Remote {
 
 impl Sink {
     /// New partitions of the engine, in the cell's tier, with settings changed.
-    ///
-    /// # Errors
-    /// Those of the engine.
     pub async fn library(
         context: &Context,
         engine: &Engine,
@@ -50,9 +47,6 @@ impl Sink {
     }
 
     /// A new topic of the server, with these settings by Kafka's names.
-    ///
-    /// # Errors
-    /// When the server refuses it.
     pub async fn wire(
         server: &Server,
         (topic, partitions): (&str, u32),
@@ -75,9 +69,6 @@ impl Sink {
     }
 
     /// A topic that the server has already.
-    ///
-    /// # Errors
-    /// When the server doesn't answer.
     pub async fn attach(
         server: &Server,
         (topic, partitions): (&str, u32),
@@ -104,9 +95,6 @@ impl Sink {
     }
 
     /// Changes a setting of the topic, given by Kafka's name.
-    ///
-    /// # Errors
-    /// When the server refuses it.
     pub async fn set(&self, (name, value): (&str, u64)) -> Result<(), Failure> {
         if let Sink::Wire(Remote { client, topic, .. }) = self {
             let set = Alteration::Set(name.to_owned(), value.to_string());
@@ -121,9 +109,6 @@ impl Sink {
     }
 
     /// Appends a batch and awaits its acknowledgement.
-    ///
-    /// # Errors
-    /// When it is refused.
     pub async fn append(&self, partition: u32, batch: RecordBatch) -> Result<(), Failure> {
         match self {
             Sink::Library(partitions) => {
@@ -142,9 +127,6 @@ impl Sink {
     }
 
     /// Where a partition begins: the first offset that can still be read.
-    ///
-    /// # Errors
-    /// When the server doesn't say.
     pub async fn start(&self, partition: u32) -> Result<u64, Failure> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_start.0),
@@ -153,9 +135,6 @@ impl Sink {
     }
 
     /// Where a partition ends.
-    ///
-    /// # Errors
-    /// When the server doesn't say.
     pub async fn end(&self, partition: u32) -> Result<u64, Failure> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_end.0),
@@ -192,9 +171,6 @@ impl Sink {
     }
 
     /// The first offset whose record has this time or a later one, if there is one.
-    ///
-    /// # Errors
-    /// When the server doesn't say.
     pub async fn offset_for_timestamp(
         &self,
         partition: u32,

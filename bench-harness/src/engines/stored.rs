@@ -43,18 +43,12 @@ impl StoredBatch {
     }
 
     /// Name of its codec.
-    ///
-    /// # Errors
-    /// When there is no such codec.
     pub fn codec(&self) -> Result<&'static str, Failure> {
         let codec = self.header.codec().map_err(|error| Failure::Wrong(error.to_string()))?;
         Ok(codec.name())
     }
 
     /// Its records, unpacked.
-    ///
-    /// # Errors
-    /// When they are none.
     pub fn records(&self) -> Result<Vec<u8>, Failure> {
         let codec = self.header.codec().map_err(|error| Failure::Wrong(error.to_string()))?;
         let payload = &self.bytes[HEADER_BYTES..];
@@ -64,9 +58,6 @@ impl StoredBatch {
     }
 
     /// Has each of its records looked at.
-    ///
-    /// # Errors
-    /// When they are none.
     pub fn each_record(&self, mut look: impl FnMut(&RecordView<'_>)) -> Result<(), Failure> {
         for record in RecordsIter::new(&self.header, &self.records()?) {
             look(&record.map_err(|error| Failure::Wrong(error.to_string()))?);
@@ -76,9 +67,6 @@ impl StoredBatch {
 }
 
 /// All batches of a partition, segment after segment.
-///
-/// # Errors
-/// Files that can't be read, and bytes that are no batch.
 pub fn batches(directory: &Path) -> Result<Vec<StoredBatch>, Failure> {
     let mut found = Vec::new();
     for segment in files::segments(directory)? {

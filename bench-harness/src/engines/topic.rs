@@ -6,9 +6,6 @@ use uringlog::client::{Client, ClientError, NewTopic};
 const PARTITIONS_AT_ONCE: i32 = 9_000;
 
 /// Creates it, and grows it where one request cannot make all of it.
-///
-/// # Errors
-/// When the server refuses.
 pub async fn create(client: &Client, mut topic: NewTopic) -> Result<(), ClientError> {
     let wanted = topic.partitions;
     topic.partitions = wanted.min(PARTITIONS_AT_ONCE);

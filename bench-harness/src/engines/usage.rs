@@ -55,9 +55,6 @@ pub struct Watcher<T> {
 
 impl<T: Send + 'static> Watcher<T> {
     /// Begins at once; ends by itself when there is nothing to see any more.
-    ///
-    /// # Errors
-    /// When there is no thread for it.
     pub fn start(
         every: Duration,
         look: impl Fn() -> Option<T> + Send + 'static,

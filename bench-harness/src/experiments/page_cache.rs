@@ -10,26 +10,17 @@ use crate::failure::{DoingTo, Failure};
 
 /// Drops what the page cache holds of a file, as far as nobody has it mapped. Bytes that are not on
 /// the device yet stay: sync them first. File systems that live in memory keep everything.
-///
-/// # Errors
-/// A file that can't be opened.
 pub fn drop_file(path: &Path) -> Result<(), Failure> {
     let file = File::open(path).doing_to("open", path)?;
     fadvise(&file, 0, None, Advice::DontNeed).doing_to("drop the page cache of", path)
 }
 
 /// Brings a file to the device, so that [`drop_file`] drops all of it.
-///
-/// # Errors
-/// A file that can't be synced.
 pub fn sync_file(path: &Path) -> Result<(), Failure> {
     File::open(path).and_then(|it| it.sync_all()).doing_to("sync", path)
 }
 
 /// Syncs and drops every file below a folder.
-///
-/// # Errors
-/// A file or folder that can't be opened.
 pub fn drop_folder(path: &Path) -> Result<(), Failure> {
     if path.is_file() {
         return sync_file(path).and_then(|()| drop_file(path));

@@ -109,17 +109,11 @@ impl Output {
     }
 
     /// Writes all figures anew.
-    ///
-    /// # Errors
-    /// A full disk, mostly.
     pub fn write_figures(&self, figures: &[Figure]) -> Result<(), Failure> {
         self.write(RESULTS_FILE, &figure::to_text(figures))
     }
 
     /// Writes what became of the run so far.
-    ///
-    /// # Errors
-    /// A full disk, mostly.
     pub fn write_state(&self, state: &RunState) -> Result<(), Failure> {
         self.write_json(RUN_FILE, state)
     }
@@ -131,9 +125,6 @@ impl Output {
     }
 
     /// Writes a file as a whole: a kill leaves the old one or the new one.
-    ///
-    /// # Errors
-    /// A full disk, mostly.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.folder.join(name);
         let new = self.folder.join(format!("{name}.new"));
@@ -142,9 +133,6 @@ impl Output {
     }
 
     /// Appends lines to a file.
-    ///
-    /// # Errors
-    /// A full disk, mostly.
     pub fn append(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.folder.join(name);
         let file = File::options().create(true).append(true).open(&path);

@@ -67,9 +67,6 @@ impl LatencyFile<'_> {
 
 impl Run {
     /// Reads a run.
-    ///
-    /// # Errors
-    /// A folder that holds none, or a file of it that is damaged.
     pub fn load(folder: &Path) -> Result<Run, Failure> {
         if !folder.join(RUN_FILE).is_file() {
             return Err(Failure::Usage(format!(
@@ -178,9 +175,6 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// A JSON file.
-///
-/// # Errors
-/// One that is missing or damaged.
 pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
     let text = read(path).doing_to("read", path)?;
     serde_json::from_str(&text).map_err(|error| damaged(path, &error))

@@ -108,9 +108,6 @@ fn pack(path: &Path, text: &str) -> Result<(), Failure> {
 }
 
 /// Writes a file, with its folder.
-///
-/// # Errors
-/// A full disk, mostly.
 pub fn put(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let folder = path.parent().expect("it was joined to one");
     fs::create_dir_all(folder).doing_to("make the folder", folder)?;

@@ -10,9 +10,6 @@ use crate::{clock, measure};
 
 impl MachineRecord {
     /// Of this machine.
-    ///
-    /// # Errors
-    /// When a file system can't be looked at.
     pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, Failure> {
         let file_systems = places.iter().map(|it| FileSystem::of(&it.path, &it.label));
         let probed = uringlog::ring::probe::probe();

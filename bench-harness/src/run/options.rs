@@ -101,9 +101,6 @@ impl Options {
     }
 
     /// Every `--fs` is a folder that can be written to, and no label stands for two.
-    ///
-    /// # Errors
-    /// The first one that isn't so.
     pub fn check_places(&self) -> Result<(), Failure> {
         for (number, place) in self.fs.iter().enumerate() {
             if !place.path.is_dir() {
@@ -124,9 +121,6 @@ impl Options {
     }
 
     /// The file systems under test; the output's own when none is named.
-    ///
-    /// # Errors
-    /// When that one can't be looked at.
     pub fn places(&self, folder: &Path) -> Result<Vec<Where>, Failure> {
         if !self.fs.is_empty() {
             return Ok(self.fs.clone());

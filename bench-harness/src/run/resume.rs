@@ -57,9 +57,6 @@ pub fn reopen(output: &Output, now: &MachineRecord) -> Result<(RunState, Vec<Fig
 }
 
 /// There is a run to go on with.
-///
-/// # Errors
-/// When there is none.
 pub fn check(folder: &Path) -> Result<(), Failure> {
     if folder.join(RUN_FILE).is_file() {
         return Ok(());

@@ -46,9 +46,6 @@ const FIELDS: [(&str, usize, usize); 13] = [
 ];
 
 /// Appends them, reads them back, shows them as Kafka's tool does.
-///
-/// # Errors
-/// Whatever is refused, and bytes that are no batch.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,

@@ -20,9 +20,6 @@ const BATCH_BYTES_DEFAULT: u64 = 1 << 20;
 const MIB: u64 = 1 << 20;
 
 /// Load that nobody looks at.
-///
-/// # Errors
-/// Whatever the server refuses.
 pub fn warm_up(context: &Context, server: &mut Server) -> Result<(), Failure> {
     let sweeps = sweep::sweeps(context);
     let Some(sweep) = sweeps.first() else { return Ok(()) };
@@ -37,9 +34,6 @@ pub fn warm_up(context: &Context, server: &mut Server) -> Result<(), Failure> {
 
 /// The maximum of the sweep, then its points; each is recorded as soon as it is there. Returns the
 /// throughput of the maximum, when it was looked for.
-///
-/// # Errors
-/// Whatever the server refuses, and its end.
 pub fn sweep(
     context: &Context,
     (number, server): (usize, &mut Server),

@@ -12,9 +12,6 @@ const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const KAFKA: &str = "Kafka 4.3.1";
 
 /// Asks for the refused value, for the last one that is refused and for the first that is not.
-///
-/// # Errors
-/// When the server can't be asked.
 pub fn run(context: &Context, server: &Server, recorder: &mut Recorder) -> Result<(), Failure> {
     let asked = context.parameters.number("refused_segment_bytes");
     let values = [asked, SEGMENT_BYTES_MIN - 1, SEGMENT_BYTES_MIN];

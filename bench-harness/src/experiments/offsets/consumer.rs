@@ -27,9 +27,6 @@ impl Consumer {
 
     /// Fetches once and takes at most so many records; gives how many it got. Behind the log start
     /// it goes on from there.
-    ///
-    /// # Errors
-    /// Whatever else the log refuses.
     pub async fn take(&mut self, most: u64) -> Result<u64, Failure> {
         let read = self.partition.read(Offset(self.position), FETCH_BYTES).await;
         let records = match read {
@@ -52,9 +49,6 @@ impl Consumer {
 
 /// The offset behind the last whole batch; `None` when there is none. Nothing is compacted, so that
 /// every offset between two is that of a record.
-///
-/// # Errors
-/// Bytes that are no batch.
 pub fn end_of(mut records: &[u8]) -> Result<Option<u64>, Failure> {
     let mut end = None;
     while !records.is_empty() {

@@ -38,9 +38,6 @@ impl Opened {
 }
 
 /// Opens every partition of a directory on the cell's engine, and closes it in order.
-///
-/// # Errors
-/// What can't be opened.
 pub fn open(
     context: &Context,
     (data, partitions): (&Path, u32),

@@ -85,9 +85,6 @@ pub struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     /// Starts a server, has it filled, kills it; then starts it on a copy and stops it in order.
-    ///
-    /// # Errors
-    /// Those of the server and of filling.
     pub fn make(
         context: &'a Context,
         partitions: u32,
@@ -291,9 +288,6 @@ pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
 }
 
 /// Records that are readable from the beginning to the end of a partition.
-///
-/// # Errors
-/// What the server refuses, and what is no batch.
 pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, Failure> {
     use uringlog::format::batch::BatchHeader;
     const ANSWER_BYTES: u32 = 1 << 20;

@@ -215,9 +215,6 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
 }
 
 /// A copy of the batch for each partition; how long each took to be acknowledged.
-///
-/// # Errors
-/// When one of them is refused or lost.
 pub async fn one_turn(
     partitions: &[Partition],
     batch: &RecordBatch,

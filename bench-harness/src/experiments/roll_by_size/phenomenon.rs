@@ -75,9 +75,6 @@ fn expected(workload: &Workload, partition: u32) -> Option<Expected> {
 }
 
 /// Appends the workload, and records how the first partition's active segment grows meanwhile.
-///
-/// # Errors
-/// Whatever is refused, and files that can't be read.
 pub async fn growth(
     context: &Context,
     (sink, workload): (&Sink, &Workload),
@@ -114,9 +111,6 @@ pub async fn growth(
 }
 
 /// Figures, checks and the listing of every partition.
-///
-/// # Errors
-/// Files that can't be read, or aren't there.
 pub async fn record(
     sink: &Sink,
     workload: &Workload,
@@ -147,9 +141,6 @@ fn list(segments: &[Segment], of: impl Fn(&Segment) -> u64) -> Vec<u64> {
 }
 
 /// Records base offsets and sizes of a partition's segments; returns them, and where the log ends.
-///
-/// # Errors
-/// Files that can't be read, or aren't there.
 pub async fn figures(
     sink: &Sink,
     partition: u32,

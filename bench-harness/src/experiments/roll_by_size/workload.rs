@@ -167,9 +167,6 @@ impl Workload {
     }
 
     /// The same, with a call of `look` after each batch but the small ones.
-    ///
-    /// # Errors
-    /// Whatever is refused, and those of `look`.
     pub async fn play_watched(
         &self,
         context: &Context,

@@ -123,9 +123,6 @@ impl Walk<'_> {
     }
 
     /// The next batch; `None` at the end.
-    ///
-    /// # Errors
-    /// What is no batch, and a file that can't be read.
     pub fn next(&mut self) -> Result<Option<Batch>, Failure> {
         loop {
             let window = Window { bytes: &self.window, at: self.window_at };
@@ -155,9 +152,6 @@ impl Walk<'_> {
     }
 
     /// The first batch that ends at this offset or behind it.
-    ///
-    /// # Errors
-    /// Those of [`Walk::next`].
     pub fn find(&mut self, offset: u64) -> Result<Option<Batch>, Failure> {
         while let Some(batch) = self.next()? {
             if offset <= batch.last {
@@ -169,9 +163,6 @@ impl Walk<'_> {
 }
 
 /// All batches of a `.log`.
-///
-/// # Errors
-/// Those of [`Walk::next`].
 pub fn batches(log: &Path, bytes: u64) -> Result<Vec<Batch>, Failure> {
     let file = File::open(log).doing_to("open", log)?;
     let mut walk = Walk::new(&file, 0, bytes);

@@ -24,9 +24,6 @@ const RESIDENT: Unit = Unit { name: "bytes", better: Better::Lower };
 const LOOKUPS: u32 = 64;
 
 /// Every interval, every number of partitions.
-///
-/// # Errors
-/// Whatever the log refuses, and files that can't be made.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
     let (intervals, counts) =

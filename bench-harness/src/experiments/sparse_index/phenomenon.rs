@@ -34,9 +34,6 @@ pub struct Contents {
 
 impl Contents {
     /// Reads a segment's indexes.
-    ///
-    /// # Errors
-    /// Files that can't be read.
     pub fn read(folder: &Path, segment: &Segment) -> Result<Contents, Failure> {
         let path = |kind| folder.join(SegmentFile::new(Offset(segment.base), kind).to_string());
         let bytes = |kind| {

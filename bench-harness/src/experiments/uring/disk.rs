@@ -31,9 +31,6 @@ const WAYS: [(Way, &str); 3] =
 const PATTERNS: [&str; 2] = ["sequential", "random"];
 
 /// Every block size, way and pattern.
-///
-/// # Errors
-/// Whatever the file system refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let path = context.folder.join("written");
     let bytes = context.parameters.number("disk_bytes");

@@ -46,9 +46,6 @@ const WAYS: [(Way, &str, Side); 4] = [
 ];
 
 /// With and without syncs.
-///
-/// # Errors
-/// Whatever the disk refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut ratios = Ratios::new("Appends with index entries");
     for is_synced in [false, true] {

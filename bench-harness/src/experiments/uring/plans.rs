@@ -42,9 +42,6 @@ struct Appends {
 }
 
 /// Every point. One that several sweeps have in common is measured once, and recorded for each.
-///
-/// # Errors
-/// Whatever the disk refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let points = points(context);
     let mut ratios = Ratios::new("Appends");

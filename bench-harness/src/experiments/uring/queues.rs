@@ -53,9 +53,6 @@ struct Load {
 }
 
 /// Every depth, with and without syncs.
-///
-/// # Errors
-/// Whatever the disk refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut ratios = Ratios::new("Set-ups of a ring");
     let depths = context.parameters.numbers("depth");

@@ -29,9 +29,6 @@ const FIGURES: [(&str, Unit); 5] = [
 ];
 
 /// Every number of frames under way.
-///
-/// # Errors
-/// Whatever the network or the disk refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     if measure::cores() < 2 {
         recorder.note("uring, socket: left out, as server and client need a core each.");

@@ -86,9 +86,6 @@ impl Way {
 }
 
 /// Every size.
-///
-/// # Errors
-/// Whatever the file system refuses.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut ratios = Ratios::new("One durable append");
     let sizes = context.parameters.numbers("synced_bytes");

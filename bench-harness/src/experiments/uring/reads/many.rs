@@ -37,9 +37,6 @@ pub struct Many {
 }
 
 /// Writes bytes that tell their position.
-///
-/// # Errors
-/// When the file can't be written.
 pub fn fill(file: &File, bytes: u64) -> Result<(), Failure> {
     use std::os::unix::fs::FileExt;
     const PIECE_WORDS: u64 = (1 << 20) / WORD_BYTES;

@@ -111,6 +111,15 @@ pub const fn flag(name: &'static str, default: bool, help: &'static str) -> Para
     Parameter { name, kind: Kind::Flag { default }, unit: "", help }
 }
 
+/// A [`Kind::Choice`] whose default is the first of the words.
+pub const fn choice(
+    name: &'static str,
+    of: &'static [&'static str],
+    help: &'static str,
+) -> Parameter {
+    Parameter { name, kind: Kind::Choice { default: of[0], of }, unit: "", help }
+}
+
 /// The same number in every size of run.
 pub const fn same(value: u64) -> Scaled<u64> {
     Scaled::same(value)

@@ -38,7 +38,7 @@ use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach::{self, NO_LIMIT, Settings};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -61,12 +61,13 @@ const SETTINGS: Settings<'_> =
 const VALUES_BYTES_MAX: u64 = 32 << 20;
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "value_sizes",
-        kind: Kind::Numbers { default: Scaled::same(&[6, 6, 1, 1]), min: 0, max: 1 << 20 },
-        unit: "bytes",
-        help: "values of the records that stand alone in their batches",
-    },
+    numbers(
+        "value_sizes",
+        Scaled::same(&[6, 6, 1, 1]),
+        (0, 1 << 20),
+        "bytes",
+        "values of the records that stand alone in their batches",
+    ),
     number("key_size", same(0), (0, 1 << 16), "bytes", "their keys; 0: none"),
     number("headers", same(0), (0, 1000), "", "their headers, each with the key `h`"),
     number("header_size", same(8), (0, 1 << 16), "bytes", "value of a header"),
@@ -94,12 +95,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number("codec_records", same(100), (1, 100_000), "", "records in a packed batch"),
     number("codec_record_size", same(1000), (0, 1 << 20), "bytes", "their values"),
-    Parameter {
-        name: "codec_values",
-        kind: Kind::Choice { default: "json", of: &["json", "random", "zeros"] },
-        unit: "",
-        help: "what they hold",
-    },
+    choice("codec_values", &["json", "random", "zeros"], "what they hold"),
     number(
         "codec_rounds",
         scaled(10, 200, 1000),

@@ -20,7 +20,7 @@ use super::warm;
 use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
 use crate::engines::server::Server;
 use crate::failure::{Doing, DoingTo, Failure};
-use crate::parameters::{Kind, Parameter, Scale, number, scaled};
+use crate::parameters::{Parameter, Scale, choice, number, scaled};
 use crate::record::{Recorder, Table, Unit, unit};
 
 /// See the module.
@@ -39,25 +39,21 @@ pub const EXPERIMENT: Experiment = Experiment {
 const MB: u64 = 1_000_000;
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "part",
-        kind: Kind::Choice {
-            default: "all",
-            of: &[
-                "all",
-                "footprint",
-                "hand-over",
-                "shards",
-                "tls",
-                "http",
-                "beside-http",
-                "long-work",
-                "backup",
-            ],
-        },
-        unit: "",
-        help: "what is measured",
-    },
+    choice(
+        "part",
+        &[
+            "all",
+            "footprint",
+            "hand-over",
+            "shards",
+            "tls",
+            "http",
+            "beside-http",
+            "long-work",
+            "backup",
+        ],
+        "what is measured",
+    ),
     number("round_trips", scaled(100, 4000, 20_000), (100, 1 << 30), "", "of one small record"),
     number("case_mb", scaled(5, 200, 1000), (5, 100_000), "MB", "written in a case at full speed"),
     number("backup_mb", scaled(5, 1000, 5000), (1, 1_000_000), "MB", "of the large backup"),

@@ -60,7 +60,7 @@ use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::Server;
 use crate::failure::Failure;
 use crate::measure::u64_of;
-use crate::parameters::{Kind, Parameter, Scaled, number, numbers, same, scaled};
+use crate::parameters::{Kind, Parameter, Scaled, choice, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 pub use sweep::{ACKS, scheduled};
@@ -79,15 +79,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "loads",
-        kind: Kind::Choice {
-            default: "all",
-            of: &["all", "produce", "fetch", "produce-to-consume"],
-        },
-        unit: "",
-        help: "which of them",
-    },
+    choice("loads", &["all", "produce", "fetch", "produce-to-consume"], "which of them"),
     numbers(
         "percents",
         Scaled {
@@ -135,18 +127,12 @@ const PARAMETERS: &[Parameter] = &[
         "MiB",
         "of records that fetches read from",
     ),
-    Parameter {
-        name: "acks",
-        kind: Kind::Choice { default: "all", of: ACKS },
-        unit: "",
-        help: "that producers ask for",
-    },
-    Parameter {
-        name: "vary",
-        kind: Kind::Choice { default: "in-full-runs", of: &["in-full-runs", "always", "never"] },
-        unit: "",
-        help: "change batch size, partitions and acks, too, one at a time",
-    },
+    choice("acks", ACKS, "that producers ask for"),
+    choice(
+        "vary",
+        &["in-full-runs", "always", "never"],
+        "change batch size, partitions and acks, too, one at a time",
+    ),
     numbers(
         "batch_records_sweep",
         Scaled::same(&[1, 10, 100, 500]),

@@ -38,7 +38,7 @@ use crate::engines::batches;
 use crate::engines::server::{Server, block_on};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, pin, u64_of, usize_of};
-use crate::parameters::{self, Parameter, Scaled, number, numbers, scaled};
+use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled};
 use crate::record::picture::{self, names};
 use crate::record::{Picture, Recorder, Table, unit};
 
@@ -55,15 +55,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "loads",
-        kind: parameters::Kind::Choice {
-            default: "all",
-            of: &["all", "produce", "round-trip", "fetch"],
-        },
-        unit: "",
-        help: "which of them",
-    },
+    choice("loads", &["all", "produce", "round-trip", "fetch"], "which of them"),
     numbers("batch_records", sweep(&[1, 20], &[1, 50, 1000]), (1, 1000), "", "of 1,000 bytes each"),
     numbers("partitions", sweep(&[2], &[1, 64]), (1, 1000), "", "of the topic"),
     number("turns", scaled(2, 16, 40), (1, 1000), "", "of each engine at each point"),

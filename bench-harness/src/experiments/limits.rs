@@ -14,7 +14,7 @@ use crate::cell::{Context, EngineName, Experiment};
 use crate::engines::reach::NO_LIMIT;
 use crate::engines::server::Server;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -35,12 +35,13 @@ const HOURS_MAX: u64 = 24 * 365;
 const INT_MAX: u64 = (1 << 31) - 1;
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "refused_segment_bytes",
-        kind: Kind::Number { default: Scaled::same(300), min: 1, max: (1 << 20) - 1 },
-        unit: "bytes",
-        help: "a segment.bytes that servers are to refuse",
-    },
+    number(
+        "refused_segment_bytes",
+        same(300),
+        (1, (1 << 20) - 1),
+        "bytes",
+        "a segment.bytes that servers are to refuse",
+    ),
     sweep("segment_bytes", &[1 << 20, 2 << 20, 4 << 20, 16 << 20], (1 << 20, INT_MAX), "bytes"),
     sweep("segment_hours", &[6, 24, 168], (1, HOURS_MAX), "hours"),
     sweep("retention_hours", &[168, 72, 24], (1, HOURS_MAX), "hours"),
@@ -67,11 +68,10 @@ const PARAMETERS: &[Parameter] = &[
 const fn sweep(
     name: &'static str,
     points: &'static [u64],
-    (min, max): (u64, u64),
+    bounds: (u64, u64),
     unit: &'static str,
 ) -> Parameter {
-    let kind = Kind::Numbers { default: Scaled::same(points), min, max };
-    Parameter { name, kind, unit, help: "points of the sweep" }
+    numbers(name, Scaled::same(points), bounds, unit, "points of the sweep")
 }
 
 /// Carries out a sweep: the parameter has one value after the other, and its list afterwards.

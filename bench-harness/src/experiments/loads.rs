@@ -36,7 +36,7 @@ use crate::engines::cgroup::{Cgroup, Parent};
 use crate::engines::librdkafka::Librdkafka;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
-use crate::parameters::{Kind, Parameter, Scaled, number, numbers, scaled};
+use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled};
 use crate::record::{Recorder, unit};
 use contender::{Contender, Cores, Spent};
 use findings::Findings;
@@ -70,12 +70,7 @@ const RATES: &[u64] = &[2_000_000, 5_000_000, 10_000_000, 20_000_000, 40_000_000
 const MB: u64 = 1_000_000;
 
 const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "load",
-        kind: Kind::Choice { default: "all", of: NAMES },
-        unit: "",
-        help: "which of them",
-    },
+    choice("load", NAMES, "which of them"),
     number(
         "memory_cap",
         scaled(1 << 30, 1 << 30, 2 << 30),

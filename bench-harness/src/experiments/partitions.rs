@@ -40,7 +40,7 @@ use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -60,12 +60,13 @@ const PARAMETERS: &[Parameter] = &[
     number("keys", same(1000), (1, 1_000_000), "", "keys, `user-0` and up"),
     number("example_key", same(7), (0, 1_000_000), "", "number of the key that is followed"),
     number("partitions", same(4), (1, 1000), "", "partitions at first"),
-    Parameter {
-        name: "grown_partitions",
-        kind: Kind::Numbers { default: Scaled::same(&[5, 6, 8]), min: 1, max: 1000 },
-        unit: "",
-        help: "partitions afterwards, no fewer than before; a topic for each",
-    },
+    numbers(
+        "grown_partitions",
+        Scaled::same(&[5, 6, 8]),
+        (1, 1000),
+        "",
+        "partitions afterwards, no fewer than before; a topic for each",
+    ),
     THROUGH,
     numbers(
         "sticky_partitions",

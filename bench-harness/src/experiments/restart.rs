@@ -55,7 +55,7 @@ mod syncs;
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, Workload};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, flag, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -81,12 +81,11 @@ const PARAMETERS: &[Parameter] = &[
     number("index_interval_bytes", same(4096), (0, INT_MAX), "bytes", "index.interval.bytes"),
     number("partitions", same(1), (1, 1000), "", "partitions that take the batches by turns"),
     number("torn_bytes", same(100), (1, INT_MAX), "bytes", "cut off the newest segment's end"),
-    Parameter {
-        name: "journal",
-        kind: Kind::Choice { default: "always", of: &["always", "auto", "never"] },
-        unit: "",
-        help: "the commit journal (journal.enable); auto asks a probe of the device",
-    },
+    choice(
+        "journal",
+        &["always", "auto", "never"],
+        "the commit journal (journal.enable); auto asks a probe of the device",
+    ),
     number("repeats", scaled(1, 3, 11), (1, 1000), "", "starts of each case"),
     number("outage_appends", scaled(100, 2000, 10_000), (1, 10_000_000), "", "before and after"),
     flag("cost", true, "vary partitions and data, too"),
@@ -117,12 +116,11 @@ const PARAMETERS: &[Parameter] = &[
         "segment.bytes of both",
     ),
     number("cost_batch_bytes", same(65_536), (100, 1 << 20), "bytes", "batches of both"),
-    Parameter {
-        name: "part",
-        kind: Kind::Choice { default: "all", of: &["all", "startup", "syncs", "segments"] },
-        unit: "",
-        help: "only start-up as clients see it, what background syncs cost, or very many segments",
-    },
+    choice(
+        "part",
+        &["all", "startup", "syncs", "segments"],
+        "only start-up as clients see it, what background syncs cost, or very many segments",
+    ),
     numbers(
         "startup_partitions",
         Scaled { quick: &[8], normal: &[1, 1000], full: &[1, 100, 1000, 10_000] },

@@ -52,7 +52,7 @@ use crate::engines::library;
 use crate::engines::reach::{Reach, shown_way};
 use crate::engines::server::{self, Server};
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, flag, number, numbers, same, scaled};
 use crate::record::{Better, Recorder, Unit};
 
 use stages::{Rule, Stages};
@@ -130,17 +130,14 @@ const PARAMETERS: &[Parameter] = &[
     number("future_record", same(3), (0, 7), "", "its offset; each segment has two of 8"),
     DETAILS,
     flag("cost", true, "measure what a pass costs, too; through the server unless through=library"),
-    Parameter {
-        name: "cost_segments",
-        kind: Kind::Numbers {
-            // A segment goes in about 0.2 ms, and a pass has to outlast many appends.
-            default: Scaled { quick: &[1, 400], normal: &[1, 100, 3000], full: &[1, 100, 10_000] },
-            min: 1,
-            max: 100_000,
-        },
-        unit: "",
-        help: "segments that a pass deletes",
-    },
+    numbers(
+        "cost_segments",
+        // A segment goes in about 0.2 ms, and a pass has to outlast many appends.
+        Scaled { quick: &[1, 400], normal: &[1, 100, 3000], full: &[1, 100, 10_000] },
+        (1, 100_000),
+        "",
+        "segments that a pass deletes",
+    ),
     number(
         "cost_partitions",
         scaled(4, 8, 8),

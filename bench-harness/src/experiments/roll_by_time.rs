@@ -45,7 +45,7 @@ use super::through::{THROUGH, uses_library};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::reach;
 use crate::failure::Failure;
-use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, number, numbers, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -79,12 +79,11 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number("record_size", same(6), (0, 10_000), "bytes", "value of a record"),
     number("first_record_size", same(5), (0, 10_000), "bytes", "value of the first one"),
-    Parameter {
-        name: "timestamps",
-        kind: Kind::Choice { default: "rising", of: &["rising", "falling", "none"] },
-        unit: "",
-        help: "each record later than the one before it, earlier, or without a time",
-    },
+    choice(
+        "timestamps",
+        &["rising", "falling", "none"],
+        "each record later than the one before it, earlier, or without a time",
+    ),
     THROUGH,
     number(
         "segment_index_bytes",
@@ -108,12 +107,13 @@ const PARAMETERS: &[Parameter] = &[
         "segment.ms under a real clock",
     ),
     number("idle_spans", same(5), (2, 1000), "", "so many times that is waited for"),
-    Parameter {
-        name: "jitter_ms",
-        kind: Kind::Numbers { default: Scaled::same(&[0, 10_000]), min: 0, max: MS_MAX },
-        unit: "ms",
-        help: "values of segment.jitter.ms; those above jitter_segment_ms count as that",
-    },
+    numbers(
+        "jitter_ms",
+        Scaled::same(&[0, 10_000]),
+        (0, MS_MAX),
+        "ms",
+        "values of segment.jitter.ms; those above jitter_segment_ms count as that",
+    ),
     number(
         "jitter_segment_ms",
         same(10_000),

@@ -1,15 +1,14 @@
 //! The parameter that chooses between the library and the wire.
 
 use crate::cell::Context;
-use crate::parameters::{Kind, Parameter};
+use crate::parameters::{Parameter, choice};
 
 /// Of every experiment that can reach a log in both ways.
-pub const THROUGH: Parameter = Parameter {
-    name: "through",
-    kind: Kind::Choice { default: "both", of: &["both", "library", "wire"] },
-    unit: "",
-    help: "by what the log is reached; Kafka by the wire only",
-};
+pub const THROUGH: Parameter = choice(
+    "through",
+    &["both", "library", "wire"],
+    "by what the log is reached; Kafka by the wire only",
+);
 
 /// Whether the cell's engine is a library, and [`THROUGH`] asks for it as one.
 pub fn uses_library(context: &Context) -> bool {

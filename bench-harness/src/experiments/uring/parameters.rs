@@ -1,20 +1,16 @@
 //! What can be set.
 
-use crate::parameters::{Kind, Parameter, Scaled, flag, number, numbers, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, flag, number, numbers, same, scaled};
 
 const MIB: u64 = 1 << 20;
 
 /// See [`super`].
 pub const PARAMETERS: &[Parameter] = &[
-    Parameter {
-        name: "part",
-        kind: Kind::Choice {
-            default: "all",
-            of: &["all", "disk", "plans", "socket", "reads", "queues", "syncs", "index"],
-        },
-        unit: "",
-        help: "what is compared",
-    },
+    choice(
+        "part",
+        &["all", "disk", "plans", "socket", "reads", "queues", "syncs", "index"],
+        "what is compared",
+    ),
     number(
         "point_ms",
         scaled(15, 100, 2000),

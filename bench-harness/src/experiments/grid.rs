@@ -39,8 +39,7 @@ use crate::engines::server::{Server, block_on};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, pin, u64_of, usize_of};
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled};
-use crate::record::picture::{self, names};
-use crate::record::{Picture, Recorder, Table, unit};
+use crate::record::{Picture, Recorder, Table, picture, unit};
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -292,8 +291,7 @@ fn declare_pictures(context: &Context, recorder: &mut Recorder) {
     let see = "Where a line of plain files lies above that of the ring engine, the ring loses.";
     for partitions in context.parameters.numbers("partitions") {
         for load in [Load::Produce.name(), Load::Fetch.name()] {
-            let against = "batch_records".to_owned();
-            let draw = picture::Kind::Scaling { figures: names(&["throughput"]), against };
+            let draw = picture::Kind::scaling(&["throughput"], "batch_records");
             let title = format!("Throughput of {load} by batch size, partitions: {partitions}");
             let picture = Picture::new(&format!("{load}-{partitions}"), &title, see, draw);
             recorder.picture(picture.only("load", load).only("partitions", partitions));

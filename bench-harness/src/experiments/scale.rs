@@ -29,7 +29,6 @@ use crate::engines::server::{SHARDS, Server, block_on};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled};
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 /// See the module.
@@ -213,7 +212,7 @@ fn declare_pictures(recorder: &mut Recorder) {
     ] {
         let see = "The base is one shard, 16 partitions and 16 connections. Each other case \
                    changes one thing; bars as high as the base's say that it costs nothing.";
-        let draw = Kind::Bars { figures: names(&[figure]), by: Some("case".to_owned()) };
+        let draw = Kind::bars(&[figure], "case");
         recorder.picture(Picture::new(name, title, see, draw));
     }
 }

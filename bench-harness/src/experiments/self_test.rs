@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::measure::u64_of;
 use crate::parameters::{Parameter, Scaled, number, same, scaled};
 use crate::record::latency::{parse_log, total};
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 /// See the module.
@@ -168,7 +167,7 @@ fn check(
 }
 
 fn pictures(recorder: &mut Recorder) {
-    let kind = Kind::Percentiles { latencies: names(&["append"]) };
+    let kind = Kind::percentiles(&["append"]);
     recorder.picture(Picture::new(
         "known-delay",
         "A known delay in the histogram",

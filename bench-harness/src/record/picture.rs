@@ -64,6 +64,28 @@ pub enum Kind {
     Bars { figures: Vec<String>, by: Option<String> },
 }
 
+impl Kind {
+    /// A [`Kind::Percentiles`].
+    pub fn percentiles(latencies: &[&str]) -> Kind {
+        Kind::Percentiles { latencies: names(latencies) }
+    }
+
+    /// A [`Kind::Timeline`].
+    pub fn timeline(series: &[&str], events: &[&str]) -> Kind {
+        Kind::Timeline { series: names(series), events: names(events) }
+    }
+
+    /// A [`Kind::Scaling`].
+    pub fn scaling(figures: &[&str], against: &str) -> Kind {
+        Kind::Scaling { figures: names(figures), against: against.to_owned() }
+    }
+
+    /// A [`Kind::Bars`] with a group for each value of a parameter.
+    pub fn bars(figures: &[&str], by: &str) -> Kind {
+        Kind::Bars { figures: names(figures), by: Some(by.to_owned()) }
+    }
+}
+
 /// Names for a [`Kind`].
 pub fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|it| (*it).to_owned()).collect()

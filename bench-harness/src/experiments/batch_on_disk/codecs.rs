@@ -14,7 +14,6 @@ use crate::experiments::appends;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::Parameters;
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
@@ -167,13 +166,12 @@ async fn by_the_log(
 
 /// What the codecs look like.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
-    let by = || Some("codec".to_owned());
     recorder.picture(
         Picture::new(
             "codec-bytes",
             "Bytes of a stored batch by codec",
             "Lower is better. What a codec saves depends on the values (codec_values).",
-            Kind::Bars { figures: names(&["packed_bytes"]), by: by() },
+            Kind::bars(&["packed_bytes"], "codec"),
         )
         .only("through", shown_way(context)),
     );
@@ -182,16 +180,13 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
         "Packing and unpacking by codec",
         "Higher is better. The harness packs and unpacks, as a producer and a consumer would; the \
          engine has no part in it.",
-        Kind::Bars { figures: names(&["pack_rate", "unpack_rate"]), by: by() },
+        Kind::bars(&["pack_rate", "unpack_rate"], "codec"),
     ));
     recorder.picture(Picture::new(
         "repacking",
         "Median append where compression.type has the log pack",
         "Lower is better. Through the library; the producer sends the batch without a codec.",
-        Kind::Bars {
-            figures: names(&["append_repacked_p50"]),
-            by: Some("compression_type".to_owned()),
-        },
+        Kind::bars(&["append_repacked_p50"], "compression_type"),
     ));
     recorder.note(
         "A log keeps a producer's codec and bytes; only another compression.type makes the broker \

@@ -12,7 +12,6 @@ use crate::engines::{batches, stored};
 use crate::experiments::appends;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
 const BYTES_PER_RECORD: Unit = Unit { name: "bytes/record", better: Better::Exact };
@@ -112,14 +111,13 @@ async fn cost(
 
 /// What the sweeps look like.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
-    let against = || "batch_records".to_owned();
     recorder.picture(
         Picture::new(
             "overhead-per-record",
             "Bytes beside the value, per record, against records in a batch",
             "The bytes of a stored batch less those of its values, divided by its records; a line \
              for each size of value.",
-            Kind::Scaling { figures: names(&["overhead_per_record"]), against: against() },
+            Kind::scaling(&["overhead_per_record"], "batch_records"),
         )
         .only("through", shown_way(context)),
     );
@@ -128,12 +126,12 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
         "Records a second against records in a batch, one batch under way",
         "All engines are reached the same way: through the server, without write cache and \
          warm-up, unless through=library.",
-        Kind::Scaling { figures: names(&["append_throughput"]), against: against() },
+        Kind::scaling(&["append_throughput"], "batch_records"),
     ));
     recorder.picture(Picture::new(
         "latency-by-batch",
         "Median append against records in a batch",
         "The appends of the picture before: one batch under way, timed until its acknowledgement.",
-        Kind::Scaling { figures: names(&["append_p50"]), against: against() },
+        Kind::scaling(&["append_p50"], "batch_records"),
     ));
 }

@@ -4,7 +4,6 @@ use super::record::{CPU, MEMORY};
 use super::sweep::{self, figure_name, name};
 use crate::cell::Context;
 use crate::experiments::load::Kind as Load;
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder};
 
 /// Declares all pictures. First of all, so that a run that breaks off has them, too.
@@ -43,17 +42,14 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
         "Each engine is offered shares of its own maximum, so the same share is not the same rate. \
          Points that also stand under 'late generator' say more of the load generator than of the \
          server.",
-        Kind::Scaling { figures: names(&[&p50, &p99, &late]), against: "percent".to_owned() },
+        Kind::scaling(&[&p50, &p99, &late], "percent"),
     )));
     recorder.picture(base(Picture::new(
         &format!("{name}-latency-by-rate"),
         &format!("99th percentile of {name} against the rate"),
         "The same points against requests per second: at the same rate, the lower curve is the \
          faster engine, and the one that reaches further right serves more.",
-        Kind::Scaling {
-            figures: vec![format!("{latency}_p99_at_rate")],
-            against: "rate".to_owned(),
-        },
+        Kind::scaling(&[&format!("{latency}_p99_at_rate")], "rate"),
     )));
     for percent in [middle, most] {
         recorder.picture(
@@ -62,7 +58,7 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
                 &format!("Latency of {name} by percentile at {percent} % of the maximum"),
                 "Counted from the time that the schedule names, so that a stall of the server is \
                  seen by every request that was due in it.",
-                Kind::Percentiles { latencies: vec![latency.clone()] },
+                Kind::percentiles(&[&latency]),
             ))
             .only("percent", percent),
         );
@@ -81,10 +77,7 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
         &format!("{name}-server-cpu"),
         &format!("CPU of the server for {name}, for each GB of records"),
         "Lower is better. Each engine is offered shares of its own maximum.",
-        Kind::Bars {
-            figures: vec!["server_cpu_per_gb".to_owned()],
-            by: Some("percent".to_owned()),
-        },
+        Kind::bars(&["server_cpu_per_gb"], "percent"),
     )));
 }
 
@@ -97,10 +90,7 @@ fn of_factors(recorder: &mut Recorder) {
                     &format!("{}-by-{}", name(load), factor.replace('_', "-")),
                     &format!("Greatest throughput of {} against {what}", name(load)),
                     "One factor is varied; all others stay as they were.",
-                    Kind::Scaling {
-                        figures: vec![format!("throughput_by_{factor}")],
-                        against: factor.to_owned(),
-                    },
+                    Kind::scaling(&[&format!("throughput_by_{factor}")], factor),
                 )
                 .only("load", name(load)),
             );
@@ -111,10 +101,7 @@ fn of_factors(recorder: &mut Recorder) {
                 &format!("Greatest throughput of {} by acks", name(load)),
                 "With one replica, acks=all and acks=1 promise the same; acks=0 shows what the \
                  answers cost.",
-                Kind::Bars {
-                    figures: vec!["throughput_by_acks".to_owned()],
-                    by: Some("acks".to_owned()),
-                },
+                Kind::bars(&["throughput_by_acks"], "acks"),
             )
             .only("load", name(load)),
         );
@@ -128,24 +115,20 @@ fn of_both_sides(recorder: &mut Recorder) {
             "How busy the load generator itself was",
             "The share of its core that it needed, time spent waiting for due times left out. \
              Near 1 it is itself the bottleneck, and what it measured is no longer the server.",
-            Kind::Scaling {
-                figures: vec!["generator_busy".to_owned()],
-                against: "percent".to_owned(),
-            },
+            Kind::scaling(&["generator_busy"], "percent"),
         )
         .only("varied", "nothing"),
     );
-    let events = || names(&["load"]);
     recorder.picture(Picture::new(
         "server-memory",
         "Memory of the server over all loads",
         "Resident memory, page cache left out; loads begin at the marks.",
-        Kind::Timeline { series: names(&[MEMORY]), events: events() },
+        Kind::timeline(&[MEMORY], &["load"]),
     ));
     recorder.picture(Picture::new(
         "server-cpu-over-time",
         "Cores that the server kept busy over all loads",
         "CPU time of the server for each second. Each engine is offered shares of its own maximum.",
-        Kind::Timeline { series: names(&[CPU]), events: events() },
+        Kind::timeline(&[CPU], &["load"]),
     ));
 }

@@ -84,13 +84,12 @@ async fn appends(context: &Context, sink: &Sink, count: u64) -> Result<Latency, 
 /// What the sweep looks like.
 pub fn pictures(recorder: &mut Recorder) {
     for (prefix, how) in [("wire", "through the wire"), ("library", "by the library")] {
-        let throughput = names(&[&format!("{prefix}_throughput")]);
         recorder.picture(Picture::new(
             &format!("flush-{prefix}-throughput"),
             &format!("Throughput against flush.messages, {how}"),
             "At 1, every record is on the device before it is acknowledged; without a limit, it is \
              only in the page cache.",
-            Kind::Scaling { figures: throughput, against: "flush_messages".to_owned() },
+            Kind::scaling(&[&format!("{prefix}_throughput")], "flush_messages"),
         ));
         let quantiles = names(&[&format!("{prefix}_append_p50"), &format!("{prefix}_append_p99")]);
         recorder.picture(Picture::new(

@@ -17,7 +17,6 @@ use crate::engines::{batches, library};
 use crate::experiments::appends;
 use crate::failure::{Doing, Failure};
 use crate::measure::u64_of;
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -215,7 +214,6 @@ async fn after_passes(context: &Context, log: &Sink, expected: u64) -> Result<Fo
 
 /// What the sweeps look like.
 pub fn pictures(recorder: &mut Recorder) {
-    let figures = || names(&["segments"]);
     for (parameter, setting) in
         [("segment_bytes", "segment.bytes"), ("segment_hours", "segment.ms, in hours")]
     {
@@ -223,17 +221,14 @@ pub fn pictures(recorder: &mut Recorder) {
             &format!("segments-by-{}", parameter.replace('_', "-")),
             &format!("Segments against {setting}"),
             "The number of segments that the same records make.",
-            Kind::Scaling { figures: figures(), against: parameter.to_owned() },
+            Kind::scaling(&["segments"], parameter),
         ));
     }
     recorder.picture(Picture::new(
         "lifetime-by-retention",
         "Age of the oldest record against retention.ms",
         "The age of the oldest record that retention leaves, where a segment spans a day.",
-        Kind::Scaling {
-            figures: names(&["oldest_record_age"]),
-            against: "retention_hours".to_owned(),
-        },
+        Kind::scaling(&["oldest_record_age"], "retention_hours"),
     ));
 }
 

@@ -15,7 +15,6 @@ use crate::cell::Context;
 use crate::engines::{batches, library};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
 
 const TOPIC: &str = "flow";
@@ -325,29 +324,26 @@ fn pictures(recorder: &mut Recorder) {
         "A partition's offsets over time",
         "A producer appends, one consumer keeps up, another pauses, and retention deletes segments \
          (marked).",
-        Kind::Timeline {
-            series: names(&OFFSETS.map(|it| it.0)),
-            events: names(&["log start moves"]),
-        },
+        Kind::timeline(&OFFSETS.map(|it| it.0), &["log start moves"]),
     ));
     recorder.picture(Picture::new(
         "distances-over-time",
         "What is appended, readable, durable, consumed: the distances between",
         "How many records are appended but not yet readable, and readable but not yet durable.",
-        Kind::Timeline { series: names(&DISTANCES[..2]), events: names(&["log start moves"]) },
+        Kind::timeline(&DISTANCES[..2], &["log start moves"]),
     ));
     recorder.picture(Picture::new(
         "lag-over-time",
         "Lag of a consumer that pauses",
         "How far the consumer that pauses is from the end of the log.",
-        Kind::Timeline { series: names(&DISTANCES[2..]), events: Vec::new() },
+        Kind::timeline(&DISTANCES[2..], &[]),
     ));
     recorder.picture(Picture::new(
         "append-to-consumed",
         "From append to acknowledgement, and to the consumer",
         "From the append until the producer has its acknowledgement, and until the consumer has \
          the record.",
-        Kind::Percentiles { latencies: names(&["append_to_acknowledged", "append_to_consumed"]) },
+        Kind::percentiles(&["append_to_acknowledged", "append_to_consumed"]),
     ));
 }
 

@@ -12,7 +12,6 @@ use crate::cell::Context;
 use crate::engines::{batches, library};
 use crate::failure::Failure;
 use crate::measure::usize_of;
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 const TOPIC: &str = "moments";
@@ -54,10 +53,7 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
         "Offsets at three moments",
         "When the first records are acknowledged, while the sync of the last ones is held back, \
          and after it is released.",
-        Kind::Bars {
-            figures: names(&["next_offset", "high_watermark", "durable_end_offset", "position"]),
-            by: Some("moment".to_owned()),
-        },
+        Kind::bars(&["next_offset", "high_watermark", "durable_end_offset", "position"], "moment"),
     ));
     Ok(())
 }

@@ -13,7 +13,6 @@ use crate::engines::sink::Sink;
 use crate::engines::stored;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 const RULE: &str = "each key has a record of before and one of after";
@@ -206,10 +205,7 @@ pub fn pictures(context: &Context, recorder: &mut Recorder) {
             "Share of the keys that move, by partitions afterwards",
             "The producer chooses the partition by Kafka's hash of the key; the keys are counted \
              in what is read back.",
-            Kind::Bars {
-                figures: names(&["moved_share"]),
-                by: Some("grown_partitions".to_owned()),
-            },
+            Kind::bars(&["moved_share"], "grown_partitions"),
         )
         .only("through", shown_way(context)),
     );

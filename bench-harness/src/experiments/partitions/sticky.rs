@@ -12,7 +12,6 @@ use crate::engines::sink::Sink;
 use crate::engines::{batches, stored};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 
 /// How a producer spreads records without keys.
@@ -206,10 +205,7 @@ pub fn pictures(recorder: &mut Recorder) {
                 &format!("Records a second against partitions, spread {}", partitioner.name()),
                 "The same records, spread over more and more partitions. The table has the sizes \
                  of the batches that result.",
-                Kind::Scaling {
-                    figures: names(&["throughput"]),
-                    against: "sticky_partitions".to_owned(),
-                },
+                Kind::scaling(&["throughput"], "sticky_partitions"),
             )
             .only("partitioner", partitioner.name()),
         );

@@ -19,7 +19,6 @@ use crate::experiments::roll_by_size::workload::Workload;
 use crate::experiments::sparse_index::index;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "every byte from the recovery point's segment on is checked, no other";
@@ -260,8 +259,7 @@ fn recovered(said: &str) -> u64 {
 }
 
 fn pictures(recorder: &mut Recorder) {
-    let by_case =
-        |figures: &[&str]| Kind::Bars { figures: names(figures), by: Some("case".to_owned()) };
+    let by_case = |figures: &[&str]| Kind::bars(figures, "case");
     recorder.picture(Picture::new(
         "scanned",
         "Bytes whose checksums a start computes",

@@ -13,7 +13,6 @@ use crate::experiments::limits::each;
 use crate::failure::Failure;
 use crate::measure::usize_of;
 use crate::parameters::Scale;
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed];
@@ -104,7 +103,7 @@ fn pictures(recorder: &mut Recorder) {
             ("cost_ready_p50", "until the server serves"),
         ] {
             let name = figure.trim_start_matches("cost_").trim_end_matches("_p50");
-            let kind = Kind::Scaling { figures: names(&[figure]), against: against.to_owned() };
+            let kind = Kind::scaling(&[figure], against);
             let picture = Picture::new(
                 &format!("{name}-by-{sweep}"),
                 &format!("Restart against {what}, {how}"),

@@ -11,7 +11,6 @@ use crate::engines::server::block_on;
 use crate::engines::sink::Sink;
 use crate::failure::Failure;
 use crate::measure::f64_of;
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, unit};
 
 /// Of the server in the cell's folder.
@@ -48,10 +47,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         "outage",
         "Acknowledged offset over time, through a kill",
         "Acknowledged appends of a producer whose server is killed and started again.",
-        Kind::Timeline {
-            series: names(&["acknowledged offset"]),
-            events: names(&["kill", "ready"]),
-        },
+        Kind::timeline(&["acknowledged offset"], &["kill", "ready"]),
     ));
     server.stop()
 }

@@ -477,10 +477,10 @@ fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str
             "pass-times",
             &format!("Appends and fetches while {most} segments are deleted"),
             &see,
-            Kind::Timeline {
-                series: names(&["slowest append", "slowest fetch"]),
-                events: names(&["pass begins", "files are gone"]),
-            },
+            Kind::timeline(
+                &["slowest append", "slowest fetch"],
+                &["pass begins", "files are gone"],
+            ),
         )
         .only("cost_segments", *most),
     );
@@ -502,10 +502,7 @@ fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str
         "pass-scaling",
         "Slowest append and fetch against the segments that a pass deletes",
         &see,
-        Kind::Scaling {
-            figures: names(&["append_during_pass_max", "fetch_during_pass_max"]),
-            against: "cost_segments".to_owned(),
-        },
+        Kind::scaling(&["append_during_pass_max", "fetch_during_pass_max"], "cost_segments"),
     ));
 }
 

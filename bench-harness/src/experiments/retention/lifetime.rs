@@ -14,7 +14,6 @@ use crate::cell::Context;
 use crate::engines::{batches, files, library};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 const TOPIC: &str = "lifetimes";
@@ -203,10 +202,7 @@ fn pictures(context: &Context, recorder: &mut Recorder) {
         "Lifetime of a segment's oldest and newest record against what it spans",
         "Through the library: how old a segment's first and last record were when it was deleted, \
          for each segment.ms.",
-        Kind::Scaling {
-            figures: names(&["oldest_record_lifetime", "newest_record_lifetime"]),
-            against: "span_ms".to_owned(),
-        },
+        Kind::scaling(&["oldest_record_lifetime", "newest_record_lifetime"], "span_ms"),
     ));
     let Some(longest) = context.parameters.numbers("span_ms").into_iter().max() else { return };
     recorder.picture(
@@ -214,10 +210,7 @@ fn pictures(context: &Context, recorder: &mut Recorder) {
             "age-over-time",
             "Age of the oldest record that can be read",
             "Through the library. Each mark is the deletion of a segment.",
-            Kind::Timeline {
-                series: names(&["age of the oldest record"]),
-                events: names(&["segment goes"]),
-            },
+            Kind::timeline(&["age of the oldest record"], &["segment goes"]),
         )
         .only("span_ms", longest),
     );

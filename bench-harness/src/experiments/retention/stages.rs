@@ -20,7 +20,6 @@ use crate::experiments::roll_by_size::workload::{
 };
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "the rule";
@@ -494,10 +493,10 @@ pub fn pictures(context: &Context, recorder: &mut Recorder, through: &str) {
              is off, so that the files are current.",
             segment >> 10
         );
-        let kind = Kind::Timeline {
-            series: names(&["readable", "renamed to .deleted", "retention.bytes"]),
-            events: names(&["renamed", "gone"]),
-        };
+        let kind = Kind::timeline(
+            &["readable", "renamed to .deleted", "retention.bytes"],
+            &["renamed", "gone"],
+        );
         let rule = rule.name();
         let title = format!("The two stages of a deletion by {setting}");
         recorder.picture(

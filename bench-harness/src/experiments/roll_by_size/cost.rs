@@ -209,7 +209,7 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
              {} KiB to segments of 1 MiB.",
             point.batch_bytes().div_ceil(1024)
         ),
-        Kind::Percentiles { latencies: names(&["wire_append_that_rolls", "wire_other_append"]) },
+        Kind::percentiles(&["wire_append_that_rolls", "wire_other_append"]),
     ));
     Ok(())
 }
@@ -262,7 +262,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
                 "roll-times",
                 "Latency over time, rolls marked",
                 "Through the library. Each vertical line marks a roll.",
-                Kind::Timeline { series: names(&["slowest append"]), events: names(&["roll"]) },
+                Kind::timeline(&["slowest append"], &["roll"]),
             )
             .only("cost_partitions", *first),
         );
@@ -280,19 +280,13 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
         "roll-scaling",
         "Median append against partitions that roll together",
         "Through the library: the appends that roll, and those that are not next to a roll.",
-        Kind::Scaling {
-            figures: names(&["append_that_rolls_p50", "other_append_p50"]),
-            against: "cost_partitions".to_owned(),
-        },
+        Kind::scaling(&["append_that_rolls_p50", "other_append_p50"], "cost_partitions"),
     ));
     recorder.picture(Picture::new(
         "roll-throughput",
         "Throughput with rolls, in segments of 1 MiB",
         "Through the library. Higher is better.",
-        Kind::Bars {
-            figures: names(&["rolling_throughput"]),
-            by: Some("cost_partitions".to_owned()),
-        },
+        Kind::bars(&["rolling_throughput"], "cost_partitions"),
     ));
 }
 

@@ -10,7 +10,6 @@ use crate::engines::files::{self, Segment, Size};
 use crate::engines::sink::Sink;
 use crate::failure::Failure;
 use crate::measure::f64_of;
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
 /// Points of the series, about.
@@ -102,10 +101,7 @@ pub async fn growth(
         "The length of the newest .log file, read from the directory between appends. A mark \
          gives the offset at which a new segment begins. The write cache is off, so that the \
          files are current.",
-        Kind::Timeline {
-            series: names(&["active segment", "segment.bytes"]),
-            events: names(&["new segment"]),
-        },
+        Kind::timeline(&["active segment", "segment.bytes"], &["new segment"]),
     ));
     Ok(())
 }

@@ -23,7 +23,6 @@ use crate::cell::Context;
 use crate::engines::{batches, files};
 use crate::failure::{DoingTo, Failure};
 use crate::measure::f64_of;
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 /// Batches that fit a segment: the first rolls, the others are its neighbours.
@@ -297,7 +296,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
                 &format!("Next segments prepared or not; {partitions} roll together"),
                 "Writes that roll to a prepared segment, to a new one, and not at all; without \
                  shard and commit journal.",
-                Kind::Percentiles { latencies: names(&all) },
+                Kind::percentiles(&all),
             )
             .only("cost_partitions", *partitions),
         );

@@ -11,7 +11,6 @@ use crate::engines::{batches, files};
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
 use crate::record::figure::Better;
-use crate::record::picture::names;
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "the rule: only an append rolls";
@@ -94,9 +93,9 @@ fn record((busy, idle, after, age): (u64, u64, u64, u64), recorder: &mut Recorde
         "Segments of a busy log and of an idle one",
         "The busy log gets records all the time; the idle one gets one at the start and one at the \
          last mark. The other marks are rolls.",
-        Kind::Timeline {
-            series: names(&["segments, busy log", "segments, idle log"]),
-            events: names(&["roll", "next record of the idle log"]),
-        },
+        Kind::timeline(
+            &["segments, busy log", "segments, idle log"],
+            &["roll", "next record of the idle log"],
+        ),
     ));
 }

@@ -16,7 +16,6 @@ use crate::experiments::roll_by_size::cost::one_turn;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::figure::Better;
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "the rule: older than segment.ms minus a draw below segment.jitter.ms";
@@ -161,7 +160,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
                 &format!("rolls-over-time-jitter-{jitter}"),
                 &format!("Partitions that roll together, segment.jitter.ms={jitter}"),
                 "In each step every partition gets one batch; the line counts those that roll.",
-                Kind::Timeline { series: names(&["partitions that roll"]), events: Vec::new() },
+                Kind::timeline(&["partitions that roll"], &[]),
             )
             .only("jitter_ms", *jitter),
         );
@@ -171,7 +170,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
                 &format!("A batch for every partition, segment.jitter.ms={jitter}"),
                 "The time until every partition has acknowledged its batch, in steps with a roll \
                  and without.",
-                Kind::Percentiles { latencies: names(&["turn_that_rolls", "other_turn"]) },
+                Kind::percentiles(&["turn_that_rolls", "other_turn"]),
             )
             .only("jitter_ms", *jitter),
         );
@@ -180,7 +179,7 @@ fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
         "turn-by-jitter",
         "The slowest step by jitter",
         "The longest time until every partition had acknowledged its batch, in a step with a roll.",
-        Kind::Bars { figures: names(&["turn_that_rolls_max"]), by: Some("jitter_ms".to_owned()) },
+        Kind::bars(&["turn_that_rolls_max"], "jitter_ms"),
     ));
 }
 

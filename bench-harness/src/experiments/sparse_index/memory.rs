@@ -14,7 +14,6 @@ use crate::engines::library;
 use crate::experiments::page_cache::{Resident, memory};
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{f64_of, u64_of, usize_of};
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Picture, Recorder, Table, Unit, unit};
 use crate::sys;
 
@@ -69,10 +68,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         "Memory for indexes against partitions",
         "Resident memory for one sealed segment's index of each partition, read to the heap or \
          mapped. A mapping takes whole pages.",
-        Kind::Scaling {
-            figures: names(&["heap_index_memory", "mapped_index_memory"]),
-            against: "memory_partitions".to_owned(),
-        },
+        Kind::scaling(&["heap_index_memory", "mapped_index_memory"], "memory_partitions"),
     ));
     notes(recorder);
     Ok(())

@@ -19,7 +19,6 @@ use crate::engines::library;
 use crate::experiments::page_cache;
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{f64_of, u64_of};
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 use crate::sys;
 
@@ -239,7 +238,7 @@ fn pictures(recorder: &mut Recorder) {
                 &format!("First search in a cold index, for an offset {where_}"),
                 "On the heap the whole file is read first. Mapped, a missing page comes with the \
                  kernel's read-ahead. Mapped at random, it comes alone.",
-                Kind::Percentiles { latencies: names(&["search_cold"]) },
+                Kind::percentiles(&["search_cold"]),
             )
             .only("targets", targets),
         );
@@ -248,14 +247,14 @@ fn pictures(recorder: &mut Recorder) {
         "search-hot",
         "A search in memory",
         "The mean time of a search, for offsets anywhere (uniform) and among the newest (tail).",
-        Kind::Bars { figures: names(&["search_hot_mean"]), by: Some("targets".to_owned()) },
+        Kind::bars(&["search_hot_mean"], "targets"),
     ));
     recorder.picture(Picture::new(
         "search-pages",
         "Pages that all searches together look at",
         "Distinct pages of the index, with a plain binary search and with one that begins in the \
          warm section.",
-        Kind::Bars { figures: names(&["search_pages_in_all"]), by: Some("targets".to_owned()) },
+        Kind::bars(&["search_pages_in_all"], "targets"),
     ));
 }
 

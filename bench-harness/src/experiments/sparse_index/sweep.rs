@@ -18,7 +18,6 @@ use crate::engines::library;
 use crate::experiments::page_cache;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of};
-use crate::record::picture::names;
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "one batch more than fit the interval for each entry, the first one has none";
@@ -200,10 +199,6 @@ fn nearest(list: &[u64], wanted: u64) -> Option<u64> {
 }
 
 fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib: u64) {
-    let against = |figures: &[&str], parameter: &str| Kind::Scaling {
-        figures: names(figures),
-        against: parameter.to_owned(),
-    };
     if let Some(batch) = nearest(batches, SHOWN_BATCH_BYTES) {
         recorder.picture(
             Picture::new(
@@ -212,7 +207,7 @@ fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib
                 "For each index.interval.bytes: the size of a full segment's index, and how far a \
                  lookup of a random offset scans the .log file from its index entry, on average. \
                  Both are read from the files.",
-                against(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_intervals"),
+                Kind::scaling(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_intervals"),
             )
             .only("sweep_batches", batch)
             .mark(DEFAULT_INTERVAL, "default, 4096"),
@@ -223,7 +218,7 @@ fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib
                 &format!("Lookup against index.interval.bytes, batches of {batch} bytes"),
                 "Through the library. Hot: the index is in memory and the .log file in the page \
                  cache. Cold: neither is.",
-                against(&["lookup_hot_p50", "lookup_cold_p50"], "sweep_intervals"),
+                Kind::scaling(&["lookup_hot_p50", "lookup_cold_p50"], "sweep_intervals"),
             )
             .only("sweep_batches", batch)
             .mark(DEFAULT_INTERVAL, "default, 4096"),
@@ -233,7 +228,7 @@ fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib
                 "lookup-percentiles",
                 &format!("Lookups in batches of {batch} bytes, hot"),
                 "Through the library; a line for each index.interval.bytes.",
-                Kind::Percentiles { latencies: names(&["lookup_hot"]) },
+                Kind::percentiles(&["lookup_hot"]),
             )
             .only("sweep_batches", batch),
         );
@@ -245,7 +240,7 @@ fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib
                 &format!("Index and scan against batch size, index.interval.bytes={interval}"),
                 "The size of a full segment's index, and the mean length of a lookup's scan. Each \
                  batch has one record.",
-                against(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_batches"),
+                Kind::scaling(&["sweep_index_bytes", "walked_bytes_mean"], "sweep_batches"),
             )
             .only("sweep_intervals", interval),
         );

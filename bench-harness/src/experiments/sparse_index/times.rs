@@ -17,7 +17,6 @@ use crate::engines::{batches, files};
 use crate::experiments::page_cache;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::u64_of;
-use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 /// Of the topic that [`fill`] fills.
@@ -229,7 +228,7 @@ pub fn pictures(recorder: &mut Recorder) {
              is empty. One fetch is in flight and returns one batch of ten records. Before each \
              cold one the .log file is dropped from the page cache; its index stays in memory, \
              and the host of a virtual disk may still cache the file.",
-            Kind::Percentiles { latencies: names(&["read_at_offset", "read_at_offset_cold"]) },
+            Kind::percentiles(&["read_at_offset", "read_at_offset_cold"]),
         )
         .only("through", "wire"),
     );
@@ -240,7 +239,7 @@ pub fn pictures(recorder: &mut Recorder) {
                 &format!("Read at an offset, find a timestamp, {how}"),
                 "One lookup at a time, at random, with the file in the page cache. A read returns \
                  one batch; a lookup by time returns an offset.",
-                Kind::Percentiles { latencies: names(&["read_at_offset", "find_timestamp"]) },
+                Kind::percentiles(&["read_at_offset", "find_timestamp"]),
             )
             .only("through", through),
         );

@@ -1,14 +1,13 @@
 //! What the report draws of each part.
 
-use crate::record::picture::names;
 use crate::record::{Kind, Picture};
 
 fn scaling(figure: &str, against: &str) -> Kind {
-    Kind::Scaling { figures: names(&[figure]), against: against.to_owned() }
+    Kind::scaling(&[figure], against)
 }
 
 fn bars(figure: &str, by: &str) -> Kind {
-    Kind::Bars { figures: names(&[figure]), by: Some(by.to_owned()) }
+    Kind::bars(&[figure], by)
 }
 
 type Draw = fn(&str, &str) -> Kind;
@@ -35,14 +34,14 @@ pub fn plans() -> Vec<Picture> {
         "append-latency",
         "How long a turn takes until all is acknowledged",
         "The time until all batches that came together are acknowledged.",
-        Kind::Percentiles { latencies: names(&["append"]) },
+        Kind::percentiles(&["append"]),
     );
     let noise = Picture::new(
         "cpu-of-others",
         "Share of all cores that others took, point by point",
         "Low and level is good: a hill means that ways were measured under different conditions \
          there, the kernel's own threads included.",
-        Kind::Timeline { series: names(&["cpu_of_others"]), events: Vec::new() },
+        Kind::timeline(&["cpu_of_others"], &[]),
     );
     let mut pictures = sweeps_of_plans();
     pictures.extend([latency.only("sweep", "sync").only("sync", "fdatasync"), noise]);

@@ -156,22 +156,14 @@ fn paced(context: &Context, server: &Server, kind: Kind) -> Plan {
     // A debug build on a busy machine would not keep up with the full rate.
     let rate: i32 = if context.scale == Scale::Quick { 100 } else { 1000 };
     Plan {
-        kind,
-        bootstrap: server.address.clone(),
-        topic: PACED.to_owned(),
-        topic_settings: Vec::new(),
-        partitions: 1,
         pace: Pace::Rate(rate.into()),
         // A connection's fetches are served one after another, so on one they would queue.
         connections: if kind == Kind::Fetch { rate / 10 } else { 1 },
         reach: Reach::OnePartition,
-        in_flight: 64,
-        batch_records: 1,
         record_bytes: 100,
-        acks: Acks::All,
         fetch_bytes: 1024,
-        warm_up: Duration::ZERO,
         counted: Duration::from_secs(86_400),
+        ..Plan::new(kind, &server.address, PACED)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use uringlog::client::{Acks, NewTopic, timestamp};
+use uringlog::client::{NewTopic, timestamp};
 
 use super::contender::{Contender, Moved, Spent};
 use crate::cell::Context;
@@ -273,10 +273,6 @@ impl Work<'_> {
         watch: Watch<'_>,
     ) -> Result<Measured, Failure> {
         let plan = Plan {
-            kind: Kind::Produce,
-            bootstrap: server.address.clone(),
-            topic: KEYED.to_owned(),
-            topic_settings: Vec::new(),
             partitions: self.small("keyed_partitions"),
             pace,
             connections: self.small("producers"),
@@ -284,10 +280,10 @@ impl Work<'_> {
             in_flight: IN_FLIGHT,
             batch_records: KEYED_RECORDS,
             record_bytes: KEYED_VALUE_BYTES,
-            acks: Acks::All,
             fetch_bytes: 1,
             warm_up: if matches!(pace, Pace::Rate(_)) { self.lead_in() } else { Duration::ZERO },
             counted,
+            ..Plan::new(Kind::Produce, &server.address, KEYED)
         };
         block_on(drive(plan, watch))?.whole()
     }

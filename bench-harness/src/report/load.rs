@@ -74,11 +74,6 @@ impl Run {
                 folder.display()
             )));
         }
-        let packed = folder.join(format!("{RESULTS_FILE}.xz"));
-        if packed.exists() && !folder.join(RESULTS_FILE).exists() {
-            let text = format!("unpack {} first, with xz --decompress --keep", packed.display());
-            return Err(Failure::Usage(text));
-        }
         let figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
         let mut lines = BTreeMap::new();
         for entry in fs::read_dir(folder).doing_to("list", folder)? {

@@ -11,6 +11,8 @@ use hdrhistogram::serialization::interval_log::{
 };
 use hdrhistogram::serialization::{Deserializer, V2DeflateSerializer};
 
+use crate::measure::f64_of;
+
 /// Significant digits of every histogram; values are nanoseconds.
 const DIGITS: u8 = 3;
 /// An hour: nothing that is timed takes longer.
@@ -155,29 +157,32 @@ pub fn summed_log(slices: &[Slice], tag: &str) -> String {
 
 /// The percentile distribution (in nanoseconds) in the text form that HdrHistogram's plotters read.
 pub fn hgrm(latencies: &Histogram<u64>) -> String {
+    let (text, buckets) = (distribution(latencies, 1.0, 16), latencies.buckets());
+    format!("{text}#[Buckets = {buckets:>12}, SubBuckets     = {:>12}]\n", 2048)
+}
+
+/// The same without the line about buckets, in another unit and with values of this width.
+pub fn distribution(latencies: &Histogram<u64>, ns_per_unit: f64, width: usize) -> String {
     let mut text = format!(
-        "{:>16} {:>14} {:>10} {:>14}\n\n",
+        "{:>width$} {:>14} {:>10} {:>14}\n\n",
         "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
     );
     let mut total = 0;
     for step in latencies.iter_quantiles(TICKS) {
         total += step.count_since_last_iteration();
-        let (value, quantile) = (step.value_iterated_to(), step.quantile_iterated_to());
-        write!(text, "{value:>12}.000 {quantile:>2.12} {total:>10}").expect("a string");
+        let value = f64_of(step.value_iterated_to()) / ns_per_unit;
+        let quantile = step.quantile_iterated_to();
+        write!(text, "{value:>width$.3} {quantile:>2.12} {total:>10}").expect("a string");
         if quantile < 1.0 {
             write!(text, " {:>14.2}", 1.0 / (1.0 - quantile)).expect("a string");
         }
         text.push('\n');
     }
-    let (mean, deviation) = (latencies.mean(), latencies.stdev());
+    let (mean, deviation) = (latencies.mean() / ns_per_unit, latencies.stdev() / ns_per_unit);
+    let (max, count) = (f64_of(latencies.max()) / ns_per_unit, latencies.len());
     text + &format!(
         "#[Mean    = {mean:>12.3}, StdDeviation   = {deviation:>12.3}]\n\
-         #[Max     = {:>12}.000, Total count    = {:>12}]\n\
-         #[Buckets = {:>12}, SubBuckets     = {:>12}]\n",
-        latencies.max(),
-        latencies.len(),
-        latencies.buckets(),
-        2048,
+         #[Max     = {max:>width$.3}, Total count    = {count:>12}]\n"
     )
 }
 

@@ -11,6 +11,7 @@ use super::Options;
 use super::tally::{Measured, ms};
 use crate::failure::{Doing, Failure};
 use crate::measure::f64_of;
+use crate::record::latency;
 
 const NS_PER_MS: f64 = 1e6;
 
@@ -92,28 +93,9 @@ fn line(measured: &Measured, options: &Options) -> serde_json::Value {
     })
 }
 
-/// The percentile distribution in the text form that HdrHistogram's plotters read.
+/// The percentile distribution in milliseconds.
 fn hgrm(latencies: &Histogram<u64>) -> String {
-    let mut text = format!(
-        "{:>12} {:>14} {:>10} {:>14}\n\n",
-        "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
-    );
-    let mut total = 0;
-    for step in latencies.iter_quantiles(5) {
-        total += step.count_since_last_iteration();
-        let (value, quantile) = (ms(step.value_iterated_to()), step.quantile_iterated_to());
-        write!(text, "{value:>12.3} {quantile:>2.12} {total:>10}").expect("a string");
-        if quantile < 1.0 {
-            write!(text, " {:>14.2}", 1.0 / (1.0 - quantile)).expect("a string");
-        }
-        text.push('\n');
-    }
-    let (mean, deviation) = (latencies.mean() / NS_PER_MS, latencies.stdev() / NS_PER_MS);
-    let (max, count) = (ms(latencies.max()), latencies.len());
-    text + &format!(
-        "#[Mean    = {mean:>12.3}, StdDeviation   = {deviation:>12.3}]\n\
-         #[Max     = {max:>12.3}, Total count    = {count:>12}]\n"
-    )
+    latency::distribution(latencies, NS_PER_MS, 12)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use rustix::fs::{Advice, fadvise};
 use rustix::process::Pid;
 
 use crate::failure::{DoingTo, Failure};
+use crate::measure::{proc_bytes, proc_field};
 
 /// Drops what the page cache holds of a file, as far as nobody has it mapped. Bytes that are not on
 /// the device yet stay: sync them first. File systems that live in memory keep everything.
@@ -37,9 +38,7 @@ pub fn device_bytes() -> u64 {
 /// The same of another process.
 pub fn device_bytes_of(pid: Pid) -> u64 {
     let text = fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap_or_default();
-    text.lines()
-        .find_map(|it| it.strip_prefix("read_bytes:")?.trim().parse().ok())
-        .unwrap_or_default()
+    proc_field(&text, "read_bytes").and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
 /// Memory that a process really has.
@@ -59,20 +58,9 @@ impl Resident {
 }
 
 fn parse(text: &str) -> Resident {
-    let bytes = |name: &str| {
-        let kib = text.lines().find_map(|it| it.strip_prefix(name)?.trim().strip_suffix(" kB"));
-        kib.and_then(|it| it.trim().parse::<u64>().ok()).unwrap_or_default() << 10
-    };
-    let anonymous = bytes("Anonymous:");
-    Resident { anonymous, files: bytes("Rss:").saturating_sub(anonymous) }
-}
-
-/// Of the machine, in bytes.
-pub fn memory() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = text.lines().find_map(|it| it.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|it| it.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
-    kib.unwrap_or_default() << 10
+    let bytes = |name: &str| proc_bytes(text, name).unwrap_or_default();
+    let anonymous = bytes("Anonymous");
+    Resident { anonymous, files: bytes("Rss").saturating_sub(anonymous) }
 }
 
 #[cfg(test)]
@@ -85,7 +73,7 @@ mod tests {
         assert_eq!(parse(text), Resident { anonymous: 96 << 10, files: 3392 << 10 });
         let now = Resident::now();
         assert!(0 < now.anonymous && 0 < now.files, "{now:?}");
-        assert!(now.anonymous < memory());
+        assert!(now.anonymous < crate::machine::memory_bytes());
     }
 
     #[test]

@@ -141,8 +141,7 @@ fn touch(mut file: &File) -> Result<(), Failure> {
 /// What this process has had devices read; `None` where the kernel doesn't say.
 fn device_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/io").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?;
-    line.trim().parse().ok()
+    measure::proc_field(&text, "read_bytes")?.parse().ok()
 }
 
 fn notes(recorder: &mut Recorder) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
 use uringlog::client::Acks;
 
 use crate::cell::{Context, EngineName};
@@ -144,9 +145,7 @@ pub fn of_parameters(parameters: &Parameters, is_full: bool) -> Vec<Sweep> {
         .map(|(shape, kind)| {
             let is_base = shape.varied == "nothing";
             let name = if is_base { "percents" } else { "varied_percents" };
-            let mut percents = parameters.numbers(name);
-            percents.sort_unstable();
-            percents.dedup();
+            let percents = parameters.numbers(name).into_iter().sorted().dedup().collect();
             let rates = if is_base { fixed_rates(parameters) } else { Vec::new() };
             Sweep { kind, shape: shape.clone(), percents, rates }
         })
@@ -156,11 +155,8 @@ pub fn of_parameters(parameters: &Parameters, is_full: bool) -> Vec<Sweep> {
 /// Shares of a given `rate` are fixed rates already.
 fn fixed_rates(parameters: &Parameters) -> Vec<u64> {
     let is_wanted = parameters.number("rate") == 0 || parameters.is_any_set(&["rates"]);
-    let mut rates = parameters.numbers("rates");
-    rates.retain(|it| is_wanted && 0 < *it);
-    rates.sort_unstable();
-    rates.dedup();
-    rates
+    let rates = parameters.numbers("rates").into_iter();
+    rates.filter(|it| is_wanted && 0 < *it).sorted().dedup().collect()
 }
 
 /// What acks may be.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{folder, json, said, whole_report};
+use crate::support::{self, folder, json, said, whole_report};
 
 /// Longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -29,14 +29,34 @@ fn command(out: &Path, arguments: &[&str], set: &[&str]) -> Command {
     command
 }
 
-/// Values of a figure, those whose parameters agree.
+/// Carries out a run that must succeed; returns what it said.
+fn succeed(out: &Path, arguments: &[&str], set: &[&str]) -> String {
+    let output = command(out, arguments, set).output().expect("it starts");
+    assert!(output.status.success(), "{}", said(&output));
+    said(&output)
+}
+
+/// Starts a run that the test steps into.
+fn spawn(out: &Path, arguments: &[&str], set: &[&str]) -> Child {
+    let mut command = command(out, arguments, set);
+    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts")
+}
+
+/// Kills the server of a run, which must fail and name it; returns the words that do.
+fn kill_server(out: &Path, mut harness: Child, server: Pid) -> String {
+    kill_process(server, Signal::KILL).expect("it runs");
+    assert_eq!(harness.wait().expect("it ends").code(), Some(1));
+    let state = json(&out.join("run.json"));
+    assert_eq!(state["state"], "partial");
+    assert_eq!(state["cells"][0]["state"], "failed");
+    let reason = state["cells"][0]["reason"].as_str().expect("a reason");
+    let expected = format!("the server (process {}) has ended: signal: 9", server.as_raw_nonzero());
+    assert!(reason.contains(&expected), "{reason}");
+    expected
+}
+
 fn values(out: &Path, figure: &str, parameters: &[(&str, Value)]) -> Vec<Value> {
-    let results = json(&out.join("results.json"));
-    let is_it = |it: &&Value| {
-        it["figure"] == figure
-            && parameters.iter().all(|(name, value)| it["parameters"][name] == *value)
-    };
-    results.as_array().expect("a list").iter().filter(is_it).map(|it| it["value"].clone()).collect()
+    support::values(&json(&out.join("results.json")), figure, parameters)
 }
 
 fn numbers(out: &Path, figure: &str, parameters: &[(&str, Value)]) -> Vec<f64> {
@@ -98,8 +118,7 @@ fn stopped_at(
     let stored = || segment_bytes(out, &topic) / REQUEST_BYTES;
     until_in_time(out, || {
         let began = Instant::now();
-        let mut harness = command(out, &[&["end-to-end"], ONE].concat(), set);
-        let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+        let mut harness = spawn(out, &[&["end-to-end"], ONE].concat(), set);
         await_text(&out.join("end-to-end/series.jsonl"), &format!("produce {percent} %"));
         let (server, until) = (server_of(&harness), Instant::now() + PATIENCE);
         while stored() < requests.start && harness.try_wait().expect("it is ours").is_none() {
@@ -137,8 +156,7 @@ fn shares_of_the_maximum_are_offered_and_the_server_is_looked_at() {
     let folder = folder();
     let out = folder.path().join("out");
     let arguments = ["end-to-end", "--quick", "--durability", "page-cache"];
-    let output = command(&out, &arguments, &["rates=40,10000000"]).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &arguments, &["rates=40,10000000"]);
     for load in ["produce", "fetch", "produce-to-consume"] {
         let of = |percent: u64| [("load", Value::from(load)), ("percent", percent.into())];
         let maxima = numbers(&out, "maximum_rate", &of(10)[..1]);
@@ -180,8 +198,7 @@ fn one_factor_is_varied_and_the_schedule_is_the_parameters() {
         "warm_up_seconds=0.1",
         "record_bytes=100",
     ];
-    let output = command(&out, &[&["end-to-end"], ONE].concat(), &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &[&["end-to-end"], ONE].concat(), &set);
     let of = |varied: &str| [("varied", Value::from(varied))];
     // 200 and 100 a second, for half a second.
     assert_eq!(values(&out, "scheduled_requests", &of("nothing")), [Value::from(100)]);
@@ -224,19 +241,10 @@ fn a_killed_server_is_named_its_points_are_kept_and_the_run_goes_on() {
     let set = ["loads=produce", "rate=200", "percents=10,50", "seconds=2"];
     let arguments = [&["end-to-end"], ONE].concat();
     // The point has 205 requests.
-    let (mut harness, server, began) = stopped_at(&out, &set, 50, 60..180);
-    kill_process(server, Signal::KILL).expect("it runs");
-    assert_eq!(harness.wait().expect("it ends").code(), Some(1));
+    let (harness, server, began) = stopped_at(&out, &set, 50, 60..180);
+    let expected = kill_server(&out, harness, server);
     // The point before has taken two seconds of the run.
     let after_max = began.elapsed().as_secs_f64() - 2.0;
-    let state = json(&out.join("run.json"));
-    assert_eq!(
-        (&state["state"], &state["cells"][0]["state"]),
-        (&"partial".into(), &"failed".into())
-    );
-    let reason = state["cells"][0]["reason"].as_str().expect("a reason");
-    let expected = format!("the server (process {}) has ended: signal: 9", server.as_raw_nonzero());
-    assert!(reason.contains(&expected), "{reason}");
     let (ten, fifty) = ([("percent", Value::from(10))], [("percent", Value::from(50))]);
     assert_eq!(values(&out, "produce_latency_p50", &ten).len(), 1);
     assert_eq!(values(&out, "produce_latency_p50", &fifty).len(), 0);
@@ -252,8 +260,7 @@ fn a_killed_server_is_named_its_points_are_kept_and_the_run_goes_on() {
     let arguments = [arguments, vec!["--resume"]].concat();
     let output = command(&out, &arguments, &other).output().expect("it starts");
     assert!(said(&output).contains("--resume wants the command of before"), "{}", said(&output));
-    let output = command(&out, &arguments, &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &arguments, &set);
     assert_eq!(json(&out.join("run.json"))["state"], "complete");
     assert_eq!(values(&out, "produce_latency_p50", &ten).len(), 1);
     assert_eq!(values(&out, "produce_latency_p50", &fifty).len(), 1);
@@ -275,8 +282,7 @@ fn a_killed_server_is_named_whatever_was_done_with_it() {
     let out = folder.path().join("out");
     // More than anybody waits for.
     let set = ["through=wire", "records=10000000", "cost=false"];
-    let mut harness = command(&out, &[&["roll-by-size"], ONE].concat(), &set);
-    let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+    let harness = spawn(&out, &[&["roll-by-size"], ONE].concat(), &set);
     let until = Instant::now() + PATIENCE;
     let has_log = |cell: fs::DirEntry| cell.path().join("server/data/segments-0-0").is_dir();
     while !fs::read_dir(&out).is_ok_and(|it| it.flatten().any(has_log)) {
@@ -284,12 +290,7 @@ fn a_killed_server_is_named_whatever_was_done_with_it() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let server = server_of(&harness).expect("it runs");
-    kill_process(server, Signal::KILL).expect("it runs");
-    assert_eq!(harness.wait().expect("it ends").code(), Some(1));
-    let state = json(&out.join("run.json"));
-    let reason = state["cells"][0]["reason"].as_str().expect("a reason");
-    let expected = format!("the server (process {}) has ended: signal: 9", server.as_raw_nonzero());
-    assert!(reason.contains(&expected), "{reason}");
+    kill_server(&out, harness, server);
 }
 
 #[test]
@@ -299,8 +300,7 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
     let set = ["loads=produce", "rate=100", "percents=100", "seconds=1"];
     let arguments = ["end-to-end", "--quick", "--durability", "page-cache"];
     let before = until_in_time(&out, || {
-        let mut harness = command(&out, &arguments, &set);
-        let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+        let mut harness = spawn(&out, &arguments, &set);
         await_text(&out.join("run.json"), "\"done\"");
         // As a power failure would: nothing is written any more, and the second cell is lost.
         harness.kill().expect("it runs");
@@ -310,9 +310,8 @@ fn a_run_that_is_resumed_keeps_the_cells_that_are_done() {
     assert_eq!(json(&out.join("run.json"))["state"], "running");
     assert_eq!(before.len(), 1);
     let arguments = [&arguments[..], &["--resume"]].concat();
-    let output = command(&out, &arguments, &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
-    assert!(said(&output).contains("1 cells are done already"), "{}", said(&output));
+    let text = succeed(&out, &arguments, &set);
+    assert!(text.contains("1 cells are done already"), "{text}");
     let after = values(&out, "produce_latency_p50", &[]);
     assert_eq!((after.len(), &after[0]), (2, &before[0]));
     let left = fs::read_dir(&out).expect("it").map(|it| it.expect("an entry").file_name());
@@ -325,9 +324,7 @@ fn the_grid_has_every_engine_at_every_point() {
     let folder = folder();
     let out = folder.path().join("out");
     let set = ["batch_records=30", "partitions=1,5"];
-    let output = command(&out, &["grid", "--quick", "--durability", "device"], &set).output();
-    let output = output.expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &["grid", "--quick", "--durability", "device"], &set);
     let cases = [("produce", 1, 3), ("produce", 5, 3), ("round-trip", 1, 3), ("fetch", 5, 2)];
     for (load, partitions, engines) in cases {
         let point = [("load", Value::from(load)), ("partitions", Value::from(partitions))];
@@ -341,8 +338,7 @@ fn scale_offers_every_case_the_same_load() {
     let folder = folder();
     let out = folder.path().join("out");
     let set = ["rate=1000", "point_ms=150", "shards=3", "partitions=20", "connections=40"];
-    let output = command(&out, &[&["scale"], ONE].concat(), &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &[&["scale"], ONE].concat(), &set);
     for case in ["base", "3 shards", "20 partitions", "40 connections", "cold readers"] {
         let counted = values(&out, "produce_latency_count", &[("case", Value::from(case))]);
         assert_eq!(counted, [Value::from(150)], "{case}");
@@ -356,8 +352,7 @@ fn a_soak_shows_slices_and_what_retention_left() {
     let folder = folder();
     let out = folder.path().join("out");
     let set = ["rate=500", "batch_records=20", "seconds=1.5"];
-    let output = command(&out, &[&["soak"], ONE].concat(), &set).output().expect("it starts");
-    assert!(output.status.success(), "{}", said(&output));
+    succeed(&out, &[&["soak"], ONE].concat(), &set);
     // 1.7 s with the warm-up, 20 records each.
     assert_eq!(values(&out, "scheduled_requests", &[]), [Value::from(850)]);
     assert_eq!(values(&out, "unanswered_requests", &[]), [Value::from(0)]);
@@ -385,16 +380,10 @@ fn a_soak_whose_server_is_killed_keeps_its_slices() {
     let folder = folder();
     let out = folder.path().join("out");
     let set = ["seconds=1000", "warm_up_seconds=0.1"];
-    let mut harness = command(&out, &[&["soak"], ONE].concat(), &set);
-    let mut harness = harness.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it");
+    let harness = spawn(&out, &[&["soak"], ONE].concat(), &set);
     await_text(&out.join("soak/series.jsonl"), "\"p99\"");
     let server = server_of(&harness).expect("it runs");
-    kill_process(server, Signal::KILL).expect("it runs");
-    assert_eq!(harness.wait().expect("it ends").code(), Some(1));
-    let state = json(&out.join("run.json"));
-    let reason = state["cells"][0]["reason"].as_str().expect("a reason");
-    assert!(reason.contains("has ended: signal: 9"), "{reason}");
-    assert_eq!(state["state"], "partial");
+    kill_server(&out, harness, server);
     let slices = values(&out, "latency_p99_by_slice", &[]);
     assert!(2 < slices[0].as_array().expect("a list").len(), "{slices:?}");
     assert!(0.0 < numbers(&out, "broken_off_after", &[])[0]);
@@ -410,10 +399,8 @@ fn every_load_does_what_its_name_says() {
     let run = |engine: &str, load: &str| {
         let out = folder.path().join(engine);
         let set = ["memory_cap=134217728", "keyed_rates=100000", load];
-        let mut command = command(&out, &["loads", "--quick", "--engines", engine], &set);
-        let output = command.output().expect("it starts");
-        assert!(output.status.success(), "{}", said(&output));
-        (out, said(&output))
+        let text = succeed(&out, &["loads", "--quick", "--engines", engine], &set);
+        (out, text)
     };
     let (out, text) = run("plain-direct", "load=all");
     let check = |figure: &str, load: &str, range: Range<f64>| {

@@ -244,6 +244,13 @@ impl Server {
         self.end().doing("kill the server")
     }
 
+    /// Kills it, and removes its folder with all that it has stored.
+    pub fn discard(self) -> Result<(), Failure> {
+        let folder = self.data.parent().expect("the data is in the server's folder").to_owned();
+        self.kill()?;
+        fs::remove_dir_all(&folder).doing_to("remove", &folder)
+    }
+
     fn end(&mut self) -> std::io::Result<()> {
         match &mut self.process {
             Process::Child(child) => {

@@ -11,7 +11,7 @@ mod http;
 mod shards;
 mod tls;
 
-use std::fs::{self, File};
+use std::fs::File;
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
@@ -165,9 +165,7 @@ fn with_server(
     let journal = is_small.then_some(("journal.bytes", "2097152"));
     let server = Server::start(context, "server", &[settings, journal.as_slice()].concat())?;
     work(&server)?;
-    server.kill()?;
-    let folder = context.folder.join("server");
-    fs::remove_dir_all(&folder).doing_to("remove", &folder)?;
+    server.discard()?;
     sync(context)?;
     sched_setaffinity(None, &cores).doing("give this thread its cores back")
 }

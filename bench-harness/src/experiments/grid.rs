@@ -24,7 +24,6 @@
 //! | `server_cpu_per_gb` | CPU seconds for each 10^9 bytes of all turns |
 //! | `generator_busy` | share of its core that the load generator needed, in the mean |
 
-use std::fs;
 use std::time::Duration;
 
 use uringlog::ring::affinity::allowed_cores;
@@ -36,7 +35,7 @@ use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::batches;
 use crate::engines::server::{Server, block_on};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::Failure;
 use crate::measure::{f64_of, pin, u64_of, usize_of};
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled};
 use crate::record::{Picture, Recorder, Table, picture, unit};
@@ -129,9 +128,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let measured = measure(context, &contenders, point)?;
         for (Contender { engine, server }, turns) in contenders.into_iter().zip(measured) {
             record(recorder, &mut table, (point, engine), &turns);
-            let data = server.data.clone();
-            server.kill()?;
-            fs::remove_dir_all(&data).doing_to("remove", &data)?;
+            server.discard()?;
         }
         recorder.flush();
         progress.advance(1);

@@ -16,7 +16,6 @@
 //! | `unanswered_requests` | checked: none |
 //! | `cold_fetch_latency_p50` ..., `device_bytes_read` | of the consumers of cold data |
 
-use std::fs;
 use std::time::Duration;
 
 use super::load::drive::drive;
@@ -26,7 +25,7 @@ use super::page_cache;
 use super::warm::{self, Warm};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::{SHARDS, Server, block_on};
-use crate::failure::{DoingTo, Failure};
+use crate::failure::Failure;
 use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled};
 use crate::record::{Kind, Picture, Recorder, Table, unit};
@@ -61,7 +60,6 @@ const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static
     Scaled { quick, normal, full: normal }
 }
 
-const SERVER: &str = "server";
 const COLD_TOPIC: &str = "cold";
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -125,16 +123,14 @@ fn points(context: &Context) -> Vec<(String, Point)> {
 }
 
 fn measure(context: &Context, point: Point, recorder: &mut Recorder) -> Result<Cost, Failure> {
-    let mut server = Server::start(context, SERVER, &[(SHARDS, &point.shards.to_string())])?;
+    let mut server = Server::start(context, "server", &[(SHARDS, &point.shards.to_string())])?;
     warm::rest(context);
     let plan = plan(context, &server, point);
     let observed = match point.has_cold_readers {
         true => beside_cold_readers(context, &mut server, plan, recorder)?,
         false => carry_out(context, &mut server, plan)?,
     };
-    server.kill()?;
-    let folder = context.folder.join(SERVER);
-    fs::remove_dir_all(&folder).doing_to("remove", &folder)?;
+    server.discard()?;
     let tally = &observed.measured.tally;
     let Some((cost, memory)) = observed.cost().zip(observed.memory()) else {
         return Err(Failure::Wrong("nothing was counted; raise --set point_ms".to_owned()));

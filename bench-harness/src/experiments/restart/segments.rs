@@ -10,7 +10,7 @@ use uringlog::Offset;
 use uringlog::format::names::{FileKind, SegmentFile};
 
 use super::scene::TOPIC;
-use super::startup::{discard, drop_cache, fresh, stored, timed_start};
+use super::startup::{drop_cache, fresh, stored, timed_start};
 use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
@@ -66,7 +66,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.forget("case");
     recorder.forget("repeat");
     recorder.table(table);
-    discard(context, start()?.0)
+    start()?.0.discard()
 }
 
 fn usage(server: &Server) -> Result<Usage, Failure> {

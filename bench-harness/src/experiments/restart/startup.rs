@@ -106,7 +106,7 @@ fn starts(
     recorder.forget("case");
     recorder.forget("repeat");
     recorder.table(table);
-    discard(context, server)
+    server.discard()
 }
 
 pub(super) fn fresh(
@@ -118,12 +118,6 @@ pub(super) fn fresh(
     let server = Server::start_on(context, (SERVER, &address), settings)?;
     block_on(Sink::wire(&server, (TOPIC, partitions), &[]))?;
     Ok(server)
-}
-
-pub(super) fn discard(context: &Context, server: Server) -> Result<(), Failure> {
-    server.kill()?;
-    let folder = context.folder.join(SERVER);
-    fs::remove_dir_all(&folder).doing_to("remove", &folder)
 }
 
 fn batch(value_bytes: u64) -> RecordBatch {

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use memmap2::MmapMut;
 
-use super::startup::{discard, fresh, load};
+use super::startup::{fresh, load};
 use crate::cell::rounds::order;
 use crate::cell::{Context, Tier};
 use crate::experiments::warm::{self, Warm};
@@ -100,7 +100,7 @@ fn measure(
     recorder.figure("load_rate", measured.bytes_per_second, unit::BYTES_PER_SECOND);
     recorder.figure("written_share", measured.written, unit::RATIO);
     recorder.figure("stolen_cores", measured.stolen, unit::RATIO);
-    discard(context, server).map(|()| measured)
+    server.discard().map(|()| measured)
 }
 
 /// Follows the lengths that it is told.

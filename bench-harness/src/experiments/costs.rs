@@ -11,15 +11,14 @@ mod http;
 mod shards;
 mod tls;
 
-use std::fs::File;
-
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 
+use super::page_cache::sync_file_system;
 use super::warm;
 use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
 use crate::engines::server::Server;
-use crate::failure::{Doing, DoingTo, Failure};
+use crate::failure::{Doing, Failure};
 use crate::parameters::{Parameter, Scale, choice, number, scaled};
 use crate::record::{Recorder, Table, Unit, unit};
 
@@ -166,16 +165,11 @@ fn with_server(
     let server = Server::start(context, "server", &[settings, journal.as_slice()].concat())?;
     work(&server)?;
     server.discard()?;
-    sync(context)?;
+    sync_file_system(&context.folder)?;
     sched_setaffinity(None, &cores).doing("give this thread its cores back")
 }
 
 /// Before latencies that count: waits until the disk has nothing left to do.
 fn settle(context: &Context) -> Result<(), Failure> {
-    sync(context).map(|()| warm::rest(context))
-}
-
-fn sync(context: &Context) -> Result<(), Failure> {
-    let folder = File::open(&context.folder).doing_to("open", &context.folder)?;
-    rustix::fs::syncfs(folder).doing_to("sync the file system of", &context.folder)
+    sync_file_system(&context.folder).map(|()| warm::rest(context))
 }

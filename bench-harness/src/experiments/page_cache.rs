@@ -21,6 +21,12 @@ pub fn sync_file(path: &Path) -> Result<(), Failure> {
     File::open(path).and_then(|it| it.sync_all()).doing_to("sync", path)
 }
 
+/// Brings everything to the device that the folder's file system has left to write.
+pub fn sync_file_system(folder: &Path) -> Result<(), Failure> {
+    let opened = File::open(folder).doing_to("open", folder)?;
+    rustix::fs::syncfs(opened).doing_to("sync the file system of", folder)
+}
+
 /// Syncs and drops every file below a folder.
 pub fn drop_folder(path: &Path) -> Result<(), Failure> {
     if path.is_file() {

@@ -11,11 +11,12 @@ use uringlog::{BatchBuilder, Codec, NewRecord};
 use super::clients::{
     Load, METRICS, TOPIC, connect, free_address, idle, metric, paced_beside, quantile, repeat,
 };
-use super::{Column, LONGEST_WAIT, MB, P99, Part, Rows, in_turn, settle, sync, with_server};
+use super::{Column, LONGEST_WAIT, MB, P99, Part, Rows, in_turn, settle, with_server};
 use crate::cell::{Context, Tier};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::engines::sink::Sink;
 use crate::experiments::load::Kind;
+use crate::experiments::page_cache::sync_file_system;
 use crate::failure::{Doing, Failure};
 use crate::measure::u64_of;
 use crate::record::unit;
@@ -118,7 +119,7 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
                 }
                 Ok(())
             })?;
-            sync(context)?;
+            sync_file_system(&context.folder)?;
             let case = format!("compacting {records} records");
             row(context, (rows, &case), (server, Kind::Fetch), || {
                 let compact = [Alteration::Set("cleanup.policy".to_owned(), "compact".to_owned())];

@@ -1,6 +1,6 @@
 //! An engine's server in its cgroup and on its cores, and what it spends on a piece of work.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
@@ -189,8 +189,7 @@ impl<'a> Contender<'a> {
         if context.scale == Scale::Quick {
             return Ok(());
         }
-        let folder = File::open(&context.folder).doing_to("open", &context.folder)?;
-        rustix::fs::syncfs(folder).doing("sync the file system")
+        page_cache::sync_file_system(&context.folder)
     }
 
     /// Of Java's compiler threads so far, in ticks of 10 ms.

@@ -14,6 +14,7 @@ use super::startup::{drop_cache, fresh, stored, timed_start};
 use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
+use crate::experiments::page_cache::sync_file_system;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
@@ -88,7 +89,7 @@ fn multiply(folder: &Path, copies: u64) -> Result<(), Failure> {
             fs::write(&copy, bytes).doing_to("write", &copy)?;
         }
     }
-    rustix::fs::syncfs(fs::File::open(folder).doing_to("open", folder)?).doing_to("sync", folder)
+    sync_file_system(folder)
 }
 
 fn remove_snapshots(folder: &Path) -> Result<(), Failure> {

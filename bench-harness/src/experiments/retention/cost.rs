@@ -21,6 +21,7 @@ use crate::engines::reach::{NO_LIMIT, Reach};
 use crate::engines::server::{Server, block_on};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
+use crate::experiments::page_cache::sync_file_system;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::u64_of;
 use crate::record::picture::names;
@@ -240,8 +241,7 @@ async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), Failur
         progress.advance(1);
     }
     // What is left to write would disturb the pass.
-    let folder = std::fs::File::open(&context.folder).doing_to("open", &context.folder)?;
-    rustix::fs::syncfs(folder).map_err(std::io::Error::from).doing_to("sync", &context.folder)
+    sync_file_system(&context.folder)
 }
 
 /// What has been sealed so far is on the device: its files no longer have to stay open.

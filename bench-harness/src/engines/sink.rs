@@ -142,6 +142,15 @@ impl Sink {
         }
     }
 
+    /// The records that were ever appended to all its partitions.
+    pub async fn appended(&self) -> Result<u64, Failure> {
+        let mut records = 0;
+        for partition in 0..self.partitions() {
+            records += self.end(partition).await?;
+        }
+        Ok(records)
+    }
+
     /// Batches from the one that holds `offset` on: at most `bytes_max` bytes, but one at least.
     ///
     /// # Errors

@@ -92,15 +92,6 @@ pub async fn connect(server: &Server) -> Result<Connection, Failure> {
     Ok(Connection::open(&server.address, &ConnectionOptions::default()).await?)
 }
 
-/// The records in all partitions of a topic.
-pub async fn stored(topic: &Sink) -> Result<u64, Failure> {
-    let mut records = 0;
-    for partition in 0..topic.partitions() {
-        records += topic.end(partition).await?;
-    }
-    Ok(records)
-}
-
 /// Keeps this thread, and what it starts, off the core of the first shard.
 pub fn leave_first_core() -> Result<(), Failure> {
     let mut cores = sched_getaffinity(None).doing("ask for this thread's cores")?;

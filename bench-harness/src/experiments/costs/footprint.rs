@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::SystemTime;
 
-use super::clients::{Load, TOPIC, connect, leave_first_core, quantile, stored};
+use super::clients::{Load, TOPIC, connect, leave_first_core, quantile};
 use super::{Part, Rows, settle, with_server};
 use crate::cell::{Context, Tier};
 use crate::engines::server::block_on;
@@ -49,7 +49,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             Load { batches: 5 * batches, ..load }.produce(context, server, &connection).await?;
             let trips = load.produce(context, server, &connection).await?.latencies;
             rows.add("idle", &[start, memory, quantile(&trips, 0.5), quantile(&trips, 0.99)]);
-            rows.expect("records_stored", stored(&topic).await?, 6 * batches);
+            rows.expect("records_stored", topic.appended().await?, 6 * batches);
             Ok(())
         })
     })

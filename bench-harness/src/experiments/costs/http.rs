@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::clients::{
-    Http, TOPIC, free_address, idle, leave_first_core, ns, paced_beside, quantile, repeat, stored,
+    Http, TOPIC, free_address, idle, leave_first_core, ns, paced_beside, quantile, repeat,
 };
 use super::{LONGEST_WAIT, P99, Part, Rows, THROUGHPUT, in_turn, settle, warm, with_server};
 use crate::cell::{Context, Tier};
@@ -138,7 +138,7 @@ fn post(http: &mut Http, body: &str) -> Result<(), Failure> {
 }
 
 fn records_of(server: &Server) -> Result<u64, Failure> {
-    block_on(async { stored(&Sink::attach(server, (TOPIC, 1)).await?).await })
+    block_on(async { Sink::attach(server, (TOPIC, 1)).await?.appended().await })
 }
 
 /// As many lines of so many bytes as fit.

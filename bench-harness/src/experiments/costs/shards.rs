@@ -5,7 +5,7 @@ use uringlog::broker::metadata::placement::shard_of;
 use uringlog::client::Connection;
 
 use super::clients::{
-    Load, METRICS, TOPIC, connect, free_address, leave_first_core, metric, quantile, stored,
+    Load, METRICS, TOPIC, connect, free_address, leave_first_core, metric, quantile,
 };
 use super::{CPU_PER_BATCH, MB, Part, Rows, THROUGHPUT, in_turn, warm, with_server};
 use crate::cell::{Context, Tier};
@@ -76,7 +76,7 @@ fn hand_over(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
                 let moved = metric(&metrics, "connections_moved_total")?;
                 rows.expect("connections_moved", moved, u64::from(shard != 0 && may_move));
                 let sent = WARM_UP_BATCHES + small.batches + large.batches;
-                rows.expect("records_stored", stored(&topic).await?, sent);
+                rows.expect("records_stored", topic.appended().await?, sent);
                 Ok(())
             })
         })?;
@@ -119,7 +119,7 @@ fn spread(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
                 let cpu = took.server_cpu / f64_of(load.batches);
                 rows.add(case, &[cpu, f64_of(bytes) * 1e9 / took.wall]);
                 let sent = WARM_UP_BATCHES + load.batches;
-                rows.expect("records_stored", stored(&topic).await?, sent);
+                rows.expect("records_stored", topic.appended().await?, sent);
                 Ok(())
             })
         })?;

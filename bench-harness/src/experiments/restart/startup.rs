@@ -186,13 +186,7 @@ async fn start_at(due: Option<Instant>) -> Instant {
 }
 
 pub(super) fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
-    block_on(async {
-        let (sink, mut sum) = (Sink::attach(server, (TOPIC, partitions)).await?, 0);
-        for partition in 0..partitions {
-            sum += sink.end(partition).await?;
-        }
-        Ok(sum)
-    })
+    block_on(async { Sink::attach(server, (TOPIC, partitions)).await?.appended().await })
 }
 
 pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {

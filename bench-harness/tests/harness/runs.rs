@@ -69,8 +69,10 @@ fn every_experiment_is_run_by_a_test() {
     let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
     assert!(names.contains(&"self-test"), "{listing}");
     for name in names {
-        let first_argument = format!("[{name:?}");
-        assert!(tests.iter().any(|it| it.contains(&first_argument)), "no test runs {name}");
+        // As the first argument in a list, or in the text that `quick` takes.
+        let forms = [format!("[{name:?}"), format!("(), {name:?}"), format!("(), \"{name} ")];
+        let is_run = |test: &&str| forms.iter().any(|it| test.contains(it));
+        assert!(tests.iter().any(is_run), "no test runs {name}");
     }
 }
 

@@ -62,7 +62,11 @@ fn throughput(bytes: f64) -> String {
 
 /// A ratio, to the percent where it is near 1.
 pub fn factor(ratio: f64) -> String {
-    if (0.1..1.0).contains(&ratio) { rounded(ratio, 2) } else { digits(ratio) }
+    match ratio {
+        0.1..1.2 => rounded(ratio, 2),
+        1.2..10.0 => rounded(ratio, 1),
+        _ => digits(ratio),
+    }
 }
 
 fn number(value: f64) -> String {

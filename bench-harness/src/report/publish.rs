@@ -1,7 +1,6 @@
 //! The published set: the page, `figures.md`, and as much of a run as makes them again.
 //!
-//! The folder may be anybody's, so a file is removed only if the last set lists it as its own, or
-//! if it is recognisably part of a set of an earlier form.
+//! The folder may be anybody's, so a file is removed only if the last set lists it as its own.
 
 use std::fs;
 use std::io::Write;
@@ -21,13 +20,6 @@ pub const DATA: &str = "data";
 /// The set's files, one a line.
 const LIST: &str = "data/files.txt";
 const TOP: [&str; 5] = ["report.md", "report.html", "figures.md", "pictures", DATA];
-/// What marks a run in a set of the earlier form.
-const PACKED: &str = "results.json.xz";
-/// Earlier sets of a single page, and how it begins.
-const PAGES: [(&str, &str); 2] = [
-    ("figures/figures.md", "# How fast and how lean\n"),
-    ("journal/turns.md", "# The commit journal\n"),
-];
 
 /// Whether a set can go into the folder.
 ///
@@ -42,7 +34,7 @@ pub fn check(out: &Path) -> Result<(), Failure> {
     TOP.into_iter().find(is_foreign).map_or(Ok(()), |it| Err(in_the_way(&out.join(it))))
 }
 
-/// Makes the set of a run inside that run's folder, then puts it in place of the sets in `out`.
+/// Makes the set of a run inside that run's folder, then puts it in place of the set in `out`.
 ///
 /// # Errors
 /// Files that are in the way, or can't be written.
@@ -59,7 +51,7 @@ pub fn replace(run: &Path, out: &Path) -> Result<(), Failure> {
     // Until all is in place the list has the old files too, so that a kill leaves none unlisted.
     old.retain(|it| it != Path::new(LIST));
     list(out, &[&old[..], &names].concat())?;
-    for name in old.into_iter().chain(earlier(out)) {
+    for name in old {
         remove(out, &name)?;
     }
     for name in &names {
@@ -128,39 +120,6 @@ fn listed(out: &Path) -> Vec<PathBuf> {
             && it.components().all(|part| matches!(part, Component::Normal(_)))
     };
     text.lines().map(PathBuf::from).filter(|it| is_ours && is_inside(it)).collect()
-}
-
-/// The files of sets of the earlier form: folders with a page and with packed runs.
-fn earlier(out: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(out).into_iter().flatten().flatten() {
-        let set = PathBuf::from(entry.file_name());
-        let inner = fs::read_dir(entry.path()).into_iter().flatten().flatten();
-        let is_run = |it: PathBuf| it.join(PACKED).is_file() && it.join(RUN_FILE).is_file();
-        let is_folder = entry.file_type().is_ok_and(|it| it.is_dir());
-        if is_folder && inner.map(|it| it.path()).chain([entry.path()]).any(is_run) {
-            found.extend(files(out, &set).into_iter().filter(|it| is_of_a_set(out, it)));
-        }
-    }
-    let begins =
-        |name, head| fs::read_to_string(out.join(name)).is_ok_and(|it| it.starts_with(head));
-    found.extend(PAGES.into_iter().filter(|it| begins(it.0, it.1)).map(|it| PathBuf::from(it.0)));
-    found
-}
-
-fn is_of_a_set(out: &Path, path: &Path) -> bool {
-    let text = path.to_string_lossy();
-    let is_record = |name| [RUN_FILE, MACHINE_FILE, NOISE_FILE, PACKED].contains(&name);
-    // A run that still has its raw data is somebody's work in progress.
-    let is_raw = out.join(path).with_file_name(RESULTS_FILE).exists()
-        && !out.join(path).with_file_name(PACKED).exists();
-    match text.split('/').collect::<Vec<_>>()[1..] {
-        ["report.md" | "report.html"] => true,
-        ["appendix", name] => name.ends_with(".md"),
-        ["pictures", name] => name.ends_with(".svg"),
-        [name] | [_, name] => is_record(name) && !is_raw,
-        _ => false,
-    }
 }
 
 /// The files below a folder of `top`, as paths from `top`. Links are not followed.

@@ -132,8 +132,8 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
     let page = fs::read_to_string(out.join("report.md")).expect("a page");
     for part in [
         "## Segment rolling: with io_uring, appends that roll took ",
-        "## The sparse index: by default it takes 0.16 % of the log's size",
-        "## Retention: only whole segments are deleted, so this log keeps 1.48×",
+        "## The sparse index: by default, with batches of 1 kB, it takes 0.16 % of the log's size",
+        "## Retention: only whole segments are deleted, so this log keeps 1.5×",
         "`append_before_pass.*.hlog` in [retention](<retention>)",
         "Few rounds",
     ] {

@@ -52,14 +52,14 @@ fn record(run: &Path, figures: &[Value], (command, cells): (&str, Value)) {
     let state = json!({"state": "complete", "command": command, "started": "", "planned": 0,
         "cells": cells, "skipped": []});
     for (name, value) in [("machine", machine), ("run", state), ("results", json!(figures))] {
-        put(&run.join(format!("{name}.json")), &value.to_string());
+        put(&run.join(format!("{name}.json")), value.to_string());
     }
     let noise =
         json!({"when": "", "file_system": "xfs", "seconds": 0, "cpu_ns": 1, "sync_ns": 4000});
-    put(&run.join("noise.jsonl"), &format!("{noise}\n"));
+    put(&run.join("noise.jsonl"), format!("{noise}\n"));
 }
 
-fn put(path: &Path, text: &str) {
+fn put(path: &Path, text: impl AsRef<[u8]>) {
     fs::create_dir_all(path.parent().expect("it has one")).expect("a folder");
     fs::write(path, text).expect("a file");
 }
@@ -89,10 +89,12 @@ fn of(uring: f64, direct: f64) -> Vec<Value> {
 #[test]
 fn a_win_is_split_into_direct_writes_and_the_rest() {
     let parts = [
-        "throughput is higher in 3 of 3 loads (4×); at 50 MB/s of small keyed batches, io_uring's \
-         p99 is 0.25× that of plain files.",
-        "about 50 %; against plain files that also write directly",
-        "CPU time per GB is lower in 3 of 3 loads (0.25×); its memory is not known",
+        "less CPU time per GB (0.25× in all 3 comparisons), more throughput (4× in all 3 \
+         comparisons) and less latency (0.25×: p99 at 50 MB/s).",
+        "get about 50 % of the gains in CPU time and throughput without io_uring, which beats them \
+         in 6 of these 6",
+        "it has no loss that these rounds can show",
+        "same durability, io_uring's throughput is higher in 3 of 3 loads (20×).",
         "| small keyed batches; 1 MB batches; retention deleting | `uring` | `plain-direct` |",
         "| 1 MB batches | 400 MB/s | 100 MB/s | **4×** (4 to 4) | 200 MB/s |",
         "xfs with a journal, where appending 4 KiB and syncing took 4 us",
@@ -100,28 +102,28 @@ fn a_win_is_split_into_direct_writes_and_the_rest() {
         "able to do more, in: small keyed batches (io_uring); 1 MB batches (io_uring);",
     ];
     check(&of(4.0, 2.0), &parts);
-    check(&of(2.0, 2.0), &["all that the rounds can show", "| `uring` or `plain-direct` |"]);
-    check(&of(2.0, 1.0), &["none that the rounds can show"]);
+    check(&of(2.0, 2.0), &["get all of the", "in 0 of these 6", "| `uring` or `plain-direct` |"]);
+    check(&of(2.0, 1.0), &["get none of the"]);
 }
 
 #[test]
 fn a_loss_and_a_tie_are_called_that() {
     let parts = [
-        "throughput is lower in 3 of 3 loads (0.5×)",
-        "no gain in throughput is shown",
+        "more CPU time per GB (2× in all 3 comparisons) and less throughput (0.5× in all 3",
+        "io_uring has no gain that these rounds can show",
         "| `plain-pool` | `plain-pool` |",
         "- `plain-pool`: `--engine plain-file --set uringlog.plain.syncs=pool`\n",
         "| CPU time, 1 MB batches | plain files | 12 s/GB | 6 s/GB | **2×** (2 to 2) |",
     ];
     check(&of(0.5, 0.8), &parts);
     let either = "| `uring` or `plain-pool` or `plain-direct` |";
-    check(&of(1.04, 1.0), &["throughput is level in 3 of 3 loads (within 4 %)", either]);
+    check(&of(1.04, 1.0), &["CPU time is level in 3 of 3 loads (within 4 %)", either]);
 }
 
 #[test]
 fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     check(&[], &["this run has no figures"]);
-    check(&figures(5, &[("uring", 1.0)]), &["throughput is not known", "not enough to recommend"]);
+    check(&figures(5, &[("uring", 1.0)]), &["this run can't tell", "not enough to recommend"]);
     let two = figures(2, &[("uring", 2.0), ("plain-file", 1.0)]);
     let page = check(&two, &["Few rounds", "undecided in 3 of 3", "2×, may be noise"]);
     assert!(!page.contains("loses") && !page.contains("| choose |"), "{page}");
@@ -140,7 +142,7 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
         "| p99 at 100 MB/s | 194 ms |  |  |\n",
         "reached in every round: p99 at 50 MB/s (Kafka); p99 at 100 MB/s (plain files, Kafka)",
         "Too few samples for the percentile: p99 at 50 MB/s (plain files with direct I/O)",
-        "factor of three: CPU time, small keyed batches (plain files with direct I/O)",
+        "| 2 s/GB to 8 s/GB |",
     ];
     assert!(!check(&all, &parts).contains("777"));
 }
@@ -189,23 +191,18 @@ fn publish(out: &Path, figures: &[Value]) -> String {
             "rows": [["on", it.to_string()]]});
         ["table", "note"].map(|kind| format!("{{\"kind\":{kind:?},{}\n", &place.to_string()[1..]))
     });
-    put(&out.join("run-figures/costs/record.jsonl"), &lines.concat().concat());
+    put(&out.join("run-figures/costs/record.jsonl"), lines.concat().concat());
     said(&harness(&["figures", "--quick", "--without-kafka", "--out", text(out), "--resume"]))
 }
 
 #[test]
-fn publishing_replaces_earlier_sets_and_nothing_else() {
+fn publishing_replaces_the_last_set_and_nothing_else() {
     let folder = folder();
     let out = folder.path();
-    let earlier =
-        ["old/report.md", "old/pictures/a.svg", "old/a/run.json", "old/a/results.json.xz"];
-    let foreign =
-        ["differ.md", "old/mine.txt", "mine/report.md", "mine/run.json", "journal/turns.md"];
-    earlier.iter().chain(&foreign).for_each(|it| put(&out.join(it), "text"));
-    put(&out.join("figures/figures.md"), "# How fast and how lean\n");
+    let foreign = ["differ.md", "mine/report.md", "mine/run.json"];
+    foreign.iter().for_each(|it| put(&out.join(it), "text"));
     let told = publish(out, &of(4.0, 2.0));
     assert!(told.contains("published: "), "{told}");
-    assert!(earlier.iter().chain(&["figures", "old/a"]).all(|it| !out.join(it).exists()));
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
     let (report, further) = (read("report.md"), read("figures.md"));
     assert!(further.contains("| throughput, 1 MB batches | 400 MB/s | 20 MB/s |"), "{further}");
@@ -214,7 +211,7 @@ fn publishing_replaces_earlier_sets_and_nothing_else() {
     assert_eq!((page(out), read("figures.md")), (report, further));
 
     put(&out.join("pictures/mine.svg"), "text");
-    put(&out.join("data/files.txt"), &(read("data/files.txt") + "differ.md\ndata/../differ.md\n"));
+    put(&out.join("data/files.txt"), read("data/files.txt") + "differ.md\ndata/../differ.md\n");
     assert!(publish(out, &[]).contains("published: "));
     assert_eq!(files(&out.join("pictures"), ".svg"), [out.join("pictures/mine.svg")]);
     assert!(foreign.iter().all(|it| out.join(it).exists()));

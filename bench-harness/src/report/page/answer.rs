@@ -1,19 +1,31 @@
 //! The top of the page: three sentences, and which engine to choose.
 
+use itertools::Itertools;
+
 use super::loads::Loads;
-use super::ratio::{Ratio, Verdict, tally};
-use super::row::{CONTENDERS, DIRECT, PLAIN, RING, Row};
+use super::ratio::{Verdict, listed, range, tally};
+use super::row::{CONTENDERS, DIRECT, KAFKA, PLAIN, RING, Row};
 use crate::cell::EngineName;
-use crate::report::chart::{factor, unique};
+use crate::report::chart::unique;
 use crate::report::markdown::table;
 
-pub fn of(loads: Option<&Loads>) -> String {
+const SHOWN: &str = "that these rounds can show";
+
+/// `latencies` are those of the three experiments.
+pub fn of(loads: Option<&Loads>, latencies: &[Row]) -> String {
     let Some(loads) = loads else {
         return "The answer comes from the experiment `loads`, for which this run has no figures. \
                 `bench-harness figures` runs all that the page needs.\n\n"
             .to_owned();
     };
-    format!("1. {}\n2. {}\n3. {}\n\n{}", gain(loads), share(loads), cost(loads), choice(loads))
+    let latencies = latencies.iter().chain(loads.latencies()).collect();
+    let [cpu, throughput, memory] =
+        [&loads.cpu, &loads.throughput, &loads.memory].map(|it| it.iter().collect());
+    let all = [cpu, throughput, latencies, memory];
+    let kafka = summed(&loads.throughput, KAFKA).map_or_else(String::new, |it| {
+        format!("Against Kafka with the same durability, io_uring's throughput is {it}.\n\n")
+    });
+    format!("1. {}\n2. {}\n3. {}\n\n{}{kafka}", gain(&all), share(&all), cost(&all), choice(loads))
 }
 
 /// The options of `uringlog serve` that select an engine of the harness.
@@ -25,53 +37,71 @@ pub fn options(engine: &str) -> String {
 }
 
 /// How io_uring compares with a rival over all loads.
-pub fn summed(rows: &[Row], rival: usize) -> String {
-    let ratios: Vec<Ratio> = rows.iter().filter_map(|it| it.ratio(RING, rival)).collect();
-    tally(&ratios).unwrap_or_else(|| "not known".to_owned())
+pub fn summed(rows: &[Row], rival: usize) -> Option<String> {
+    tally(&rows.iter().filter_map(|it| it.ratio(RING, rival)).collect_vec())
 }
 
-fn gain(loads: &Loads) -> String {
-    let p99 = loads.p99_finding().map_or_else(String::new, |it| format!("; at {it}"));
+/// "more throughput (1.2× to 1.5×: 1 MB batches; …)", if the one loses to the other in any row.
+fn difference(words: &str, rows: &[&Row], (loser, winner): (usize, usize)) -> Option<String> {
+    let found = rows.iter().filter(|it| it.loses(loser, winner)).collect_vec();
+    let ratios = found.iter().filter_map(|it| it.ratio(RING, PLAIN));
+    let size = range(&ratios.collect_vec())?;
+    let count = rows.iter().filter(|it| it.ratio(RING, PLAIN).is_some()).count();
+    let place = match found.len() {
+        2.. if found.len() == count => format!(" in all {count} comparisons"),
+        _ => format!(": {}", found.iter().map(|it| &it.what).join("; ")),
+    };
+    Some(format!("{words} ({size}{place})"))
+}
+
+/// Of CPU time, throughput, latency and memory, in these words.
+fn differences(all: &[Vec<&Row>; 4], words: &[&str], pair: (usize, usize)) -> Option<String> {
+    listed(words.iter().zip(all).filter_map(|it| difference(it.0, it.1, pair)).collect())
+}
+
+fn gain(all: &[Vec<&Row>; 4]) -> String {
+    let words = ["less CPU time per GB", "more throughput", "less latency"];
     format!(
-        "**What it buys:** with every batch synced before its acknowledgement, and against plain \
-         files through the page cache, io_uring's throughput is {}{p99}.",
-        summed(&loads.throughput, PLAIN)
+        "**What it buys:** against plain files through the page cache, with every batch synced \
+         before its acknowledgement, io_uring has {}.",
+        differences(all, &words, (PLAIN, RING)).unwrap_or_else(|| format!("no gain {SHOWN}"))
     )
 }
 
-/// The greatest gain is split into the step to direct I/O and the step from there to io_uring.
-fn share(loads: &Loads) -> String {
-    let won = loads.throughput.iter().filter(|it| it.loses(PLAIN, RING));
-    let won = won.filter_map(|row| Some((row, row.ratio(RING, PLAIN)?.of.median)));
-    let split = won.max_by(|one, other| one.1.total_cmp(&other.1)).and_then(|(row, gain)| {
-        let (direct, ring) = (row.ratio(DIRECT, PLAIN)?, row.ratio(RING, DIRECT)?);
-        let part = match [direct, ring].map(|it| it.verdict == Verdict::Higher) {
-            [true, true] => {
-                let [direct, ring] = [direct, ring].map(|it| it.of.median.ln());
-                format!("about {:.0} %", 10.0 * (10.0 * direct / (direct + ring)).round())
-            }
-            [true, false] => "all that the rounds can show".to_owned(),
-            [false, true] => "none that the rounds can show".to_owned(),
-            [false, false] => "a part that the rounds can't determine".to_owned(),
+/// Gains multiply, so their logarithms are what can be shared out.
+fn share(all: &[Vec<&Row>; 4]) -> String {
+    let won = all[..2].iter().flatten().filter(|it| it.loses(PLAIN, RING));
+    let (mut whole, mut direct, mut beaten, mut count) = (0.0, 0.0, 0, 0);
+    for row in won {
+        let [Some(ours), Some(theirs)] = [RING, DIRECT].map(|it| row.ratio(it, PLAIN)) else {
+            continue;
         };
-        Some(format!("of the greatest gain ({}×, {}), {part}", factor(gain), row.what))
-    });
-    let has_gain = loads.throughput.iter().any(|it| it.loses(PLAIN, RING));
-    let none = if has_gain { "the rounds can't tell" } else { "no gain in throughput is shown" };
+        let [ours, theirs] = [ours, theirs].map(|it| it.of.median.ln());
+        (whole, direct) = (whole + ours.abs(), direct + theirs * ours.signum());
+        (beaten, count) = (beaten + usize::from(row.loses(DIRECT, RING)), count + 1);
+    }
+    let head = "**How much of that is direct I/O:**";
+    if count == 0 {
+        return format!("{head} this run can't tell.");
+    }
+    let part = match (10.0 * direct / whole).round() {
+        ..1.0 => "none".to_owned(),
+        10.0.. => "all".to_owned(),
+        tenths => format!("about {} %", 10.0 * tenths),
+    };
     format!(
-        "**How much of that is direct I/O:** {}; against plain files that also write directly, \
-         io_uring's throughput is {}.",
-        split.unwrap_or_else(|| none.to_owned()),
-        summed(&loads.throughput, DIRECT)
+        "{head} plain files that write directly from a pool of threads get {part} of the gains in \
+         CPU time and throughput without io_uring, which beats them in {beaten} of these {count} \
+         comparisons."
     )
 }
 
-fn cost(loads: &Loads) -> String {
+fn cost(all: &[Vec<&Row>; 4]) -> String {
+    let words = ["more CPU time per GB", "less throughput", "more latency", "more resident memory"];
     format!(
-        "**What it costs:** against plain files through the page cache, its CPU time per GB is {}; \
-         its memory is {}; and it needs Linux 5.19 and a sandbox that allows io_uring.",
-        summed(&loads.cpu, PLAIN),
-        summed(&loads.memory, PLAIN),
+        "**What it costs:** against plain files through the page cache it has {}, and it needs \
+         Linux 5.19 and a sandbox that allows io_uring.",
+        differences(all, &words, (RING, PLAIN)).unwrap_or_else(|| format!("no loss {SHOWN}"))
     )
 }
 
@@ -106,8 +136,8 @@ fn choice(loads: &Loads) -> String {
     let named = engines.filter(|it| all.iter().any(|of| of.1.concat().contains(*it)));
     let named: String = named.map(|it| format!("- `{it}`: `{}`\n", options(it))).collect();
     format!(
-        "{}The choice goes by throughput, and by CPU time where that is level. These options of \
-         `uringlog serve` select the engines:\n\n{named}\n",
+        "{}The choice goes by throughput, and by CPU time where that is level; *or* means level in \
+         both. These options of `uringlog serve` select the engines:\n\n{named}\n",
         table(&["for", "choose", "where io_uring is refused"], rows.collect()),
     )
 }

@@ -1,10 +1,11 @@
 //! A section each for segment rolling, the sparse index and retention.
 
 use hdrhistogram::Histogram;
+use itertools::Itertools;
 
 use super::Page;
 use super::ratio::{Ratio, Verdict};
-use super::row::{CONTENDERS, Only, PLAIN, RING, Row, SCATTERED, Source, amount, compared};
+use super::row::{CONTENDERS, Only, PLAIN, RING, Row, Source, amount, compared};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -16,6 +17,7 @@ use crate::report::{pictures, select};
 /// A percentile is drawn if so many values lie above it.
 const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
+const QUANTILES: [&str; 2] = ["p50", "p90"];
 const COLD: &str = "read_at_offset_cold";
 
 struct Subject {
@@ -25,7 +27,6 @@ struct Subject {
     pictures: [&'static str; 2],
     /// Names and what they are of; the one that the section is about comes first.
     latencies: [(&'static str, &'static str); 2],
-    quantiles: [&'static str; 2],
     /// From the figures, and the parameters of the phenomenon's picture.
     finding: fn(&Source, &Only) -> Option<String>,
 }
@@ -39,7 +40,6 @@ const SUBJECTS: [Subject; 3] = [
             ("wire_append_that_rolls", "appends that roll"),
             ("wire_other_append", "other appends"),
         ],
-        quantiles: ["p50", "p90"],
         finding: rolling,
     },
     Subject {
@@ -47,7 +47,6 @@ const SUBJECTS: [Subject; 3] = [
         title: "The sparse index",
         pictures: ["interval-trade", "fetch-latency"],
         latencies: [("read_at_offset", "cached fetches"), (COLD, "cold fetches")],
-        quantiles: ["p50", "p90"],
         finding: index,
     },
     Subject {
@@ -58,7 +57,6 @@ const SUBJECTS: [Subject; 3] = [
             ("append_during_pass", "appends during deletion"),
             ("append_before_pass", "appends before deletion"),
         ],
-        quantiles: ["p50", "p90"],
         finding: retention,
     },
 ];
@@ -82,7 +80,12 @@ fn index(source: &Source, only: &Only) -> Option<String> {
     let value = |name| source.figures(name, &only).first()?.number();
     let percent = digits(100.0 * value("sweep_index_bytes")? / value("sweep_log_bytes")?);
     let scanned = amount(value("walked_bytes_mean")?, "bytes");
-    Some(format!("by default it takes {percent} % of the log's size, and a lookup scans {scanned}"))
+    let parameters = &source.figures("sweep_log_bytes", &only).first()?.parameters;
+    let batch = amount(parameters.get("sweep_batches")?.as_f64()?, "bytes");
+    Some(format!(
+        "by default, with batches of {batch}, it takes {percent} % of the log's size and a lookup \
+         scans {scanned}"
+    ))
 }
 
 fn retention(source: &Source, only: &Only) -> Option<String> {
@@ -159,19 +162,16 @@ fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Pict
     let rows = kinds.iter().flat_map(|(name, words)| {
         let row =
             |it| source.row_like(&lead, &format!("{words}, {it}"), &format!("{name}_{it}"), only);
-        subject.quantiles.map(row)
+        QUANTILES.map(row)
     });
     let rows: Vec<Row> = rows.collect();
     let mut histograms = Vec::new();
-    for (number, (name, words)) in kinds.iter().enumerate() {
+    for (name, words) in &kinds {
         for at in [RING, PLAIN] {
-            // A histogram of few values claims no percentile, so only scatter keeps it out.
-            let median = rows[number * subject.quantiles.len()].cells[at].as_ref();
-            let Some(cell) = median.filter(|it| it.doubt != Some(SCATTERED)) else { continue };
+            let Some(cell) = &lead.cells[at] else { continue };
             let mut files = files(source, name, only);
             files.retain(|it| it.place.engine == cell.engine);
-            let slices: Vec<_> = files.iter().flat_map(LatencyFile::slices).collect();
-            histograms.push((at, *words, total(slices.iter().map(|it| &it.histogram))));
+            histograms.extend(median_round(&files).map(|it| (at, *words, it)));
         }
     }
     histograms.retain(|it| !it.2.is_empty());
@@ -183,7 +183,7 @@ fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Pict
             }
             None => format!("The latency of {words}"),
         };
-        let subtitle = format!("All rounds together; {}", super::setting(source));
+        let subtitle = format!("Each curve is the median round by p90; {}", super::setting(source));
         let chart = Chart { title, subtitle, panels: panels(&histograms, words) };
         page.show(&format!("{}-latency", subject.experiment), &chart, &picture.see);
     }
@@ -196,6 +196,12 @@ fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Pict
     let (name, names) = (plain(&folder), names.join(" and "));
     page.text += &format!("The raw logs are {names} in [{name}](<{folder}>).\n\n");
     page.rows.extend(rows);
+}
+
+/// In a sum of all rounds, the tail would be that of the machine's worst minute.
+fn median_round(files: &[LatencyFile]) -> Option<Histogram<u64>> {
+    let rounds = files.iter().map(|file| total(file.slices().iter().map(|it| &it.histogram)));
+    rounds.sorted_by_key(|it| it.value_at_quantile(0.9)).nth(files.len() / 2)
 }
 
 /// The histogram of one kind of request, and the percentiles of all kinds.

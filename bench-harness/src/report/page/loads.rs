@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Page;
 use super::answer::summed;
-use super::row::{CONTENDERS, KAFKA, PLAIN, RING, Row, Source, amount, compared};
+use super::row::{CONTENDERS, KAFKA, PLAIN, RING, Rounds, Row, Source, amount, compared};
 use crate::measure::{f64_of, u64_of};
 use crate::report::chart::{Axis, Bar, Chart, Curve, Panel, Point, Scale, unique};
 use crate::stats::middle_half;
@@ -30,10 +30,11 @@ pub struct Loads<'a> {
     pub throughput: Vec<Row>,
     pub cpu: Vec<Row>,
     pub memory: Vec<Row>,
+    memory_with_cache: Vec<Row>,
     machine_cpu: Vec<Row>,
     client_cores: Vec<Row>,
-    /// The p99 at each offered rate, the lowest first.
-    sweep: Vec<(f64, Row)>,
+    /// Each offered rate, the lowest first, with the p99 and the generator's own.
+    sweep: Vec<(f64, Row, Row)>,
     backlog_p99: Row,
     source: Source<'a>,
 }
@@ -51,12 +52,15 @@ impl<'a> Loads<'a> {
         let like = |at: usize, what: &str, name: &str, rate: Value| {
             source.row_like(&throughput[at], what, name, &only(LOADS[at].0, rate))
         };
+        let best = |name: &str| {
+            Vec::from(LOADS.map(|(load, what)| source.row(what, name, &only(load, Value::Null))))
+        };
         let each = |name: &str| {
             Vec::from_iter((0..LOADS.len()).map(|at| like(at, LOADS[at].1, name, Value::Null)))
         };
         let achieved = source.figures("achieved", &[("load".to_owned(), "keyed".into())]);
         let rates = unique(achieved.iter().filter_map(|it| it.parameters.get("rate")));
-        let point = |rate: &Value| {
+        let at_rate = |rate: &Value| {
             let offered = rate.as_f64()?;
             let what = format!("p99 at {}", amount(offered, "bytes/s"));
             let mut p99 = like(0, &what, "produce_p99", rate.clone());
@@ -68,27 +72,41 @@ impl<'a> Loads<'a> {
                     cell.doubt = Some("The offered rate was not reached in every round");
                 }
             }
-            Some((offered, p99))
+            Some((offered, p99, like(0, "", "generator_late_p99", rate.clone())))
         };
-        let mut sweep: Vec<_> = rates.into_iter().filter_map(point).collect();
+        let mut sweep: Vec<_> = rates.into_iter().filter_map(at_rate).collect();
         sweep.sort_by(|one, other| one.0.total_cmp(&other.0));
         let backlog_p99 = like(4, "producers' p99 beside the backlog", "produce_p99", Value::Null);
-        let [cpu, mut memory, machine_cpu, client_cores] =
-            ["cpu_per_gb", "memory", "machine_cpu_per_gb", "client_busy"].map(each);
+        let [cpu, machine_cpu, mut memory, mut memory_with_cache] =
+            ["cpu_per_gb", "machine_cpu_per_gb", "memory", "memory_with_cache"].map(best);
         // Kafka's is the heap that the harness gave it.
-        memory.iter_mut().for_each(|it| it.cells[KAFKA] = None);
-        let throughput = throughput.into();
-        Loads { throughput, cpu, memory, machine_cpu, client_cores, sweep, backlog_p99, source }
+        memory.iter_mut().chain(&mut memory_with_cache).for_each(|it| it.cells[KAFKA] = None);
+        let client_cores = each("client_busy");
+        Loads {
+            throughput: throughput.into(),
+            cpu,
+            memory,
+            memory_with_cache,
+            machine_cpu,
+            client_cores,
+            sweep,
+            backlog_p99,
+            source,
+        }
+    }
+
+    pub fn latencies(&self) -> impl Iterator<Item = &Row> {
+        self.sweep.iter().map(|it| &it.1).chain([&self.backlog_p99])
     }
 
     /// The p99 at the highest rate at which two contenders can be compared.
-    pub fn p99(&self, rival: usize) -> Option<&(f64, Row)> {
+    pub fn p99(&self, rival: usize) -> Option<&(f64, Row, Row)> {
         self.sweep.iter().rfind(|it| it.1.ratio(RING, rival).is_some())
     }
 
     /// What follows "at" in a sentence.
-    pub fn p99_finding(&self) -> Option<String> {
-        let (rate, row) = self.p99(PLAIN)?;
+    fn p99_finding(&self) -> Option<String> {
+        let (rate, row, _) = self.p99(PLAIN)?;
         let against = row.ratio(RING, PLAIN)?.against("that of plain files");
         Some(format!("{} of {}, io_uring's p99 is {against}", amount(*rate, "bytes/s"), LOADS[0].1))
     }
@@ -102,7 +120,10 @@ impl<'a> Loads<'a> {
         let chart = Chart { title, subtitle, panels: vec![self.curves()] };
         if !chart.panels[0].is_empty() {
             let caption = "All contenders are offered the same rates. A point is drawn only if its \
-                           rate was reached in every round. Lower and further right is better.";
+                           rate was reached in every round. Lower and further right is better. The \
+                           generator's delay, taken beside io_uring, is how late it sent one \
+                           request in a hundred: that is part of every p99, and includes times \
+                           when the whole machine stood still.";
             page.show("throughput-p99", &chart, caption);
         }
         let mut latencies: Vec<Row> = self.sweep.into_iter().map(|it| it.1).collect();
@@ -113,8 +134,9 @@ impl<'a> Loads<'a> {
         page.text += &limited;
 
         page.text += "## CPU per GB\n\n";
-        let title =
-            format!("Against plain files, io_uring's CPU time is {}", summed(&self.cpu, PLAIN));
+        let title = summed(&self.cpu, PLAIN).map_or("CPU time per GB".into(), |it| {
+            format!("Against plain files, io_uring's CPU time is {it}")
+        });
         let subtitle = format!("Median and range of the rounds; {setting}");
         let chart = Chart { title, subtitle, panels: vec![bars(&self.cpu)] };
         if !chart.panels[0].is_empty() {
@@ -122,7 +144,8 @@ impl<'a> Loads<'a> {
         }
         add(page, "CPU time", self.cpu);
         add(page, "CPU time with writeback and interrupts", self.machine_cpu);
-        add(page, "memory", self.memory);
+        add(page, "resident memory", self.memory);
+        add(page, "memory with page cache", self.memory_with_cache);
     }
 
     /// Two servers that both outrun the clients look level.
@@ -149,15 +172,21 @@ impl<'a> Loads<'a> {
         let mut panel =
             Panel::new(x, Axis::log("p99 of the wait for an acknowledgement", Scale::Time));
         for (at, contender) in CONTENDERS.iter().enumerate() {
-            let points = self.sweep.iter().filter_map(|(rate, row)| {
-                let of = middle_half(&Vec::from_iter(row.get(at)?.values.values().copied()))?;
-                Some(Point { x: *rate, low: of.min, y: of.median, high: of.max })
-            });
+            let points = self.sweep.iter().filter_map(|it| point(it.0, it.1.get(at)?));
             let (label, engine) = (contender.name.to_owned(), contender.engines[0].to_owned());
             panel.curves.push(Curve { label, engine, points: points.collect() });
         }
+        let late = self.sweep.iter().filter(|it| it.1.get(RING).is_some());
+        let late = late.filter_map(|it| point(it.0, it.2.cells[RING].as_ref()?));
+        let label = "the generator's delay".to_owned();
+        panel.curves.push(Curve { label, engine: "none".to_owned(), points: late.collect() });
         panel
     }
+}
+
+fn point(rate: f64, rounds: &Rounds) -> Option<Point> {
+    let of = middle_half(&Vec::from_iter(rounds.values.values().copied()))?;
+    Some(Point { x: rate, low: of.min, y: of.median, high: of.max })
 }
 
 /// A table; afterwards its rows are named so that they can stand among others.

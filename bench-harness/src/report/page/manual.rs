@@ -1,7 +1,7 @@
 //! `figures.md`: the tables that the manual quotes beside the page, each with its method.
 
 use super::loads::Loads;
-use super::row::{KAFKA, RING, Row, SCATTERED, Source, amount, scatters};
+use super::row::{KAFKA, RING, Row, Source, amount};
 use super::{Page, machines, notes};
 use crate::record::{Line, Place};
 use crate::report::Layout;
@@ -10,9 +10,9 @@ use crate::report::load::Run;
 use crate::report::markdown::table;
 use crate::stats::{Spread, spread};
 
-const STARTS: [(&str, &str); 4] = [
+/// The kill of `killed-cold` follows a much smaller load, so it doesn't compare with these.
+const STARTS: [(&str, &str); 3] = [
     ("killed-warm", "after a kill"),
-    ("killed-cold", "after a kill, cold"),
     ("stopped-warm", "after a stop"),
     ("stopped-cold", "after a stop, cold"),
 ];
@@ -80,8 +80,9 @@ fn start_up(page: &mut Page, source: &Source) {
     let set = |name: &str| first.parameters.get(name).and_then(|it| it.as_f64()).unwrap_or(0.0);
     page.text += &format!(
         "## Start-up\n\nFrom the start of the process, with {} in {} partitions, in device mode. \
-         The kill comes right after a load at full speed. *Cold* means that the data files were \
-         dropped from the page cache; *ready* is when the server says so.\n\n",
+         uringlog has one shard, and Kafka a heap of 512 MB. The kill comes right after a load at \
+         full speed. *Cold* means that the data files were dropped from the page cache; *ready* is \
+         when the server says so.\n\n",
         amount(set("startup_bytes"), "bytes"),
         set("startup_partitions"),
     );
@@ -104,17 +105,10 @@ fn costs(page: &mut Page, run: &Run) {
         let mut rows = unique(own.iter().map(|it| it.0.clone()));
         for row in &mut rows {
             let rounds = Vec::from_iter(own.iter().filter(|it| it.0 == *row).map(|it| it.1));
-            for (at, column) in columns.iter().enumerate().skip(1) {
+            for at in 1..columns.len() {
                 let values: Vec<f64> =
                     Vec::from_iter(rounds.iter().filter_map(|it| it.get(at)?.parse().ok()));
-                let of = spread(&values).filter(|_| !scatters(&values));
-                if scatters(&values) {
-                    page.leave_out(
-                        SCATTERED,
-                        format!("{title}, {column} ({})", row[..3].join(", ")),
-                    );
-                }
-                row.push(of.map_or_else(String::new, |it| with_range(it, digits)));
+                row.push(spread(&values).map_or_else(String::new, |it| with_range(it, digits)));
             }
         }
         let head = format!("- {title}: ");

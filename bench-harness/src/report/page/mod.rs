@@ -39,9 +39,10 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     let mut page = Page::new(TITLE, layout);
     page.warn(runs, note);
     let loads = Source::of(runs, "loads").map(Loads::of);
-    page.text += &answer::of(loads.as_ref());
+    let top = page.text.len();
     page.text += &machines(runs);
     experiments::sections(&mut page, runs);
+    page.text.insert_str(top, &answer::of(loads.as_ref(), &page.rows));
     if let Some(loads) = loads {
         loads.sections(&mut page);
     }
@@ -123,14 +124,16 @@ impl<'a> Page<'a> {
         };
         self.text += &format!(
             "## Method\n\n\
-             - The contenders alternate within each round. A figure is the median of its rounds.\n\
+             - The contenders alternate within each round. A figure is the median of its rounds. Where \
+             their middle half spans more than a factor of three, that range stands instead.\n\
              - A ratio is taken within each round. Its interval, in brackets, is that of the sign \
              test.{sure}\n\
              - *Level, within N %* means that the interval includes 1 or that the difference is \
-             under 10 %. N is the far end of the interval.\n\
+             under 10 %. N is the far end of the interval; beyond 200 the table says *too noisy*.\n\
              - *Plain files* are uringlog with ordinary system calls, writing through the page \
-             cache. For each load the best of the forms that were run counts: syncs on the \
-             shard's thread or on a pool of threads, with uringlog's write cache or without.\n"
+             cache. Their forms sync on the shard's thread, on a pool of threads, or on a pool and \
+             without uringlog's write cache. Of those that were run, the best counts in each row \
+             of throughput, CPU time and memory; a load's p99 is that of its fastest form.\n"
         );
         self.text += &notes(runs, "loads");
         let commands = unique(runs.iter().map(|it| it.state.command.as_str()));

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::report::chart::factor;
-use crate::stats::{Spread, median_interval};
+use crate::stats::{Spread, median_interval, spread};
 
 /// With fewer rounds, nothing is called higher, lower or level.
 pub const ROUNDS_MIN: usize = 3;
 /// A smaller factor is no difference, however sure it is.
 const DIFFERENCE_MIN: f64 = 1.1;
 /// "Level, within" more than this says nothing.
-const PERCENT_MAX: f64 = 100.0;
+const PERCENT_MAX: f64 = 200.0;
 
 /// Where a ratio lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,27 +75,33 @@ impl Ratio {
 pub fn tally(ratios: &[Ratio]) -> Option<String> {
     let kinds = [
         (Verdict::Higher, "higher"),
-        (Verdict::Level, "level"),
         (Verdict::Lower, "lower"),
+        (Verdict::Level, "level"),
         (Verdict::Open, "undecided"),
     ];
     let mut parts = Vec::new();
     for (verdict, word) in kinds {
-        let mut all: Vec<_> = ratios.iter().filter(|it| it.verdict == verdict).collect();
-        all.sort_by(|one, other| one.of.median.total_cmp(&other.of.median));
-        let (Some(first), Some(last)) = (all.first(), all.last()) else { continue };
-        let [least, most] = [first, last].map(|it| factor(it.of.median));
-        let size = match verdict {
-            Verdict::Level => {
-                format!("within {} %", all.iter().map(|it| it.within()).fold(0.0, f64::max))
-            }
-            _ if least == most => format!("{most}×"),
-            _ => format!("{least}× to {most}×"),
-        };
+        let all: Vec<Ratio> = ratios.iter().copied().filter(|it| it.verdict == verdict).collect();
+        let Some(mut size) = range(&all) else { continue };
+        if verdict == Verdict::Level {
+            size = format!("within {} %", all.iter().map(Ratio::within).fold(0.0, f64::max));
+        }
         let loads = if ratios.len() == 1 { "load" } else { "loads" };
         let of = if parts.is_empty() { format!(" of {} {loads}", ratios.len()) } else { "".into() };
         parts.push(format!("{word} in {}{of} ({size})", all.len()));
     }
+    listed(parts)
+}
+
+/// From the least median to the greatest.
+pub fn range(ratios: &[Ratio]) -> Option<String> {
+    let of = spread(&Vec::from_iter(ratios.iter().map(|it| it.of.median)))?;
+    let [least, most] = [of.min, of.max].map(factor);
+    Some(if least == most { format!("{most}×") } else { format!("{least}× to {most}×") })
+}
+
+/// "a, b and c".
+pub fn listed(mut parts: Vec<String>) -> Option<String> {
     let last = parts.pop()?;
     Some(if parts.is_empty() { last } else { format!("{} and {last}", parts.join(", ")) })
 }
@@ -120,7 +126,7 @@ mod tests {
             (&[1.05, 1.06, 1.07, 1.08, 1.121], Some("level, within 13 %")),
             (&[0.8, 1.0, 1.01], Some("level, within 25 %")),
             (&[3.0, 3.0], Some("3×, may be noise")),
-            (&[0.3, 1.0, 3.0], None),
+            (&[0.25, 1.0, 3.0], None),
             (&[], None),
         ];
         for (factors, expected) in cases {
@@ -131,8 +137,8 @@ mod tests {
     #[test]
     fn a_tally_names_every_outcome() {
         let all = [1.5, 0.5, 1.04, 1.2].map(|it| ratio(&[it; 5]).expect("five rounds"));
-        let expected = "higher in 2 of 4 loads (1.2× to 1.5×), level in 1 (within 4 %) and \
-                        lower in 1 (0.5×)";
+        let expected = "higher in 2 of 4 loads (1.2× to 1.5×), lower in 1 (0.5×) and \
+                        level in 1 (within 4 %)";
         assert_eq!((tally(&all).as_deref(), tally(&[])), (Some(expected), None));
     }
 }

@@ -32,9 +32,8 @@ pub const PLAIN: usize = 1;
 pub const DIRECT: usize = 2;
 pub const KAFKA: usize = 3;
 
-/// A figure is of no use if the middle half of its rounds spans a greater factor.
+/// A median is of no use if the middle half of the rounds spans a greater factor.
 const SCATTER_MAX: f64 = 3.0;
-pub const SCATTERED: &str = "The rounds scatter by more than a factor of three";
 
 /// Parameters and the values that they must have; null for one that must be absent.
 pub type Only = [(String, Value)];
@@ -113,16 +112,14 @@ fn rounds(figures: &[&Figure], engine: &'static str) -> Option<Rounds> {
         own().filter_map(|it| Some((it.place.round, it.number()?))).collect();
     let list: Vec<f64> = values.values().copied().collect();
     // The recorder marks a quantile that has fewer than ten values above it.
-    let doubt = if own().any(|it| it.unit == "ns" && it.better == Better::None) {
-        Some("Too few samples for the percentile")
-    } else {
-        scatters(&list).then_some(SCATTERED)
-    };
+    let is_thin = own().any(|it| it.unit == "ns" && it.better == Better::None);
+    let doubt = is_thin.then_some("Too few samples for the percentile");
     Some(Rounds { engine, values, of: spread(&list)?, doubt })
 }
 
-pub fn scatters(values: &[f64]) -> bool {
-    middle_half(values).is_some_and(|it| SCATTER_MAX * it.min < it.max)
+/// The middle half, if that is all that can be said.
+fn scatter(values: &[f64]) -> Option<Spread> {
+    middle_half(values).filter(|it| SCATTER_MAX * it.min < it.max)
 }
 
 fn is_rate(unit: &str) -> bool {
@@ -147,7 +144,11 @@ impl Row {
     }
 
     pub fn shown(&self, at: usize) -> Option<String> {
-        Some(amount(self.get(at)?.of.median, &self.unit))
+        let (rounds, shown) = (self.get(at)?, |it| amount(it, &self.unit));
+        Some(match scatter(&Vec::from_iter(rounds.values.values().copied())) {
+            Some(of) => format!("{} to {}", shown(of.min), shown(of.max)),
+            None => shown(rounds.of.median),
+        })
     }
 
     pub fn ratio(&self, one: usize, other: usize) -> Option<Ratio> {
@@ -162,12 +163,8 @@ impl Row {
 
     /// What was measured and is not shown: why, and of whom.
     pub fn left_out(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        (0..CONTENDERS.len()).filter_map(move |at| {
-            let is_pair = self.get(RING).is_some() && self.ratio(RING, at).is_none();
-            let pair =
-                is_pair.then_some("No ratio, as the rounds leave more than a factor of two open");
-            Some((self.cells[at].as_ref()?.doubt.or(pair)?, CONTENDERS[at].name))
-        })
+        let cells = self.cells.iter().zip(CONTENDERS);
+        cells.filter_map(|(cell, contender)| Some((cell.as_ref()?.doubt?, contender.name)))
     }
 }
 
@@ -176,8 +173,11 @@ pub fn compared(head: &str, rows: &[Row]) -> String {
     let mut heads = vec![head, CONTENDERS[RING].name];
     heads.extend(CONTENDERS[PLAIN..].iter().flat_map(|it| [it.name, "io_uring ÷ that"]));
     let cells = |row: &Row| {
-        let rivals =
-            (PLAIN..=KAFKA).map(|at| [row.shown(at), row.ratio(RING, at).map(|it| it.shown())]);
+        let ratio = |at: usize| {
+            row.get(RING).and(row.get(at))?;
+            Some(row.ratio(RING, at).map_or("too noisy".to_owned(), |it| it.shown()))
+        };
+        let rivals = (PLAIN..=KAFKA).map(|at| [row.shown(at), ratio(at)]);
         let cells = [Some(row.what.clone()), row.shown(RING)].into_iter().chain(rivals.flatten());
         cells.map(Option::unwrap_or_default).collect()
     };

@@ -31,7 +31,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[EngineName::Uring, EngineName::Kafka],
     tiers: Tier::ALL,
     file_systems: false,
-    seconds: scaled(3, 30, 150),
+    seconds: scaled(3, 45, 200),
     run,
 };
 

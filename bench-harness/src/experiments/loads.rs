@@ -50,7 +50,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     tiers: &[Tier::Device],
     file_systems: true,
-    seconds: Scaled { quick: 10, normal: 580, full: 1500 },
+    seconds: Scaled { quick: 10, normal: 700, full: 1800 },
     run,
 };
 

@@ -28,6 +28,8 @@ pub struct Cell {
     pub experiment: &'static Experiment,
     /// On which engine, if the experiment has one per cell.
     pub engine: Option<EngineName>,
+    /// For an experiment that has several in one cell.
+    pub engines: Vec<EngineName>,
     /// In which tier, if the experiment has one per cell.
     pub tier: Option<Tier>,
     /// Number of the file system.
@@ -70,8 +72,8 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         let places = if experiment.file_systems { choice.file_systems } else { 1 };
         for (file_system, &tier, round) in iproduct!(0..places, &tiers, 0..choice.rounds) {
             for engine in order(engines.len(), round).into_iter().map(|it| engines[it]) {
-                let seconds = choice.seconds;
-                cells.push(Cell { experiment, engine, tier, file_system, round, seconds });
+                let (engines, seconds) = (choice.engines.clone(), choice.seconds);
+                cells.push(Cell { experiment, engine, engines, tier, file_system, round, seconds });
             }
         }
     }

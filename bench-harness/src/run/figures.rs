@@ -121,10 +121,12 @@ fn of_run(options: &Options, work: &Path) -> super::Options {
 /// Only the engines and modes that the pages show, and the time of the parts that are run.
 fn narrow(choice: &mut Choice, is_quick: bool) {
     let experiment = choice.experiments[0];
-    choice.engines.retain(|it| experiment.engines.contains(it));
+    choice.engines.retain(|it| experiment.engines.is_empty() || experiment.engines.contains(it));
     choice.tiers.retain(|it| *it == Tier::Device || experiment.name == "costs");
     match experiment.name {
-        "loads" | "costs" => {}
+        // 90 minutes allow five contenders, and this one is the slowest form of plain files.
+        "loads" => choice.engines.retain(|it| *it != EngineName::PlainFile),
+        "costs" => choice.rounds = choice.rounds.min(3),
         "restart" => {
             choice.engines.retain(|it| [EngineName::Uring, EngineName::Kafka].contains(it));
             choice.rounds = choice.rounds.min(3);

@@ -30,8 +30,6 @@ const SPACE_MIN: u64 = 2 << 20;
 /// A run under way.
 struct Run {
     options: Options,
-    /// Those of the options that can be had here.
-    engines: Vec<EngineName>,
     places: Vec<Where>,
     output: Output,
     terminal: Terminal,
@@ -94,7 +92,6 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Fa
     uringlog::ring::limits::raise_nofile();
     let run = Run {
         options,
-        engines,
         places,
         output,
         terminal: Terminal::new(),
@@ -238,7 +235,7 @@ impl Run {
         let context = Context {
             parameters,
             scale: self.options.scale(),
-            engines: self.engines.clone(),
+            engines: cell.engines.clone(),
             round: cell.round,
             seed: self.options.seed,
             file_system: place.label.clone(),

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::pages::{dead_links, is_page, linked, manual, top};
+use crate::pages::{dead_links, is_page, linked, manual, read, top};
 
 const BYTES_MAX: u64 = 2_000_000;
 
@@ -21,6 +21,16 @@ fn tracked() -> Vec<PathBuf> {
 fn results_are_light() {
     let bytes: u64 = tracked().iter().map(|it| it.metadata().expect("it is there").len()).sum();
     assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see bench-harness/README.md");
+}
+
+#[test]
+fn the_readme_quotes_the_published_headline_and_disk() {
+    let (readme, figures) = (read("README.md"), read("results/figures.md"));
+    let table = figures.split("\n\n").find(|it| it.starts_with('|')).expect("a table");
+    assert!(readme.contains(table), "README.md needs this table:\n{table}");
+    let (_, disk) = figures.split_once("The disk has ").expect("a disk");
+    let (disk, _) = disk.split_once(" (").expect("its range");
+    assert!(readme.replace('\n', " ").contains(disk), "README.md needs: {disk}");
 }
 
 #[test]

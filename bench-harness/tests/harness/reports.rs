@@ -218,6 +218,22 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
 }
 
 #[test]
+fn the_committed_pages_are_what_their_data_gives() {
+    let (results, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results"), folder());
+    let list = fs::read_to_string(results.join("data/files.txt")).expect("a published set");
+    let (data, pages): (Vec<_>, Vec<_>) = list.lines().partition(|it| it.starts_with("data/"));
+    for name in data {
+        put(&copy.path().join(name), fs::read(results.join(name)).expect(name));
+    }
+    page(copy.path());
+    assert!(pages.contains(&"report.html"));
+    for name in pages {
+        let [old, new] = [&results, copy.path()].map(|it| fs::read(it.join(name)).expect(name));
+        assert!(old == new, "{name} is out of date; renew it: bench-harness report results");
+    }
+}
+
+#[test]
 fn figures_refuses_what_would_spoil_a_folder_before_it_measures() {
     let out = folder();
     let figures = |options: &[&str]| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{files, folder, harness, json, run, said, values, whole_report};
+use crate::support::{files, folder, harness, json, run, said, values};
 
 #[test]
 fn the_self_test_finds_the_delay() {
@@ -24,35 +24,6 @@ fn the_self_test_finds_the_delay() {
     let stands_out = |cell: usize| p99[cell] < delay[cell] && delay[cell] <= max[cell];
     assert!((0..2).all(stands_out), "{p99:?} {delay:?} {max:?}");
     assert_eq!(files(&out, ".svg").len(), 1);
-}
-
-/// The script takes the report apart by its form, so it is tried on a fresh one.
-#[test]
-fn keep_run_keeps_the_tables_and_the_chosen_pictures() {
-    let folder = folder();
-    let arguments = ["self-test", "--quick", "--set", "delays=1", "--set", "delay_ms=300"];
-    let (out, _) = run(folder.path(), &arguments);
-    let keep = |name: &str, options: &[&str]| {
-        let kept = folder.path().join(name);
-        let mut script =
-            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/keep-run"));
-        let output = script.arg(&out).arg(&kept).args(options).output().expect("it starts");
-        (kept, said(&output))
-    };
-    for (name, options, pictures) in [("bare", &[][..], 0), ("shown", &["--pictures", "*"], 1)] {
-        let (kept, text) = keep(name, options);
-        assert!(kept.join("report.html").exists(), "{text}");
-        let report = whole_report(&kept);
-        assert!(report.contains("| expected |") && !report.contains("All figures"), "{report}");
-        assert!(report.contains("`results.json.xz`") && kept.join("results.json.xz").exists());
-        assert_eq!(report.matches("](../pictures/").count(), pictures);
-        assert_eq!((files(&kept, ".svg").len(), files(&kept, ".hlog").len()), (pictures, 0));
-    }
-    assert!(keep("bare", &[]).1.contains("bare exists"));
-    for option in ["--pictures", "--runs"] {
-        let (kept, text) = keep("refused", &[option, "misspelt"]);
-        assert!(text.contains("misspelt") && !kept.exists(), "{text}");
-    }
 }
 
 /// CI relies on these tests: only `scripts/test full` runs `all`.

@@ -124,7 +124,7 @@ fn narrow(choice: &mut Choice, is_quick: bool) {
     choice.engines.retain(|it| experiment.engines.is_empty() || experiment.engines.contains(it));
     choice.tiers.retain(|it| *it == Tier::Device || experiment.name == "costs");
     match experiment.name {
-        // 90 minutes allow five contenders, and this one is the slowest form of plain files.
+        // 90 minutes allow five contenders, and a pool beats this form in every load.
         "loads" => choice.engines.retain(|it| *it != EngineName::PlainFile),
         "costs" => choice.rounds = choice.rounds.min(3),
         "restart" => {

@@ -90,9 +90,9 @@ fn of(uring: f64, direct: f64) -> Vec<Value> {
 fn a_win_is_split_into_direct_writes_and_the_rest() {
     let parts = [
         "less CPU time per GB (0.25× in all 3 comparisons), more throughput (4× in all 3 \
-         comparisons) and less latency (0.25×: p99 at 50 MB/s).",
-        "get about 50 % of the gains in CPU time and throughput without io_uring, which beats them \
-         in 6 of these 6",
+         comparisons) and less latency (0.25×: p99 at 50 MB/s), and shows no gain",
+        "get about 50 % of these gains in CPU time and throughput too; io_uring is ahead of them \
+         in 6 of the 6",
         "it has no loss that these rounds can show",
         "same durability, io_uring's throughput is higher in 3 of 3 loads (20×).",
         "| small keyed batches; 1 MB batches; retention deleting | `uring` | `plain-direct` |",
@@ -102,7 +102,7 @@ fn a_win_is_split_into_direct_writes_and_the_rest() {
         "able to do more, in: small keyed batches (io_uring); 1 MB batches (io_uring);",
     ];
     check(&of(4.0, 2.0), &parts);
-    check(&of(2.0, 2.0), &["get all of the", "in 0 of these 6", "| `uring` or `plain-direct` |"]);
+    check(&of(2.0, 2.0), &["get all of the", "in 0 of the 6", "| `uring` or `plain-direct` |"]);
     check(&of(2.0, 1.0), &["get none of the"]);
 }
 

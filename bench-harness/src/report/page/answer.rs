@@ -25,7 +25,13 @@ pub fn of(loads: Option<&Loads>, latencies: &[Row]) -> String {
     let kafka = summed(&loads.throughput, KAFKA).map_or_else(String::new, |it| {
         format!("Against Kafka with the same durability, io_uring's throughput is {it}.\n\n")
     });
-    format!("1. {}\n2. {}\n3. {}\n\n{}{kafka}", gain(&all), share(&all), cost(&all), choice(loads))
+    format!(
+        "1. {}\n2. {}\n3. {}\n\n{}{kafka}",
+        gain(&all),
+        share(&all),
+        cost(&all, loads),
+        choice(loads)
+    )
 }
 
 /// The options of `uringlog serve` that select an engine of the harness.
@@ -38,7 +44,8 @@ pub fn options(engine: &str) -> String {
 
 /// How io_uring compares with a rival over all loads.
 pub fn summed(rows: &[Row], rival: usize) -> Option<String> {
-    tally(&rows.iter().filter_map(|it| it.ratio(RING, rival)).collect_vec())
+    let measured = rows.iter().filter(|it| it.get(RING).and(it.get(rival)).is_some());
+    tally(&measured.map(|it| it.ratio(RING, rival)).collect_vec())
 }
 
 /// "more throughput (1.2× to 1.5×: 1 MB batches; …)", if the one loses to the other in any row.
@@ -64,7 +71,8 @@ fn gain(all: &[Vec<&Row>; 4]) -> String {
     format!(
         "**What it buys:** against plain files through the page cache, with every batch synced \
          before its acknowledgement, io_uring has {}.",
-        differences(all, &words, (PLAIN, RING)).unwrap_or_else(|| format!("no gain {SHOWN}"))
+        differences(all, &words, (PLAIN, RING))
+            .map_or_else(|| format!("no gain {SHOWN}"), |it| it + ", and shows no gain elsewhere")
     )
 }
 
@@ -90,17 +98,20 @@ fn share(all: &[Vec<&Row>; 4]) -> String {
         tenths => format!("about {} %", 10.0 * tenths),
     };
     format!(
-        "{head} plain files that write directly from a pool of threads get {part} of the gains in \
-         CPU time and throughput without io_uring, which beats them in {beaten} of these {count} \
-         comparisons."
+        "{head} plain files that write directly from a pool of threads get {part} of these gains \
+         in CPU time and throughput too; io_uring is ahead of them in {beaten} of the {count} \
+         cases."
     )
 }
 
-fn cost(all: &[Vec<&Row>; 4]) -> String {
+fn cost(all: &[Vec<&Row>; 4], loads: &Loads) -> String {
+    let total = summed(&loads.memory_with_cache, PLAIN).map_or_else(String::new, |it| {
+        format!("; with the page cache counted, its memory is {it}")
+    });
     let words = ["more CPU time per GB", "less throughput", "more latency", "more resident memory"];
     format!(
-        "**What it costs:** against plain files through the page cache it has {}, and it needs \
-         Linux 5.19 and a sandbox that allows io_uring.",
+        "**What it costs:** it needs Linux 5.19 and a sandbox that allows it, and against plain \
+         files through the page cache it has {}{total}.",
         differences(all, &words, (RING, PLAIN)).unwrap_or_else(|| format!("no loss {SHOWN}"))
     )
 }
@@ -136,8 +147,8 @@ fn choice(loads: &Loads) -> String {
     let named = engines.filter(|it| all.iter().any(|of| of.1.concat().contains(*it)));
     let named: String = named.map(|it| format!("- `{it}`: `{}`\n", options(it))).collect();
     format!(
-        "{}The choice goes by throughput, and by CPU time where that is level; *or* means level in \
-         both. These options of `uringlog serve` select the engines:\n\n{named}\n",
+        "{}The choice goes by throughput, and by CPU time where that is level; *or* means that the \
+         rounds show no winner. These options of `uringlog serve` select the engines:\n\n{named}\n",
         table(&["for", "choose", "where io_uring is refused"], rows.collect()),
     )
 }

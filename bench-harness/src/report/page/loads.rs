@@ -30,7 +30,7 @@ pub struct Loads<'a> {
     pub throughput: Vec<Row>,
     pub cpu: Vec<Row>,
     pub memory: Vec<Row>,
-    memory_with_cache: Vec<Row>,
+    pub memory_with_cache: Vec<Row>,
     machine_cpu: Vec<Row>,
     client_cores: Vec<Row>,
     /// Each offered rate, the lowest first, with the p99 and the generator's own.
@@ -119,7 +119,7 @@ impl<'a> Loads<'a> {
         let subtitle = format!("Median and middle half of the rounds; {setting}");
         let chart = Chart { title, subtitle, panels: vec![self.curves()] };
         if !chart.panels[0].is_empty() {
-            let caption = "All contenders are offered the same rates. A point is drawn only if its \
+            let caption = "The rates are the same for all. A point is drawn only if its \
                            rate was reached in every round. Lower and further right is better. The \
                            generator's delay, taken beside io_uring, is how late it sent one \
                            request in a hundred: that is part of every p99, and includes times \
@@ -145,6 +145,7 @@ impl<'a> Loads<'a> {
         add(page, "CPU time", self.cpu);
         add(page, "CPU time with writeback and interrupts", self.machine_cpu);
         add(page, "resident memory", self.memory);
+        page.text += "Resident memory is the peak; the next table is at a load's end.\n\n";
         add(page, "memory with page cache", self.memory_with_cache);
     }
 

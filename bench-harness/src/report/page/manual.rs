@@ -68,8 +68,8 @@ fn headline(page: &mut Page, loads: &Loads, runs: &[Run]) {
         vec![format!("{figure}{}", row.what), ours, kafka]
     });
     page.text += "## Headline\n\nuringlog runs on io_uring. Both servers sync before they \
-                  acknowledge. [The report](report.md#method) has the method and the \
-                  intervals.\n\n";
+                  acknowledge. [The report](report.md#method) has the method of the loads, and the \
+                  sections below have the rest.\n\n";
     page.text += &table(&["figure", "uringlog", "Kafka"], rows.collect());
 }
 

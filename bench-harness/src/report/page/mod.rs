@@ -117,8 +117,8 @@ impl<'a> Page<'a> {
             ..ROUNDS_MIN => String::new(),
             _ => format!(
                 " With {rounds} rounds it holds the true median with {:.0} % confidence, whatever \
-                 the distribution of the noise; it is not corrected for the number of \
-                 comparisons.",
+                 the distribution of the noise, so one disturbed round can widen it much. It is \
+                 not corrected for the number of comparisons.",
                 100.0 * interval_of(rounds).1
             ),
         };
@@ -126,10 +126,10 @@ impl<'a> Page<'a> {
             "## Method\n\n\
              - The contenders alternate within each round. A figure is the median of its rounds. Where \
              their middle half spans more than a factor of three, that range stands instead.\n\
-             - A ratio is taken within each round. Its interval, in brackets, is that of the sign \
-             test.{sure}\n\
+             - A ratio is the median of each round's ratio, so it can differ from the quotient of \
+             two figures. Its interval, in brackets, is that of the sign test.{sure}\n\
              - *Level, within N %* means that the interval includes 1 or that the difference is \
-             under 10 %. N is the far end of the interval; beyond 200 the table says *too noisy*.\n\
+             under 10 %. N is the far end of the interval; beyond 100 the table says *too noisy*.\n\
              - *Plain files* are uringlog with ordinary system calls, writing through the page \
              cache. Their forms sync on the shard's thread, on a pool of threads, or on a pool and \
              without uringlog's write cache. Of those that were run, the best counts in each row \

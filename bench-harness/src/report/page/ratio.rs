@@ -10,7 +10,7 @@ pub const ROUNDS_MIN: usize = 3;
 /// A smaller factor is no difference, however sure it is.
 const DIFFERENCE_MIN: f64 = 1.1;
 /// "Level, within" more than this says nothing.
-const PERCENT_MAX: f64 = 200.0;
+const PERCENT_MAX: f64 = 100.0;
 
 /// Where a ratio lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,8 +71,8 @@ impl Ratio {
     }
 }
 
-/// Of a ratio for each load: "higher in 2 of 7 loads (1.2× to 1.5×) and level in 5 (…)".
-pub fn tally(ratios: &[Ratio]) -> Option<String> {
+/// Of each load's ratio, if its rounds give one: "higher in 2 of 7 loads (1.2× to 1.5×) and …".
+pub fn tally(ratios: &[Option<Ratio>]) -> Option<String> {
     let kinds = [
         (Verdict::Higher, "higher"),
         (Verdict::Lower, "lower"),
@@ -81,7 +81,8 @@ pub fn tally(ratios: &[Ratio]) -> Option<String> {
     ];
     let mut parts = Vec::new();
     for (verdict, word) in kinds {
-        let all: Vec<Ratio> = ratios.iter().copied().filter(|it| it.verdict == verdict).collect();
+        let all: Vec<Ratio> =
+            ratios.iter().flatten().copied().filter(|it| it.verdict == verdict).collect();
         let Some(mut size) = range(&all) else { continue };
         if verdict == Verdict::Level {
             size = format!("within {} %", all.iter().map(Ratio::within).fold(0.0, f64::max));
@@ -90,6 +91,8 @@ pub fn tally(ratios: &[Ratio]) -> Option<String> {
         let of = if parts.is_empty() { format!(" of {} {loads}", ratios.len()) } else { "".into() };
         parts.push(format!("{word} in {}{of} ({size})", all.len()));
     }
+    let noisy = ratios.iter().filter(|it| it.is_none()).count();
+    parts.extend((0 < noisy).then(|| format!("too noisy to tell in {noisy}")));
     listed(parts)
 }
 
@@ -136,9 +139,9 @@ mod tests {
 
     #[test]
     fn a_tally_names_every_outcome() {
-        let all = [1.5, 0.5, 1.04, 1.2].map(|it| ratio(&[it; 5]).expect("five rounds"));
-        let expected = "higher in 2 of 4 loads (1.2× to 1.5×), lower in 1 (0.5×) and \
-                        level in 1 (within 4 %)";
+        let all = [1.5, 0.5, 1.04, 1.2, f64::NAN].map(|it| ratio(&[it; 5]));
+        let expected = "higher in 2 of 5 loads (1.2× to 1.5×), lower in 1 (0.5×), level in 1 \
+                        (within 4 %) and too noisy to tell in 1";
         assert_eq!((tally(&all).as_deref(), tally(&[])), (Some(expected), None));
     }
 }

@@ -124,8 +124,9 @@ impl<'a> Page<'a> {
         };
         self.text += &format!(
             "## Method\n\n\
-             - The contenders alternate within each round. A figure is the median of its rounds. Where \
-             their middle half spans more than a factor of three, that range stands instead.\n\
+             - The contenders alternate within each round. A figure is the median of its rounds. \
+             Where their middle half spans more than a factor of three, that range stands \
+             instead.\n\
              - A ratio is the median of each round's ratio, so it can differ from the quotient of \
              two figures. Its interval, in brackets, is that of the sign test.{sure}\n\
              - *Level, within N %* means that the interval includes 1 or that the difference is \

@@ -423,7 +423,8 @@ fn record(point: &Point, measured: &Measured, (recorder, table): (&mut Recorder,
     recorder.latency("fetch_during_pass", &during.fetch);
     recorder.expect("segments_deleted", (measured.segments_deleted, point.segments), RULE);
     recorder.figure("segments_deleted", measured.segments_deleted, unit::COUNT);
-    recorder.figure("files_removed", measured.files_removed, unit::COUNT);
+    // It varies by a few files from round to round, so `compare` must not take it as exact.
+    recorder.figure("files_removed", measured.files_removed, unit::COUNT.told());
     let seconds = (pass.1 - pass.0).as_secs_f64();
     recorder.figure("pass_time", seconds, unit::SECONDS);
     let interval = measured.interval.as_secs_f64() * 1e9;

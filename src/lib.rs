@@ -57,6 +57,8 @@ pub mod log;
 #[cfg(feature = "server")]
 pub mod coordinator;
 
+pub mod replica;
+
 pub mod ring;
 
 #[cfg(feature = "server")]

@@ -35,6 +35,8 @@ pub mod background;
 
 pub mod control;
 
+pub mod cluster;
+
 pub(crate) mod backup;
 
 // 4. The APIs.

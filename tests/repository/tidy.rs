@@ -20,6 +20,7 @@ const LAYERS: &[&str] = &[
     "disk",
     "log",
     "coordinator",
+    "replica",
     "ring",
     "wire",
     "security",
@@ -50,6 +51,7 @@ const BROKER_MODULES: &[&str] = &[
     "transactions",
     "background",
     "control",
+    "cluster",
     "backup",
     // The APIs.
     "api",
@@ -71,7 +73,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "tests/server/wire/allocations.rs",
 ];
 /// The pure core: no clock, file, thread, random number or async.
-const PURE_PLACES: &[&str] = &["src/format/", "src/disk/plan.rs", "src/log/", "src/coordinator/"];
+const PURE_PLACES: &[&str] =
+    &["src/format/", "src/disk/plan.rs", "src/log/", "src/coordinator/", "src/replica/"];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net",

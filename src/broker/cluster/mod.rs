@@ -1,0 +1,2 @@
+//! The broker as a member of an Apache Kafka cluster: the connections and tasks that carry out
+//! what [`crate::replica`] decides.

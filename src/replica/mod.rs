@@ -1,0 +1,6 @@
+//! A broker's part in Kafka's replication protocol, as state machines without I/O.
+//!
+//! Events and the time go in; requests, appends and truncations come out. The broker's `cluster`
+//! module carries them out, and the simulation drives the same code.
+//!
+//! This module is not a stable interface.

@@ -18,11 +18,12 @@ pub async fn answer(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     broker.served().await;
-    let own = std::path::absolute(&broker.shared.directory);
+    let own = std::path::absolute(broker.shared.log_dir().path());
     let mut results = Vec::new();
     for wanted in request.dirs {
         let path = Path::new(wanted.path.as_str());
-        let is_own = own.as_ref().is_ok_and(|own| own == path) || path == broker.shared.directory;
+        let is_own =
+            own.as_ref().is_ok_and(|own| own == path) || path == broker.shared.log_dir().path();
         for topic in wanted.topics {
             let found = broker.topic(&TopicKey::Name(topic.name.0.clone()));
             let partitions = topic.partitions.iter().map(|index| {

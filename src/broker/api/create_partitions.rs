@@ -90,7 +90,7 @@ fn decide(
     new_topics::check_total(image, u64::from(count - before), &shared.config)?;
     let record = |number| {
         let partition = PartitionId(number);
-        let (id, directory) = (shared.node, shared.directory_id);
+        let (id, directory) = (shared.node, shared.log_dir().id());
         MetadataRecord::Partition(PartitionRecord::single(topic.id, partition, id, directory))
     };
     Ok((before..count).map(record).collect())

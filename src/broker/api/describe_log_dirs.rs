@@ -35,8 +35,8 @@ pub async fn answer(
         wanted
     });
     let topics = describe(broker, &wanted).await;
-    let directory = std::path::absolute(&broker.shared.directory);
-    let directory = directory.unwrap_or_else(|_| broker.shared.directory.clone());
+    let directory = std::path::absolute(broker.shared.log_dir().path());
+    let directory = directory.unwrap_or_else(|_| broker.shared.log_dir().path().to_owned());
     let result = DescribeLogDirsResult::default()
         .with_log_dir(text(&directory.display().to_string()))
         .with_topics(topics);

@@ -55,7 +55,7 @@ fn describe(broker: &BrokerShard, data: PartitionData) -> PartitionData {
     let end = broker.image().log_end.to_wire();
     let voter = ReplicaState::default()
         .with_replica_id(broker_id(broker.shared.node))
-        .with_replica_directory_id(Uuid::from_bytes(broker.shared.directory_id.0))
+        .with_replica_directory_id(Uuid::from_bytes(broker.shared.log_dir().id().0))
         .with_log_end_offset(end)
         .with_last_fetch_timestamp(now().0)
         .with_last_caught_up_timestamp(now().0);

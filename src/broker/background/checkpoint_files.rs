@@ -15,7 +15,7 @@ pub fn write(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
-    let _alone = shared.root.checkpointing.lock();
+    let _alone = shared.log_dir().root.checkpointing.lock();
     let mut all = Vec::new();
     for shard in shards {
         let (answer, answered) = oneshot::channel();
@@ -23,7 +23,7 @@ pub fn write(
         all.extend(answered.blocking_recv().ok()?);
     }
     all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
-    Some(shared.root.write_checkpoints(&all))
+    Some(shared.log_dir().root.write_checkpoints(&all))
 }
 
 /// The same for a client that waits, as in DeleteRecords, which is how a full disk is freed.
@@ -31,11 +31,13 @@ pub fn write_with_reserve(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
-    let mut loan = shared.reserve.loan(Need::Serving, "the checkpoint files");
+    let mut loan = shared.log_dir().reserve.loan(Need::Serving, "the checkpoint files");
     loop {
         let written = write(shared, shards)?;
         let lacks_space = match &written {
-            Ok(()) => shared.root.copies.has_failed_write() && shared.reserve.look(),
+            Ok(()) => {
+                shared.log_dir().root.copies.has_failed_write() && shared.log_dir().reserve.look()
+            }
             Err(error) => error.disk_error() == Some(DiskError::NoSpace),
         };
         if !(lacks_space && loan.extend()) {

@@ -53,6 +53,9 @@ pub async fn write_checkpoints(broker: &BrokerShard, mut frames: Vec<Frame>) {
     let (shared, image) = (broker.shared.clone(), broker.image());
     frames.retain(|(name, _)| is_kept(&image, *name));
     if !frames.is_empty() {
-        broker.engine.spawn_blocking(move || shared.startup_state().points.add(frames)).await;
+        broker
+            .engine
+            .spawn_blocking(move || shared.log_dir().startup_state().points.add(frames))
+            .await;
     }
 }

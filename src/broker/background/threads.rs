@@ -78,7 +78,7 @@ pub fn start(
         checkpoint_ms,
         delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
         checkpointed_ms: 0,
-        holds_reserve: shared.reserve.is_wanted(),
+        holds_reserve: shared.log_dir().reserve.is_wanted(),
         unwritten_max,
         covered: ByteCount(0),
         sweep: Sweep::default(),
@@ -95,7 +95,7 @@ pub fn start(
         background_tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
     }
     if 0 < config.cache_bytes_max.0 {
-        let (root, budget) = (shared.root.path().to_owned(), config.cache_bytes_max);
+        let (root, budget) = (shared.log_dir().path().to_owned(), config.cache_bytes_max);
         background_tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
     background_tasks
@@ -124,7 +124,7 @@ impl Worker {
         self.hold_reserve();
         let pause = every.min(FULL_DISK_EVERY);
         while matches!(self.stopped.recv_timeout(pause), Err(RecvTimeoutError::Timeout)) {
-            if self.shared.reserve.look() || every <= looked.elapsed() {
+            if self.shared.log_dir().reserve.look() || every <= looked.elapsed() {
                 self.look(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
                 looked = Instant::now();
             }
@@ -150,7 +150,7 @@ impl Worker {
         if !self.holds_reserve {
             return;
         }
-        match self.shared.reserve.hold(self.unwritten_max) {
+        match self.shared.log_dir().reserve.hold(self.unwritten_max) {
             Ok(covered) if covered == self.covered => {}
             Ok(covered) => self.limit_unwritten(covered),
             Err(error) => {
@@ -172,15 +172,16 @@ impl Worker {
     }
 
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {
-        let names = self.shared.root.deleted_partitions()?;
-        let delay_ms = if self.shared.reserve.is_disk_full() { 0 } else { self.delete_delay_ms };
+        let names = self.shared.log_dir().root.deleted_partitions()?;
+        let delay_ms =
+            if self.shared.log_dir().reserve.is_disk_full() { 0 } else { self.delete_delay_ms };
         for name in self.sweep.due(&names, uptime_ms, delay_ms) {
             // A deleted topic may be large; what is left of it goes after the next start.
             if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
                 return Ok(());
             }
-            self.shared.root.remove_deleted(&name)?;
-            self.shared.reserve.take_back();
+            self.shared.log_dir().root.remove_deleted(&name)?;
+            self.shared.log_dir().reserve.take_back();
             tracing::info!("{name} is removed");
         }
         Ok(())

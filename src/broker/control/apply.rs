@@ -90,7 +90,7 @@ async fn apply_and_tell(
 impl BrokerShard {
     /// Leaves nothing unwritten until the control thread holds the reserve and raises the limit.
     fn depend_on_reserve(&self) {
-        if self.shared.reserve.is_wanted() {
+        if self.shared.log_dir().reserve.is_wanted() {
             self.engine.limit_unwritten(ByteCount(0));
         }
     }
@@ -168,7 +168,8 @@ impl BrokerShard {
     /// Whether a new partition is waited for wherever it stands. Records that lie in its place keep
     /// the controller from taking the topic back, if it hears of them.
     fn is_urgent(&self, topic: &Topic, partition: PartitionId) -> bool {
-        let place = || self.shared.directory.join(format!("{}-{partition}", topic.name));
+        let log_dir = self.shared.log_dir_of(&topic.name, partition);
+        let place = || log_dir.path().join(format!("{}-{partition}", topic.name));
         !self.is_serving() || topic.name.is_internal() || place().symlink_metadata().is_ok()
     }
 
@@ -232,7 +233,7 @@ impl BrokerShard {
         let mut left = self.openings.forget_retries(topic.id);
         for (partition, open) in self.take(topic.id) {
             let name = deleted_name(&(topic.name.clone(), partition));
-            let directory = self.shared.directory.as_path().into();
+            let directory = self.shared.log_dir_of(&topic.name, partition).path().into();
             let place = Place { directory, name: name.into() };
             match open.retire(place).await {
                 Ok(()) => {}
@@ -245,8 +246,9 @@ impl BrokerShard {
             let (shared, key, id) =
                 (self.shared.clone(), (topic.name.clone(), partition), topic.id);
             let discard = move || {
-                let discarded = deletion::discard(&shared.directory, &key, id);
-                shared.reserve.take_back();
+                let log_dir = shared.log_dir_of(&key.0, key.1);
+                let discarded = deletion::discard(log_dir.path(), &key, id);
+                log_dir.reserve.take_back();
                 discarded
             };
             if let Err(error) = self.engine.spawn_blocking(discard).await {
@@ -285,7 +287,7 @@ impl BrokerShard {
 
     /// A partition that was never opened stands where it stood.
     fn report_of_start(&self, key: PartitionKey, topic: TopicId) -> PartitionReport {
-        let checkpoints = &self.shared.startup_state().checkpoints;
+        let checkpoints = &self.shared.log_dir_of(&key.0, key.1).startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let lines = checkpoints.lines(&key);
         let (log_start, first_dirty) = (lines.log_start, lines.first_dirty);
@@ -303,7 +305,7 @@ pub async fn close(broker: &BrokerShard) -> Closed {
     let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
     syncs::write_checkpoints(broker, closing.collect()).await;
     let unrecovered =
-        if 0 < pending && broker.shared.startup_state().was_clean { 0 } else { pending };
+        if 0 < pending && broker.shared.log_dir().startup_state().was_clean { 0 } else { pending };
     let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
     let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered };
     for topic in broker.image().topics() {

@@ -94,8 +94,8 @@ impl Controller {
         audit::announce(shared.config.authorizer.as_ref(), log.image().acls());
         shared.progress.expect();
         shared.progress.done(opened);
-        let named =
-            shared.startup_state().checkpoints.topics().into_iter().map(|it| it.to_string());
+        let checkpoints = &shared.log_dir().startup_state().checkpoints;
+        let named = checkpoints.topics().into_iter().map(|it| it.to_string());
         let stale = named.filter(|it| log.image().topic(it).is_none()).collect();
         let mut controller =
             Controller { broker, log, shards, inbox, deferred: VecDeque::new(), stale };
@@ -111,11 +111,12 @@ impl Controller {
         }
         controller
             .spawn_blocking(|shared, image| {
-                if !shared.startup_state().was_clean {
-                    shared.startup_state().checkpoints.distrust_recreated(&shared.root);
+                let (root, found) = (&shared.log_dir().root, shared.log_dir().startup_state());
+                if !found.was_clean {
+                    found.checkpoints.distrust_recreated(root);
                 }
                 leftovers::reconcile(shared, image);
-                shared.startup_state().points.follow(image);
+                found.points.follow(image);
             })
             .await;
         controller.publish().await.ok_or(ControllerError::ShardStopped)?;
@@ -191,7 +192,7 @@ impl Controller {
         if is_missing(METADATA_VERSION) {
             let users = shared.listeners.initial_users.iter().cloned();
             records.extend(users.map(MetadataRecord::UserScramCredential));
-            records.extend(formatted_users(&shared.directory)?);
+            records.extend(formatted_users(shared.log_dir().path())?);
         }
         first_user::add(&mut records, &shared.listeners, self.log.image().settings());
         if records.is_empty() {
@@ -346,7 +347,8 @@ impl Controller {
                 }
             }
         }
-        self.spawn_blocking(|shared, image| shared.startup_state().points.follow(image)).await;
+        self.spawn_blocking(|shared, image| shared.log_dir().startup_state().points.follow(image))
+            .await;
         wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
     }
 
@@ -541,8 +543,8 @@ async fn spread(image: Arc<Image>, shards: Vec<Mailbox<ShardCommand>>) -> Option
 /// it and take it back.
 fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
     let is_refused = match new.name.is_internal() {
-        true => shared.reserve.is_spent(Need::Serving),
-        false => !shared.reserve.take_back(),
+        true => shared.log_dir().reserve.is_spent(Need::Serving),
+        false => !shared.log_dir().reserve.take_back(),
     };
     if is_refused {
         let message = "no space left on the device; delete a topic or lower a retention first";

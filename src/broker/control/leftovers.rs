@@ -35,7 +35,7 @@ pub(crate) enum Arrival {
 /// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
 pub fn reconcile(shared: &Shared, image: &Image) {
     let (mut foreign, mut unread) = (Vec::new(), Vec::new());
-    for key in shared.startup_state().names.iter().filter(|key| !is_in_use(image, key)) {
+    for key in shared.log_dir().startup_state().names.iter().filter(|key| !is_in_use(image, key)) {
         match look_into(&place(shared, key)) {
             Ok(it) if is_over(it, image) && put_aside(shared, image, key, it).is_ok() => {}
             Ok(_) => {
@@ -58,7 +58,7 @@ pub fn reconcile(shared: &Shared, image: &Image) {
 /// Before the ids of deleted topics are forgotten: deletes their empty directories, which
 /// partitions leave that were never opened. One that stays counts as another topic's from then on.
 pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
-    let entries = fs::read_dir(&shared.directory).into_iter().flatten().flatten();
+    let entries = fs::read_dir(shared.log_dir().path()).into_iter().flatten().flatten();
     let named = entries.filter_map(|it| PartitionDirectory::parse(it.file_name().to_str()?).ok());
     let live = named.filter(|it| it.state == DirectoryState::Live);
     for key in live.map(|it| (it.topic, it.partition)).filter(|key| !is_in_use(image, key)) {
@@ -139,17 +139,19 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
     let is_it = |(other, found): &(&PartitionKey, &Found)| {
         other.1 == key.1 && found.topic_id == Some(topic)
     };
-    if let Some((other, _)) = shared.startup_state().found(&shared.directory).iter().find(is_it) {
+    if let Some((other, _)) =
+        shared.log_dir().startup_state().found(shared.log_dir().path()).iter().find(is_it)
+    {
         let other = place(shared, other);
         return Err(format!("its records are in {other:?}: rename that to {own:?}"));
     }
     let is_empty = list_directory(&own).is_ok_and(|listed| is_bare(&listed));
-    if !is_empty || shared.startup_state().checkpoints.recovery_point(key).is_none() {
+    if !is_empty || shared.log_dir().startup_state().checkpoints.recovery_point(key).is_none() {
         return Ok(());
     }
     // The checkpoint may be that of a deleted topic of the same name.
     let prefix = format!("{}-{}.", key.0, key.1);
-    let deleted = shared.root.deleted_partitions().map_err(|error| error.to_string())?;
+    let deleted = shared.log_dir().root.deleted_partitions().map_err(|error| error.to_string())?;
     match deleted.iter().any(|name| name.starts_with(&prefix)) {
         true => Ok(()),
         false => {
@@ -165,8 +167,9 @@ fn refuse_second_name(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Re
         return Ok(());
     }
     let siblings = shared
+        .log_dir()
         .startup_state()
-        .found(&shared.directory)
+        .found(shared.log_dir().path())
         .iter()
         .filter(|(it, found)| it.0 == key.0 && it.1 != key.1 && found.topic_id == Some(topic));
     siblings.into_iter().try_for_each(|(other, _)| refuse_same(&own, &place(shared, other)))
@@ -191,13 +194,13 @@ fn put_aside(
     let from = place(shared, key);
     if let Some(living) = found.topic_id.and_then(|id| image.topic_by_id(id)) {
         // That topic may not be open yet, and has to learn where its records were.
-        shared.startup_state().found(&shared.directory);
+        shared.log_dir().startup_state().found(shared.log_dir().path());
         // A file system that ignores case shows a topic's directory under other names, too.
         refuse_same(&from, &place(shared, &(living.name.clone(), key.1)))?;
     }
     let is_stray = !is_over(found, image);
     let state = if is_stray { DirectoryState::Stray } else { DirectoryState::Deleted };
-    let to = shared.directory.join(name_aside(key, state));
+    let to = from.with_file_name(name_aside(key, state));
     match fs::rename(&from, &to) {
         Ok(()) => Ok(is_stray.then_some(to)),
         Err(error) => Err(format!("{from:?} belongs to another topic; move it away ({error})")),
@@ -225,5 +228,5 @@ fn tell_strays(strays: &[PathBuf]) {
 }
 
 fn place(shared: &Shared, (topic, partition): &PartitionKey) -> PathBuf {
-    shared.directory.join(format!("{topic}-{partition}"))
+    shared.log_dir_of(topic, *partition).path().join(format!("{topic}-{partition}"))
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -89,8 +90,8 @@ impl LogLoader {
         let LogLoader { shared, image, key, is_old, .. } = &self;
         let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old)?;
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
-        let checkpoints = &shared.startup_state().checkpoints;
-        let cut = |end| checkpoints.cut(&shared.root, key, end).map_err(LoadFailure::from);
+        let checkpoints = &self.log_dir().startup_state().checkpoints;
+        let cut = |end| checkpoints.cut(&self.log_dir().root, key, end).map_err(LoadFailure::from);
         if !is_old || arrival != Arrival::Open {
             // Before the folder has the topic's id, and looks as if it always had.
             cut(Offset(0))?;
@@ -98,7 +99,7 @@ impl LogLoader {
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let confirmed = self.confirm(arrival, name)?;
         // A clean directory must not be left with a partition that is half open.
-        let may_stop = *is_old && !shared.startup_state().was_clean;
+        let may_stop = *is_old && !self.log_dir().startup_state().was_clean;
         let opened = match arrival {
             Arrival::Create => {
                 let mut log = create(disk, spec)?;
@@ -120,14 +121,18 @@ impl LogLoader {
         }
     }
 
+    fn log_dir(&self) -> &LogDir {
+        self.shared.log_dir_of(&self.key.0, self.key.1)
+    }
+
     /// The offsets of the checkpoints, as far as the folder bears them out.
     fn confirm(&self, arrival: Arrival, name: PartitionName) -> Result<Confirmed, LoadFailure> {
-        let (copies, key) = (&self.shared.root.copies, &self.key);
+        let (copies, key) = (&self.log_dir().root.copies, &self.key);
         if arrival != Arrival::Open {
             copies.forget(key, name.topic);
             return Ok(Confirmed::default());
         }
-        let lines = self.shared.startup_state().checkpoints.lines(key);
+        let lines = self.log_dir().startup_state().checkpoints.lines(key);
         Ok(copies.confirm((key, name.topic), lines)?)
     }
 
@@ -137,7 +142,7 @@ impl LogLoader {
         spec: LogSpec,
         (arrival, confirmed): (Arrival, Confirmed),
     ) -> Result<(PartitionLog, Recovered), OpenError> {
-        let (startup_state, key) = (self.shared.startup_state(), &self.key);
+        let (startup_state, key) = (self.log_dir().startup_state(), &self.key);
         let is_own = self.is_old && arrival == Arrival::Open;
         let checkpoints = &startup_state.checkpoints;
         let opening = Opening {
@@ -157,7 +162,8 @@ impl LogLoader {
             _ => PartitionLog::open_coordinated(disk, spec, (opening, &points, coordinator), now()),
         }?;
         log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
-        let mismatches = confirmed.mismatches.into_iter().chain(self.shared.root.take_mismatches());
+        let mismatches =
+            confirmed.mismatches.into_iter().chain(self.log_dir().root.take_mismatches());
         mismatches.for_each(|it| log.note_mismatch(it));
         if is_own {
             log.note_rebuilt(&report, opening.clean);
@@ -192,7 +198,8 @@ impl LogLoader {
 
     /// A partition that had records has lost them with its folder.
     fn report_gone(&self, name: PartitionName, log: &mut PartitionLog) -> Tally {
-        let point = self.shared.startup_state().points.found(name).iter().map(|it| it.next).max();
+        let point =
+            self.log_dir().startup_state().points.found(name).iter().map(|it| it.next).max();
         let (evidence, epoch) = (Evidence { point, ..Evidence::default() }, log.leader_epoch());
         let losses =
             LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
@@ -205,7 +212,7 @@ impl LogLoader {
         name: PartitionName,
         log: &PartitionLog,
     ) -> Result<(), OpenError> {
-        let (points, end) = (&self.shared.startup_state().points, log.cursors().log_end);
+        let (points, end) = (&self.log_dir().startup_state().points, log.cursors().log_end);
         let beyond = points.found(name).iter().map(|it| it.next).find(|next| end < *next);
         if let (Some(next), (topic, partition)) = (beyond, &self.key) {
             tracing::warn!(

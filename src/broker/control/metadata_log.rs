@@ -150,13 +150,15 @@ impl MetadataLog {
             leader_epoch: LeaderEpoch(0),
         };
         let begin = || {
-            let root = shared.root.clone();
-            engine.spawn_blocking(move || root.begin())
+            let shared = shared.clone();
+            engine.spawn_blocking(move || shared.log_dir().root.begin())
         };
-        let (clean, pause_ms) = (shared.startup_state().was_clean, shared.config.loss_pause_ms);
-        let point = shared.startup_state().points.found(NAME).iter().map(|it| it.next).max();
-        let has_records = shared.root.metadata_log()?.is_some_and(|it| it.has_records);
-        let directory = shared.directory.join(format!("{CLUSTER_METADATA}-0"));
+        let (clean, pause_ms) =
+            (shared.log_dir().startup_state().was_clean, shared.config.loss_pause_ms);
+        let point =
+            shared.log_dir().startup_state().points.found(NAME).iter().map(|it| it.next).max();
+        let has_records = shared.log_dir().root.metadata_log()?.is_some_and(|it| it.has_records);
+        let directory = shared.log_dir().path().join(format!("{CLUSTER_METADATA}-0"));
         let mut replay = engine.spawn_blocking(move || prepare(&directory, clean)).await?;
         let SnapshotId { end, epoch } = replay.snapshot.unwrap_or_default();
         // A snapshot shows how far the log was synced, too.
@@ -178,7 +180,7 @@ impl MetadataLog {
         partition.write_through();
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
-        let reserve = shared.reserve.clone();
+        let reserve = shared.log_dir().reserve.clone();
         let evidence = Evidence { tears_unacknowledged: !clean, point: reached, checkpoint: None };
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
@@ -350,7 +352,7 @@ fn report_losses(
         );
     }
     let is_short = Some(found.log_end) < evidence.point;
-    shared.startup_state().points.opened(NAME, is_short).map(|()| losses)
+    shared.log_dir().startup_state().points.opened(NAME, is_short).map(|()| losses)
 }
 
 /// The lost change may be the config that kept a topic's records.

@@ -33,7 +33,13 @@ const RETENTION_LOOK_EVERY: Duration = Duration::from_secs(1);
 pub async fn run(broker: Rc<BrokerShard>) {
     broker.served().await;
     if broker.shard == 0 {
-        broker.shared.startup_state().unclean_shutdown.tally.count(&broker.engine.core.stats);
+        broker
+            .shared
+            .log_dir()
+            .startup_state()
+            .unclean_shutdown
+            .tally
+            .count(&broker.engine.core.stats);
     }
     raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
@@ -75,7 +81,8 @@ impl BrokerShard {
         which @ (topic, number): (&Topic, PartitionId),
         is_old: bool,
     ) -> (Result<(Partition, Option<RecoveryReport>), LoadFailure>, Instant) {
-        let mut loan = self.shared.reserve.loan(Need::Serving, "the opening of a partition");
+        let reserve = &self.shared.log_dir_of(&topic.name, number).reserve;
+        let mut loan = reserve.loan(Need::Serving, "the opening of a partition");
         let id = (topic.id, number);
         let retry = self.openings.retries.borrow().get(&id).copied();
         let mut borrows_at = retry.unwrap_or_else(Instant::now);

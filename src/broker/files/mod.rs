@@ -14,6 +14,8 @@ pub mod offset_copies;
 
 pub mod directory;
 
+pub mod log_dir;
+
 pub mod metadata_segments;
 
 pub mod recovery_checkpoints;

@@ -231,7 +231,10 @@ fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figure
         // Deleted during this census.
         return Figures::NONE;
     }
-    let (key, startup_state) = ((topic.name.clone(), number), broker.shared.startup_state());
+    let (key, startup_state) = (
+        (topic.name.clone(), number),
+        broker.shared.log_dir_of(&topic.name, number).startup_state(),
+    );
     if broker.is_pending(topic.id, number) {
         // A clean stop leaves the recovery point at the end.
         let high_watermark =

@@ -125,7 +125,7 @@ impl Monitor {
             source.ask(|answer| shard.offer(order(answer, to_open.to_vec(), self.loaded.clone())));
         }
         asking.host.ask(|answer| {
-            let directory = self.shared.directory.clone();
+            let directory = self.shared.log_dir().path().to_owned();
             // A file system may hang too. Without a thread the answer is dropped, which says so.
             let thread = std::thread::Builder::new().name("host".to_owned());
             drop(thread.spawn(move || answer.send(Host::read(&directory))));

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::broker::background::threads::{self, BackgroundTasks};
@@ -17,6 +17,7 @@ use crate::broker::clients::copies::Copies;
 use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::control::controller::ControllerError;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
+use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::startup_state::StartupState;
 use crate::broker::files::{capacity, unclean_shutdown};
 use crate::broker::metadata::log_levels::LogLevels;
@@ -32,7 +33,6 @@ use crate::broker::state::commands::{Closed, Opened};
 use crate::broker::state::progress::Progress;
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::file_system_type;
-use crate::disk::reserve::Reserve;
 use crate::log::{Durability, JournalError};
 use crate::net::{Acceptor, Dispatcher};
 use crate::ring::SetupFlags;
@@ -202,7 +202,8 @@ impl Server {
             Ok(journals)
         };
         let server = Server::open(options, chosen, (directory, replay), ports)?;
-        let backups = backup::Listener::start(server.shared.root.path(), &server.shards.mailboxes);
+        let backups =
+            backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
         Ok(Server { recovers, backups, ..server })
     }
 
@@ -217,7 +218,7 @@ impl Server {
                     let bytes_read: u64 = opened.iter().map(|(_, it)| it.checked.0).sum();
                     tracing::warn!(partitions = opened.len(), bytes_read, ms, "recovered");
                 }
-                unclean_shutdown::record_boot_id(self.shared.root.path());
+                unclean_shutdown::record_boot_id(self.shared.log_dir().path());
                 opened.sort_by(|(one, _), (other, _)| one.cmp(other));
                 return Some(opened);
             }
@@ -243,7 +244,6 @@ impl Server {
         ),
         Ports { sockets, addresses, endpoints, listeners }: Ports,
     ) -> Result<Server, StartError> {
-        let directory = Arc::new(directory);
         let shared = Arc::new(Shared {
             endpoints,
             listeners,
@@ -255,14 +255,11 @@ impl Server {
             meters: Mutex::default(),
             shards: options.shards,
             cluster_id: directory.identity.cluster_id.clone(),
-            directory: options.directory,
-            directory_id: directory.id(),
-            startup_state: OnceLock::new(),
+            log_dirs: [LogDir::new(directory, options.config.reserve_bytes)],
+            cluster: None,
             progress: Progress::default(),
             is_stopping: AtomicBool::new(false),
             producer_ids: Mutex::default(),
-            root: directory.clone(),
-            reserve: Reserve::new(directory.path(), options.config.reserve_bytes),
             log_levels: options.log_levels,
             config: options.config,
         });
@@ -278,9 +275,9 @@ impl Server {
         let starting = Starting { chosen, arrivals, faults: options.faults };
         let (mut lines, mut unwritten_max) = (Vec::new(), ByteCount(0));
         let shards = Shards::start(&shared, starting, || {
-            let journals = replay(&directory)?;
-            let startup_state = StartupState::of(&directory, &journals)?;
-            shared.startup_state.get_or_init(|| startup_state);
+            let log_dir = shared.log_dir();
+            let journals = replay(&log_dir.root)?;
+            log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals)?);
             let cached = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
             lines.push(durability_line(&shared, &journals, cached.as_ref().err()));
             unwritten_max = cached.unwrap_or_default();
@@ -340,7 +337,7 @@ impl Server {
         drop(self.acceptor);
         drop(self.backups);
         self.background_tasks.request_stop();
-        self.shared.reserve.release();
+        self.shared.log_dir().reserve.release();
         let mut all = Closed::default();
         for closed in self.shards.stop() {
             match closed {
@@ -355,9 +352,10 @@ impl Server {
         all.reports.sort_by(|one, other| one.key.cmp(&other.key));
         // What it was writing comes before the last word.
         self.background_tasks.stop();
-        let (root, _alone) = (&self.shared.root, self.shared.root.checkpointing.lock());
+        let root = &self.shared.log_dir().root;
+        let _alone = root.checkpointing.lock();
         // The control thread may have been at it.
-        self.shared.reserve.release();
+        self.shared.log_dir().reserve.release();
         root.write_checkpoints(&all.reports)?;
         if !all.failed.is_empty() {
             return Err(StopError::Unclosed(all.failed));
@@ -415,7 +413,7 @@ fn durability_line(
     /// tmpfs and ramfs.
     const IN_MEMORY: [Option<u32>; 2] = [Some(0x0102_1994), Some(0x8584_58f6)];
     let promise = match shared.config.durability() {
-        _ if IN_MEMORY.contains(&file_system_type(&shared.directory)) => {
+        _ if IN_MEMORY.contains(&file_system_type(shared.log_dir().path())) => {
             "on a file system in memory; a restart of the host loses all of them"
         }
         Durability::Device => "on disk, and survive a power cut",

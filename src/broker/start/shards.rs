@@ -158,7 +158,7 @@ impl Shards {
 /// A shard from its start to its end, on its thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
-    engine.core.background.reserve.get_or_init(|| start.shared.reserve.clone());
+    engine.core.background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }
@@ -220,7 +220,7 @@ fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) ->
         cleaner: config.cleaner.share(shared.shards),
         write_behind: write_cache::of_shard(config, shared.shards),
         faults,
-        ..EngineOptions::new(shared.directory.clone(), chosen.kind)
+        ..EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind)
     }
 }
 

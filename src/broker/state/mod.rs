@@ -8,6 +8,8 @@ pub mod commands;
 
 pub mod progress;
 
+pub mod membership;
+
 mod shared;
 
 mod broker_shard;

@@ -235,7 +235,8 @@ impl BrokerShard {
     /// The partition is this shard's from now on. The start waits for it if it has to be recovered
     /// or made, or has a coordinator, whose timers run unasked.
     pub(crate) fn expect(&self, topic: &Topic, partition: PartitionId) {
-        let (startup_state, id) = (self.shared.startup_state(), (topic.id, partition));
+        let startup_state = self.shared.log_dir_of(&topic.name, partition).startup_state();
+        let id = (topic.id, partition);
         let is_deferred = startup_state.was_clean
             && !topic.name.is_internal()
             && startup_state.names.contains(&(topic.name.clone(), partition));

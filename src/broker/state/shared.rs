@@ -1,22 +1,20 @@
 //! The part of the broker's state that all shards share.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use crate::broker::clients::copies::Copies;
 use crate::broker::clients::quota::Meters;
 use crate::broker::config::ServerConfig;
-use crate::broker::files::directory::DataDirectory;
-use crate::broker::files::startup_state::StartupState;
+use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
+use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
-use crate::disk::reserve::Reserve;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
-use crate::format::properties::DirectoryId;
+use crate::format::names::TopicName;
 use crate::net::ConnectionInfo;
 use crate::shard::Watchdog;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
@@ -26,8 +24,8 @@ use crate::wire::topics::NodeEndpoint;
 pub struct Shared {
     /// The settings.
     pub config: ServerConfig,
-    /// The data directory.
-    pub directory: PathBuf,
+    /// The data directories, of which there is one so far.
+    pub log_dirs: [LogDir; 1],
     /// The broker's id.
     pub node: BrokerId,
     /// The broker as clients are told to reach it, for each listener.
@@ -49,20 +47,14 @@ pub struct Shared {
     pub meters: std::sync::Mutex<Meters>,
     /// The cluster's id.
     pub cluster_id: String,
-    /// The data directory's id.
-    pub directory_id: DirectoryId,
-    /// What the last run has left; see [`Shared::startup_state`].
-    pub startup_state: OnceLock<StartupState>,
+    /// The cluster that this node has joined; `None` in standalone mode.
+    pub cluster: Option<Arc<Membership>>,
     /// How far the start has come.
     pub progress: Progress,
     /// Whether the broker is being stopped.
     pub is_stopping: AtomicBool,
     /// One block for all shards, so that each has ids while the controller's shard hangs.
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
-    /// The files at the data directory's root.
-    pub root: Arc<DataDirectory>,
-    /// The space that is held for a full disk.
-    pub reserve: Arc<Reserve>,
     /// Levels of what this process logs, where they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
 }
@@ -73,12 +65,14 @@ impl Shared {
         &self.endpoints[connection.policy().number]
     }
 
-    /// What the last run has left.
-    ///
-    /// # Panics
-    /// While the journals are being replayed: there is no image yet, and no partition.
-    pub fn startup_state(&self) -> &StartupState {
-        self.startup_state.get().expect("the controller starts when it is known")
+    /// The directory that has the metadata log and the journals.
+    pub fn log_dir(&self) -> &LogDir {
+        &self.log_dirs[0]
+    }
+
+    /// The directory that has a partition's folder, or will have it.
+    pub fn log_dir_of(&self, _topic: &TopicName, _partition: PartitionId) -> &LogDir {
+        self.log_dir()
     }
 
     /// The change that gives a partition a higher leader epoch, unless it is gone or has that
@@ -97,7 +91,7 @@ impl Shared {
         (topic, partition): (TopicId, PartitionId),
         epoch: LeaderEpoch,
     ) -> MetadataRecord {
-        let record = PartitionRecord::single(topic, partition, self.node, self.directory_id);
+        let record = PartitionRecord::single(topic, partition, self.node, self.log_dir().id());
         MetadataRecord::Partition(PartitionRecord {
             leader_epoch: epoch,
             partition_epoch: epoch.0,

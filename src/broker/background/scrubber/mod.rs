@@ -60,7 +60,7 @@ pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>, stopped: Rec
     let scrubber = Scrubber { shared, shards, stopped, read: Cell::new(0) };
     let config = &scrubber.shared.config;
     if scrubber.pause(Duration::from_millis(config.first_task_delay_ms)).is_some() {
-        let mut bookmark = Bookmark::load(scrubber.shared.root.path());
+        let mut bookmark = Bookmark::load(scrubber.shared.log_dir().path());
         while scrubber.pass(&mut bookmark).is_some() {}
         bookmark.save();
     }

@@ -1,0 +1,113 @@
+//! What the shards know of this node's place in a cluster, and what they report to it.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use tokio::sync::watch;
+
+use crate::units::{Offset, PartitionId, TopicId};
+
+/// Shared by the shards and the thread that talks to the controllers.
+pub struct Membership {
+    broker_epoch: AtomicI64,
+    is_shutting_down: watch::Sender<bool>,
+    failed: watch::Sender<BTreeSet<(TopicId, PartitionId)>>,
+    has_loss: AtomicBool,
+    status: Mutex<MemberStatus>,
+}
+
+/// For monitoring.
+#[derive(Clone, Default, Debug)]
+pub struct MemberStatus {
+    /// Whether the last answered heartbeat said that the node is unfenced.
+    pub is_unfenced: bool,
+    /// When a controller last accepted a heartbeat.
+    pub heartbeat_at: Option<Instant>,
+    /// Why the last heartbeat failed, unless it was accepted.
+    pub heartbeat_failure: Option<String>,
+    /// The offset after the last metadata record that all shards have applied.
+    pub applied_end: Offset,
+}
+
+impl Membership {
+    /// Before the registration.
+    pub fn new() -> Membership {
+        Membership {
+            broker_epoch: AtomicI64::new(-1),
+            is_shutting_down: watch::Sender::new(false),
+            failed: watch::Sender::new(BTreeSet::new()),
+            has_loss: AtomicBool::new(false),
+            status: Mutex::default(),
+        }
+    }
+
+    /// The epoch of this node's registration; -1 before it. It changes when the node registers
+    /// anew during its start, so read it for each request.
+    pub fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// A controller has accepted a registration.
+    pub fn note_registration(&self, broker_epoch: i64) {
+        self.broker_epoch.store(broker_epoch, Ordering::Release);
+    }
+
+    /// Whether the node is in controlled shutdown, and must not come back into an ISR.
+    pub fn is_shutting_down(&self) -> bool {
+        *self.is_shutting_down.borrow()
+    }
+
+    /// Returns once the controlled shutdown has begun, on any runtime.
+    pub async fn shutting_down(&self) {
+        // The sender lives as long as `self`.
+        drop(self.is_shutting_down.subscribe().wait_for(|it| *it).await);
+    }
+
+    /// Begins the controlled shutdown.
+    pub fn begin_shutdown(&self) {
+        self.is_shutting_down.send_replace(true);
+    }
+
+    /// A failed replica is reported to the controller as lost, which takes it out of the ISR.
+    /// Whoever retires a replica takes it out of this set.
+    pub fn set_failed(&self, replica: (TopicId, PartitionId), is_failed: bool) {
+        self.failed.send_if_modified(|all| match is_failed {
+            true => all.insert(replica),
+            false => all.remove(&replica),
+        });
+    }
+
+    /// Whether the replica is failed.
+    pub fn is_failed(&self, replica: (TopicId, PartitionId)) -> bool {
+        self.failed.borrow().contains(&replica)
+    }
+
+    /// The failed replicas, and their changes.
+    pub fn failed(&self) -> watch::Receiver<BTreeSet<(TopicId, PartitionId)>> {
+        self.failed.subscribe()
+    }
+
+    /// A replica lacks records that it may have confirmed to a leader. The node then claims no
+    /// clean stop: neither for the last run, if it is still starting, nor for this one.
+    pub fn note_loss(&self) {
+        self.has_loss.store(true, Ordering::Release);
+    }
+
+    /// Whether there was a loss since the last call.
+    pub fn take_loss(&self) -> bool {
+        self.has_loss.swap(false, Ordering::AcqRel)
+    }
+
+    /// For monitoring. Do not hold it across a wait.
+    pub fn status(&self) -> MutexGuard<'_, MemberStatus> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Membership {
+    fn default() -> Membership {
+        Membership::new()
+    }
+}

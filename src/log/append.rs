@@ -109,7 +109,7 @@ impl PartitionLog {
 
     /// Kafka's `maybeRoll`. Kafka creates the index files when it first checks whether they are
     /// full, so this does too.
-    fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
+    pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(&self.active, batch.header(), &self.config, now) {
             Some(_) => self.roll(now),
             None => self.active.touch_indexes(),
@@ -133,6 +133,7 @@ impl PartitionLog {
         }
         self.active.stage(batch, self.config.index_interval_bytes, now);
         self.cursors.set_next(last_offset + 1);
+        self.note_batch_end();
         Appended {
             base_offset,
             last_offset,

@@ -134,7 +134,8 @@ impl PartitionLog {
     }
 
     /// Advances three offsets: `durable_end` to what is synced or journaled, the high watermark to
-    /// what the tier promises, and the recovery point to what is synced with its indexes.
+    /// what the tier promises (in a replica only as far as it is committed), and the recovery point
+    /// to what is synced with its indexes.
     pub(super) fn advance_ends(&mut self) {
         let on_file = self.file_target();
         let is_ahead = self.journaled.end.next > on_file.next;
@@ -142,7 +143,19 @@ impl PartitionLog {
         if durable.next > self.cursors.durable_end {
             self.cursors.set_durable_end(durable.next);
         }
-        let shown = if self.is_device_tier() { durable } else { self.end };
+        let stored = if self.is_device_tier() { durable } else { self.end };
+        let shown = self.replication.as_mut().map_or(stored, |it| it.store(stored));
+        self.show(shown);
+        // Kafka does not read the journal, so its recovery point follows the files alone.
+        let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);
+        let point = flushed.min(on_file.next);
+        if point > self.cursors.recovery_point {
+            self.cursors.set_recovery_point(point);
+        }
+    }
+
+    /// Moves the high watermark up to an end, and with it the position where reads stop.
+    pub(super) fn show(&mut self, shown: Target) {
         if shown.next > self.cursors.high_watermark {
             let Target { next, segment, at, .. } = self.readable;
             if let Some(file) = self.open_log(segment) {
@@ -154,12 +167,6 @@ impl PartitionLog {
         } else if shown.next == self.cursors.high_watermark && shown.segment > self.readable.segment
         {
             self.readable = shown;
-        }
-        // Kafka does not read the journal, so its recovery point follows the files alone.
-        let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);
-        let point = flushed.min(on_file.next);
-        if point > self.cursors.recovery_point {
-            self.cursors.set_recovery_point(point);
         }
     }
 

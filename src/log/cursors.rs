@@ -48,6 +48,13 @@ impl Cursors {
         cursors
     }
 
+    /// The same for a replica whose records from `high_watermark` on may not be committed.
+    pub(super) fn shown_only_to(self, high_watermark: Offset) -> Cursors {
+        let cursors = Cursors { high_watermark, ..self };
+        cursors.assert_order();
+        cursors
+    }
+
     pub(super) fn set_log_start(&mut self, to: Offset) {
         assert!(self.log_start <= to, "the log start never goes back");
         self.log_start = to;

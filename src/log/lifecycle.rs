@@ -253,6 +253,7 @@ impl PartitionLog {
             active: parts.active,
             end,
             readable: end,
+            replication: None,
             synced: end,
             last_sync: parts.now,
             has_unsynced_name: false,

@@ -132,6 +132,7 @@ impl PartitionLog {
         let rest = self.sealed.range(number..);
         let number = number + rest.take_while(|segment| segment.size == ByteCount(0)).count();
         match self.sealed.get(number).map(|segment| offset.max(segment.base)) {
+            Some(offset) if offset >= self.cursors.high_watermark => Ok(Located::Empty),
             Some(offset) => Ok(self.locate_sealed(number, offset)),
             None if self.active.base < self.cursors.high_watermark => {
                 Ok(Located::Slice(self.locate_active(self.active.base)))
@@ -192,7 +193,11 @@ impl PartitionLog {
     }
 
     pub(super) fn readable_end(&self, segment: Offset, size: Position) -> Position {
-        if segment == self.readable.segment { self.readable.at } else { size }
+        match segment.cmp(&self.readable.segment) {
+            std::cmp::Ordering::Less => size,
+            std::cmp::Ordering::Equal => self.readable.at,
+            std::cmp::Ordering::Greater => Position(0),
+        }
     }
 
     /// The last batch start of a slice's segment that is known to lie at or before `limit`, or

@@ -86,10 +86,7 @@ impl Logs {
         origin: AppendOrigin,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        let appended = self.change(number, |log| log.append(batch, origin, now));
-        // Now, while the processor still caches the bytes from their checksum.
-        self.cache_staged(number, now);
-        appended
+        self.stage_with(number, now, |log| log.append(batch, origin, now))
     }
 
     /// Runs any other operation that may give a log something to write, such as a transaction

@@ -36,11 +36,15 @@ pub mod partition;
 
 pub mod append;
 
+pub mod follow;
+
 mod planning;
 
 mod write_out;
 
 pub mod complete;
+
+pub mod replication;
 
 pub mod locate;
 
@@ -78,6 +82,7 @@ pub use complete::Completed;
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use cursors::Cursors;
 pub use error::AppendError;
+pub use follow::ReplicateError;
 pub use housekeeping::{AdvanceError, Retained};
 pub use index_check::IndexComparison;
 pub use journal::{Journal, JournalError, JournalReplay};

@@ -20,6 +20,7 @@ use super::journaled::{InRecord, Journaled};
 use super::locate::Notes;
 use super::mismatches::Mismatch;
 use super::producers::{Ended, Producers};
+use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
@@ -163,6 +164,8 @@ pub struct PartitionLog {
     pub(super) end: Target,
     /// Where `high_watermark` stands.
     pub(super) readable: Target,
+    /// `None` in a standalone log, where all that is stored is committed.
+    pub(super) replication: Option<Box<Replication>>,
     /// The newest end that a plan has synced.
     pub(super) synced: Target,
     pub(super) last_sync: Timestamp,
@@ -308,9 +311,10 @@ impl PartitionLog {
     }
 
     /// Where the log of `epoch` ended: the largest known epoch at or below it, and the offset after
-    /// its last one. The newest epoch ends at the high watermark.
+    /// its last one. The newest epoch ends at the high watermark; in a replica, at its end.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
-        self.epochs.end_offset_for(epoch, self.cursors.high_watermark)
+        let end = if self.is_replica() { self.cursors.next } else { self.cursors.high_watermark };
+        self.epochs.end_offset_for(epoch, end)
     }
 
     /// Takes other settings. Segments keep the index size that they were made with.

@@ -339,6 +339,12 @@ impl Producers {
         self.transactions.replicated(high_watermark);
     }
 
+    /// A replica was opened with a marker beyond its high watermark.
+    pub(super) fn ended_unreplicated(&mut self, first: Offset, marker: Offset) {
+        let last = self.transactions.unreplicated.entry(first).or_insert(marker);
+        *last = marker.max(*last);
+    }
+
     /// Remembers an appended batch, or one read back from the log at start, markers of transactions
     /// included: its offsets are assigned. Batches without a producer change nothing.
     ///

@@ -9,6 +9,7 @@ use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
 use super::producers::Producers;
 use super::recovery::OpenError;
 use super::recovery::files::Files;
+use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::segment::{ActiveSegment, Beginning};
 use crate::disk::plan::{Parts, Steps};
@@ -126,6 +127,7 @@ impl PartitionLog {
         let empty = PartitionLog::assemble(self.spec(), parts);
         let before = std::mem::replace(self, empty);
         self.state = before.state;
+        self.replication = before.is_replica().then(|| Replication::new(self.end, self.end));
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_record(&before);
         self.inherit_mismatches(&before);

@@ -148,11 +148,7 @@ impl PartitionLog {
                 (base, self.active.files.log, self.active.size, found)
             }
         };
-        let to = match segment.cmp(&self.readable.segment) {
-            std::cmp::Ordering::Less => Position(size.0),
-            std::cmp::Ordering::Equal => self.readable.at,
-            std::cmp::Ordering::Greater => Position(0),
-        };
+        let to = self.readable_end(segment, Position(size.0));
         if from >= to {
             return TimestampSearch::Nothing;
         }

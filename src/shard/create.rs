@@ -8,12 +8,13 @@ use tokio::sync::oneshot;
 use crate::disk::plain::list_directory;
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, Plan, Step};
-use crate::log::PartitionLog;
 use crate::log::recovery::has_records;
+use crate::log::{LogSpec, PartitionLog};
 use crate::shard::engine::{Core, Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::runtime;
+use crate::units::Timestamp;
 
 impl Engine {
     /// Makes a new partition: its directory and first files are there when this returns. In a task
@@ -24,6 +25,14 @@ impl Engine {
     /// [`EngineError::Disk`], [`EngineError::Stopped`]; [`EngineError::Directory`] where records
     /// lie in its place.
     pub async fn create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
+        self.create_with(spec, PartitionLog::create).await
+    }
+
+    pub(super) async fn create_with(
+        &self,
+        spec: PartitionSpec,
+        create: fn(LogSpec, Timestamp) -> (PartitionLog, Plan),
+    ) -> Result<Partition, EngineError> {
         // Nobody would close it.
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
@@ -33,7 +42,7 @@ impl Engine {
             let error = io::Error::new(io::ErrorKind::AlreadyExists, "it has records: open it");
             return Err(EngineError::Directory { path: directory.to_path_buf(), error });
         }
-        let (log, plan) = PartitionLog::create(spec, now());
+        let (log, plan) = create(spec, now());
         let cell = self.core.add(number, log, directory);
         let (core, making) = (self.core.clone(), cell.clone());
         let (outcome, made) = oneshot::channel();

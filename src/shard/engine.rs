@@ -23,7 +23,8 @@ use crate::format::names::TopicName;
 use crate::format::partition_metadata;
 use crate::log::recovery::Evidence;
 use crate::log::{
-    Cause, Durability, LogConfig, LogSpec, LogState, Logs, Opening, PartitionLog, RecoveryReport,
+    Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenError, Opening, PartitionLog,
+    RecoveryReport,
 };
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
@@ -172,6 +173,8 @@ pub(crate) struct Core {
     lock: RefCell<Option<DirectoryLock>>,
 }
 
+type Opened = (PartitionLog, RecoveryReport);
+
 /// A splice in flight: its socket stays open until the ring is done with it.
 struct Sending {
     _socket: Rc<OwnedFd>,
@@ -267,13 +270,19 @@ impl Engine {
         spec: PartitionSpec,
         opening: Opening,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
+        self.open_with(spec, |disk, spec| PartitionLog::open(disk, spec, opening, now()))
+    }
+
+    pub(super) fn open_with(
+        &self,
+        spec: PartitionSpec,
+        open: impl FnOnce(&mut dyn Disk, LogSpec) -> Result<Opened, OpenError>,
+    ) -> Result<(Partition, RecoveryReport), EngineError> {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
         let (number, spec, directory) = self.core.name(spec);
-        let opened =
-            self.core.blocking(number, |disk| PartitionLog::open(disk, spec, opening, now()));
-        let (log, report) = opened?;
+        let (log, report) = self.core.blocking(number, |disk| open(disk, spec))?;
         let cell = self.core.add(number, log, directory);
         Ok((Partition::new(self.core.clone(), cell), report))
     }

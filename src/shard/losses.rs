@@ -203,7 +203,7 @@ impl Tally {
 impl Unsynced {
     /// `None` unless a failed sync has stopped the log while it had such records.
     fn of(log: &PartitionLog) -> Option<Unsynced> {
-        let (from, to) = (Some(log.cursors().durable_end), Some(log.cursors().high_watermark));
+        let (from, to) = (Some(log.cursors().durable_end), Some(log.stored_end()));
         let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
         (has_failed && from < to).then(|| Unsynced {
             directory: log.directory().to_path_buf(),

@@ -26,6 +26,7 @@ mod mailbox;
 mod opening;
 mod partition;
 mod reader;
+mod replica;
 pub mod runtime;
 mod sealed;
 mod watchdog;

@@ -31,14 +31,15 @@ use crate::shard::waiting::Waiting;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, TopicId};
 
 /// How the log stopped serving: what had been reached by then, and the reason.
-struct Stop {
+pub(super) struct Stop {
     high_watermark: Offset,
-    error: AppendError,
+    pub stored_end: Offset,
+    pub error: AppendError,
 }
 
 /// A time of serving, with its end when it is over. Offsets beyond what was reached by then may be
 /// given again after a resume, so acknowledgements belong to one of these times.
-type Term = Rc<OnceCell<Stop>>;
+pub(super) type Term = Rc<OnceCell<Stop>>;
 
 /// A partition and what waits on it. Borrowed for moments only, never across a wait.
 pub(crate) struct PartitionCell {
@@ -169,18 +170,29 @@ impl PartitionCell {
 
     /// Wakes whoever waits for what just moved.
     fn release(&self, completed: &Completed) {
+        self.waiting.borrow_mut().release_stored(|| self.log().stored_end());
         if let Some(end) = completed.high_watermark {
             self.waiting.borrow_mut().release(end);
         }
         if let Some(LogState::ReadOnly(cause) | LogState::Offline(cause)) = completed.stopped {
             tracing::error!(partition = %self.directory.display(), %cause, "no longer serving");
-            let log = self.log();
-            let error = log.append_refusal().expect("it has just stopped");
-            let high_watermark = log.cursors().high_watermark;
-            let over = std::mem::take(&mut *self.term.borrow_mut());
-            assert!(over.set(Stop { high_watermark, error }).is_ok(), "a time ends once");
-            self.waiting.borrow_mut().release_all();
+            let error = self.log().append_refusal().expect("it has just stopped");
+            self.end_term(error);
         }
+    }
+
+    /// The time of serving that is not over yet.
+    pub(super) fn term(&self) -> Term {
+        self.term.borrow().clone()
+    }
+
+    /// The offsets that are not reached now may be given again: whoever waits for one gets `error`.
+    pub(super) fn end_term(&self, error: AppendError) {
+        let log = self.log();
+        let (high_watermark, stored_end) = (log.cursors().high_watermark, log.stored_end());
+        let over = std::mem::take(&mut *self.term.borrow_mut());
+        assert!(over.set(Stop { high_watermark, stored_end, error }).is_ok(), "a time ends once");
+        self.waiting.borrow_mut().release_all();
     }
 
     fn told_idle(&self) {
@@ -249,23 +261,33 @@ impl Partition {
         bytes: ByteCount,
         append: impl FnOnce(&mut Logs, u32) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
+        self.check_attached()?;
+        let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
+        if !appended.duplicate {
+            self.count_staged(1, bytes, appended.last_offset.0 - appended.base_offset.0 + 1);
+        }
+        Ok(appended)
+    }
+
+    /// Fails when the shard no longer plans for this log.
+    pub(super) fn check_attached(&self) -> Result<(), AppendError> {
         if self.core.is_stopped() {
             return Err(AppendError::Offline { reason: "the server is being stopped".to_owned() });
         }
         if self.cell.is_removed() {
             return Err(self.cell.log().append_refusal().expect("a log is removed after its end"));
         }
-        let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
-        if !appended.duplicate {
-            self.core.stats.batches.add(1);
-            self.core.stats.bytes_in.add(bytes.0);
-            self.cell.meter.bytes_in.add(bytes.0);
-            self.cell.meter.records_in.add(appended.last_offset.0 - appended.base_offset.0 + 1);
-            if self.cell.staged_at.get().is_none() {
-                self.cell.staged_at.set(Some(Instant::now()));
-            }
+        Ok(())
+    }
+
+    pub(super) fn count_staged(&self, batches: u64, bytes: ByteCount, records: u64) {
+        self.core.stats.batches.add(batches);
+        self.core.stats.bytes_in.add(bytes.0);
+        self.cell.meter.bytes_in.add(bytes.0);
+        self.cell.meter.records_in.add(records);
+        if self.cell.staged_at.get().is_none() {
+            self.cell.staged_at.set(Some(Instant::now()));
         }
-        Ok(appended)
     }
 
     /// Waits until the high watermark is `due` or more: the batch that ends there is as durable as
@@ -276,8 +298,7 @@ impl Partition {
     /// # Errors
     /// The future's [`AppendError`] when the partition stopped serving before that.
     pub fn wait_for_high_watermark(&self, due: Offset) -> HighWatermarkWait {
-        let term = self.cell.term.borrow().clone();
-        HighWatermarkWait { cell: self.cell.clone(), due, term, waker: None }
+        HighWatermarkWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
     }
 
     /// Waits until the high watermark is beyond `offset`, or the partition stops serving.

@@ -12,6 +12,8 @@ pub struct Waiting {
     /// Acknowledgements; their offsets rise, since appends are waited for in their order, so the
     /// front is due first. A late-comer with a lower offset is put where it belongs.
     acks: VecDeque<(Offset, Waker)>,
+    /// The same for those who wait until a batch is stored, whether or not it is committed.
+    stores: VecDeque<(Offset, Waker)>,
     /// Fetches by place; whatever moves the watermark wakes those that it passes.
     readers: BTreeMap<u64, Reader>,
     places: u64,
@@ -25,8 +27,19 @@ struct Reader {
 impl Waiting {
     /// Wakes `waker` once the high watermark is `due` or more.
     pub fn for_ack(&mut self, due: Offset, waker: &Waker) {
-        let at = self.acks.partition_point(|(other, _)| *other <= due);
-        self.acks.insert(at, (due, waker.clone()));
+        insert(&mut self.acks, due, waker);
+    }
+
+    /// Wakes `waker` once the batches before `due` are stored.
+    pub fn for_store(&mut self, due: Offset, waker: &Waker) {
+        insert(&mut self.stores, due, waker);
+    }
+
+    /// Wakes those for whom enough is stored. `end` is asked only if anybody waits.
+    pub fn release_stored(&mut self, end: impl FnOnce() -> Offset) {
+        if !self.stores.is_empty() {
+            wake_due(&mut self.stores, end());
+        }
     }
 
     /// A place for one reader.
@@ -47,11 +60,7 @@ impl Waiting {
 
     /// The high watermark is now `end`: wakes everything that is due.
     pub fn release(&mut self, end: Offset) {
-        while self.acks.front().is_some_and(|(due, _)| *due <= end) {
-            if let Some((_, waker)) = self.acks.pop_front() {
-                waker.wake();
-            }
-        }
+        wake_due(&mut self.acks, end);
         self.readers.retain(|_, reader| {
             let waits = end <= reader.beyond;
             if !waits {
@@ -63,8 +72,21 @@ impl Waiting {
 
     /// Wakes everything: the partition went offline, and each must look for itself.
     pub fn release_all(&mut self) {
-        self.acks.drain(..).for_each(|(_, waker)| waker.wake());
+        self.acks.drain(..).chain(self.stores.drain(..)).for_each(|(_, waker)| waker.wake());
         std::mem::take(&mut self.readers).into_values().for_each(|reader| reader.waker.wake());
+    }
+}
+
+fn insert(queue: &mut VecDeque<(Offset, Waker)>, due: Offset, waker: &Waker) {
+    let at = queue.partition_point(|(other, _)| *other <= due);
+    queue.insert(at, (due, waker.clone()));
+}
+
+fn wake_due(queue: &mut VecDeque<(Offset, Waker)>, end: Offset) {
+    while queue.front().is_some_and(|(due, _)| *due <= end) {
+        if let Some((_, waker)) = queue.pop_front() {
+            waker.wake();
+        }
     }
 }
 

@@ -145,8 +145,8 @@ impl Logs {
     /// each [`Logs::schedule_syncs`].
     pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
         let ages = self.entries.values_mut().filter_map(|entry| {
-            let (cursors, since) = (entry.log.cursors(), &mut entry.since.unsynced);
-            let is_behind = cursors.durable_end < cursors.high_watermark;
+            let is_behind = entry.log.cursors().durable_end < entry.log.stored_end();
+            let since = &mut entry.since.unsynced;
             *since = is_behind.then(|| since.unwrap_or(uptime_ms));
             Some(uptime_ms - (*since)?)
         });

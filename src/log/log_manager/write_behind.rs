@@ -14,8 +14,8 @@ use std::mem::{replace, take};
 
 use super::{Entry, Logs};
 use crate::disk::mmap::Chunk;
-use crate::log::LogState;
 use crate::log::cache::{CacheLimits, Pool};
+use crate::log::{LogState, PartitionLog};
 use crate::units::{ByteCount, Timestamp};
 
 /// A shard without appends for so long writes out everything, so that tools see it in the files.
@@ -125,6 +125,19 @@ impl Logs {
                 self.write_behind.iter_mut().for_each(|it| it.in_flight.push(number));
             }
         }
+    }
+
+    /// [`Logs::change`] for what stages a batch. That goes to the cache at once, while the
+    /// processor still has its bytes from their checksum.
+    pub(in crate::log) fn stage_with<T>(
+        &mut self,
+        number: u32,
+        now: Timestamp,
+        stage: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> T {
+        let outcome = self.change(number, stage);
+        self.cache_staged(number, now);
+        outcome
     }
 
     /// Copies what a log has staged to the cache, as far as there is room.

@@ -59,6 +59,8 @@ mod scrub;
 
 mod transactions;
 
+mod uncommitted;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -130,6 +132,8 @@ struct Start {
     synced: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
     is_id_damaged: bool,
+    /// Of a replica: what is known to be committed. `None` for a standalone log.
+    high_watermark: Option<Offset>,
 }
 
 impl Start {
@@ -140,6 +144,7 @@ impl Start {
         may_defer: false,
         synced: Offset(0),
         is_id_damaged: false,
+        high_watermark: None,
     };
 }
 
@@ -204,21 +209,25 @@ impl PartitionLog {
         (how, points, coordinator): (Opening, &[Arc<RecoveryCheckpoint>], Option<Coordinated<'_>>),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let may_defer = !how.clean && spec.config.durability() == Durability::PageCache;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
         (files.coordinator, files.report_doubts) = coordinator.unzip();
-        let mut open = |may_defer| {
-            let start = Start { files: files.count, may_defer, ..Start::PLAIN };
-            let opened = Recovery { spec: spec.clone(), how, now, start, points }.run(&mut files);
-            (opened, files.has_failed_sync)
-        };
-        match open(may_defer) {
-            // Writing a tail back takes space where a file system never writes in place.
-            (Err(OpenError::Disk { error: DiskError::NoSpace, .. }), false) if may_defer => {
-                open(false).0
-            }
-            (opened, _) => opened,
-        }
+        Recovery { spec, how, now, start: Start::PLAIN, points }.run_deferring(&mut files)
+    }
+
+    /// [`PartitionLog::open_at`] for a replica whose checkpoint has this high watermark. It gets
+    /// that one, but none before its log start or beyond its end.
+    ///
+    /// # Errors
+    /// As [`PartitionLog::open`].
+    pub fn open_replica(
+        disk: &mut dyn Disk,
+        spec: LogSpec,
+        (how, points, high_watermark): (Opening, &[Arc<RecoveryCheckpoint>], Offset),
+        now: Timestamp,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        let start = Start { high_watermark: Some(high_watermark), ..Start::PLAIN };
+        Recovery { spec, how, now, start, points }.run_deferring(&mut files)
     }
 
     /// Brings a read-only log back into service, once there may be room again: everything behind
@@ -253,6 +262,7 @@ impl PartitionLog {
             files: self.files,
             limit: cursors.log_end,
             synced: cursors.log_end,
+            high_watermark: self.is_replica().then_some(cursors.high_watermark),
             ..Start::PLAIN
         };
         let points = self.checkpoints.last.as_slice();
@@ -284,7 +294,9 @@ impl PartitionLog {
         self.set_first_dirty(before.first_dirty());
         self.epochs = before.epochs;
         self.epochs.truncate_from_end(self.cursors.log_end);
-        self.become_leader(before.leader_epoch, now);
+        if !self.is_replica() {
+            self.become_leader(before.leader_epoch, now);
+        }
         self.housekeeping.has_new_epochs = true;
         Ok(report)
     }
@@ -310,9 +322,33 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
+    /// In the page-cache tier the tail may be left to a background sync.
+    fn run_deferring(
+        self,
+        files: &mut Files<'_>,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        let may_defer = !self.how.clean && self.spec.config.durability() == Durability::PageCache;
+        let mut open = |may_defer| {
+            let start = Start { files: files.count, may_defer, ..self.start };
+            let opened = Recovery { spec: self.spec.clone(), start, ..self }.run(files);
+            (opened, files.has_failed_sync)
+        };
+        match open(may_defer) {
+            // Writing a tail back takes space where a file system never writes in place.
+            (Err(OpenError::Disk { error: DiskError::NoSpace, .. }), false) if may_defer => {
+                open(false).0
+            }
+            (opened, _) => opened,
+        }
+    }
+
     fn run(self, files: &mut Files<'_>) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         files.count = self.start.files;
-        let opened = self.recover(files);
+        let high_watermark = self.start.high_watermark;
+        let opened = self.recover(files).and_then(|(mut log, report)| {
+            high_watermark.map_or(Ok(()), |offset| log.replicate_from(files, offset))?;
+            Ok((log, report))
+        });
         if opened.is_err() {
             files.abandon();
         }

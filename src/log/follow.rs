@@ -1,0 +1,150 @@
+//! A follower's append: the leader's batches are staged as they are, with their offsets and epochs,
+//! and take the same way to the disk as a producer's (`UnifiedLog#appendAsFollower`).
+//!
+//! The leader has judged the records, so no limit of the topic and no rule for producers applies.
+//! Only what would break the log's own order is refused.
+
+use super::error::AppendError;
+use super::log_manager::Logs;
+use super::partition::PartitionLog;
+use super::producers::Marker;
+use super::segment::relative;
+use crate::format::batch::{BatchHeader, Codec, RecordBatch};
+use crate::format::control;
+use crate::format::record::RecordsIter;
+use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
+
+/// What the positions of an index can address.
+const BATCH_BYTES_MAX: ByteCount = ByteCount((1 << 31) - 1);
+
+/// Why a leader's batches were not appended. None of them was, and the log is as before.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ReplicateError {
+    /// A batch begins before the end of the log, or of the batch before it.
+    #[error("a batch begins at offset {found}, and none before {expected} can follow")]
+    OutOfOrder {
+        /// Its base offset.
+        found: Offset,
+        /// The least that would have been accepted.
+        expected: Offset,
+    },
+    /// A batch is of an earlier leader than the one before it.
+    #[error("the batch at offset {offset} has leader epoch {found}, the one before it {last}")]
+    EarlierEpoch {
+        /// Its base offset.
+        offset: Offset,
+        /// Its epoch.
+        found: LeaderEpoch,
+        /// The epoch of the batch before it.
+        last: LeaderEpoch,
+    },
+    /// No log can have a batch with these offsets or of this size.
+    #[error("no log can hold a batch of {size} bytes at offset {base_offset} with delta {delta}")]
+    Impossible {
+        /// As its header has it.
+        base_offset: i64,
+        /// Its last offset delta.
+        delta: i32,
+        /// Its whole size.
+        size: ByteCount,
+    },
+    /// The log is read-only, offline or closed.
+    #[error(transparent)]
+    NotServing(#[from] AppendError),
+}
+
+impl Logs {
+    /// [`PartitionLog::append_replicated`], with the write cache and in this turn.
+    ///
+    /// # Errors
+    /// [`ReplicateError`].
+    pub fn append_replicated(
+        &mut self,
+        number: u32,
+        batches: Vec<RecordBatch>,
+        now: Timestamp,
+    ) -> Result<Offset, ReplicateError> {
+        let end = self.log(number).check_replicated(&batches)?;
+        for batch in batches {
+            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
+        }
+        Ok(end)
+    }
+}
+
+impl PartitionLog {
+    /// Stages a leader's batches for the next plan. Returns the offset after the last one.
+    ///
+    /// # Errors
+    /// [`ReplicateError`].
+    pub fn append_replicated(
+        &mut self,
+        batches: Vec<RecordBatch>,
+        now: Timestamp,
+    ) -> Result<Offset, ReplicateError> {
+        let end = self.check_replicated(&batches)?;
+        batches.into_iter().for_each(|batch| self.stage_replicated(batch, now));
+        Ok(end)
+    }
+
+    /// Returns where the log would end with these batches.
+    fn check_replicated(&self, batches: &[RecordBatch]) -> Result<Offset, ReplicateError> {
+        assert!(self.is_replica(), "only a replica follows");
+        self.check_serving()?;
+        let mut expected = self.cursors.next;
+        let before = expected.0.checked_sub(1).and_then(|it| self.epochs.epoch_of(Offset(it)));
+        let mut last = before.unwrap_or(LeaderEpoch::NONE);
+        for header in batches.iter().map(RecordBatch::header) {
+            let ((offset, last_offset), found) = (offsets_of(header)?, header.leader_epoch);
+            if offset < expected {
+                return Err(ReplicateError::OutOfOrder { found: offset, expected });
+            }
+            if LeaderEpoch::NONE < found && found < last {
+                return Err(ReplicateError::EarlierEpoch { offset, found, last });
+            }
+            (expected, last) = (last_offset + 1, last.max(found));
+        }
+        Ok(expected)
+    }
+
+    fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
+        let (base_offset, last_offset) = offsets_of(batch.header()).expect("it was checked");
+        if self.epochs.assign(batch.header().leader_epoch, base_offset) {
+            self.housekeeping.has_new_epochs = true;
+        }
+        // A new segment begins at the log's end even before a gap, because recovery takes offsets
+        // between two segments for lost. Only an index that cannot span the gap overrides that.
+        if relative(self.cursors.next, last_offset).is_some() {
+            self.make_room(&batch, now);
+        } else {
+            self.cursors.set_next(base_offset);
+            self.roll(now);
+        }
+        let marker = marker_of(&batch);
+        self.stage(batch, (Timestamp::NONE, marker.as_ref()), now);
+    }
+}
+
+/// First and last offset of a batch that a log can hold.
+fn offsets_of(header: &BatchHeader) -> Result<(Offset, Offset), ReplicateError> {
+    let BatchHeader { base_offset, last_offset_delta: delta, size, .. } = *header;
+    let offsets = header.base().zip(header.last_offset());
+    let offsets = offsets.filter(|(_, last)| last.0 < Offset::MAX.0 - 1 && size <= BATCH_BYTES_MAX);
+    offsets.ok_or(ReplicateError::Impossible { base_offset, delta, size })
+}
+
+/// The marker in a control batch, as recovery would read it. Compaction may have removed it.
+fn marker_of(batch: &RecordBatch) -> Option<Marker> {
+    let header = batch.header();
+    if !header.is_control() || header.codec() != Ok(Codec::None) {
+        return None;
+    }
+    let record = RecordsIter::new(header, batch.payload()).next()?.ok()?;
+    Some(Marker {
+        producer_id: header.producer_id,
+        epoch: header.producer_epoch,
+        raises_epoch: false,
+        coordinator_epoch: control::coordinator_epoch(record.value).ok()?,
+        commits: control::kind(record.key).ok()? != control::ABORT,
+    })
+}

@@ -1,0 +1,132 @@
+//! A partition as a follower uses it: the leader's batches, high watermark and log start go in.
+//! None of this is part of the library's interface.
+
+use std::future::{Future, poll_fn};
+use std::task::{Poll, Waker};
+
+use crate::format::batch::RecordBatch;
+use crate::log::{AppendError, Opening, PartitionLog, RecoveryReport, ReplicateError};
+use crate::shard::engine::{Engine, PartitionSpec, now};
+use crate::shard::error::EngineError;
+use crate::shard::partition::{Partition, PartitionCell, Term};
+use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
+
+#[doc(hidden)]
+impl Engine {
+    /// [`Engine::create`] for a replica.
+    ///
+    /// # Errors
+    /// As [`Engine::create`].
+    pub async fn create_replica(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
+        self.create_with(spec, PartitionLog::create_replica).await
+    }
+
+    /// [`Engine::open`] for a replica whose checkpoint has this high watermark.
+    ///
+    /// # Errors
+    /// As [`Engine::open`].
+    pub fn open_replica(
+        &self,
+        spec: PartitionSpec,
+        opening: Opening,
+        high_watermark: Offset,
+    ) -> Result<(Partition, RecoveryReport), EngineError> {
+        self.open_with(spec, |disk, spec| {
+            PartitionLog::open_replica(disk, spec, (opening, &[], high_watermark), now())
+        })
+    }
+}
+
+#[doc(hidden)]
+impl Partition {
+    /// Appends a leader's batches as they are; they are written at the end of this turn. Returns
+    /// the offset after the last one, for [`Partition::wait_until_stored`].
+    ///
+    /// # Errors
+    /// [`ReplicateError`]; no batch is appended then.
+    pub fn append_replicated(&self, batches: Vec<RecordBatch>) -> Result<Offset, ReplicateError> {
+        self.check_attached()?;
+        let count = u64_of(batches.len());
+        let bytes = ByteCount(batches.iter().map(|it| it.size().0).sum());
+        let records = batches.iter().map(|it| u64::try_from(it.header().record_count).unwrap_or(0));
+        let (records, number) = (records.sum(), self.cell.number);
+        let end = self.core.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
+        if 0 < count {
+            self.count_staged(count, bytes, records);
+        }
+        Ok(end)
+    }
+
+    /// Waits until the batches before `due` are as durable as the tier promises, whatever the high
+    /// watermark does. Like [`Partition::wait_for_high_watermark`] it is to be called at once.
+    ///
+    /// # Errors
+    /// The future's [`AppendError`] when the partition has dropped these batches before that.
+    pub fn wait_until_stored(
+        &self,
+        due: Offset,
+    ) -> impl Future<Output = Result<(), AppendError>> + Unpin + use<> {
+        let (cell, term) = (self.cell.clone(), self.cell.term());
+        let mut registered: Option<Waker> = None;
+        poll_fn(move |context| {
+            if let Some(outcome) = stored_outcome(&cell, &term, due) {
+                return Poll::Ready(outcome);
+            }
+            if !registered.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
+                cell.waiting.borrow_mut().for_store(due, context.waker());
+                registered = Some(context.waker().clone());
+            }
+            Poll::Pending
+        })
+    }
+
+    /// First offset that is not as durable as the tier promises.
+    pub fn stored_end(&self) -> Offset {
+        self.cell.log().stored_end()
+    }
+
+    /// Takes the leader's high watermark, after the batches of the same answer. Readers get what
+    /// lies before it as soon as that is stored.
+    pub fn follow_high_watermark(&self, offset: Offset) {
+        let moved = self.cell.log_mut().follow_high_watermark(offset);
+        if let Some(high_watermark) = moved {
+            self.cell.waiting.borrow_mut().release(high_watermark);
+        }
+    }
+
+    /// Takes the leader's log start, as far as the high watermark allows.
+    pub fn follow_log_start(&self, offset: Offset) {
+        self.cell.log_mut().follow_log_start(offset);
+    }
+
+    /// Another broker leads the partition in `epoch`.
+    pub fn become_follower(&self, epoch: LeaderEpoch) {
+        self.cell.log_mut().become_follower(epoch);
+    }
+
+    /// The newest entry of the epoch cache.
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.cell.log().last_epoch()
+    }
+
+    /// Whether it was created or opened as a replica.
+    pub fn is_replica(&self) -> bool {
+        self.cell.log().is_replica()
+    }
+}
+
+/// The outcome of a wait that began in this term, if it is decided.
+fn stored_outcome(
+    cell: &PartitionCell,
+    term: &Term,
+    due: Offset,
+) -> Option<Result<(), AppendError>> {
+    if let Some(stop) = term.get() {
+        return Some(if due <= stop.stored_end { Ok(()) } else { Err(stop.error.clone()) });
+    }
+    let log = cell.log();
+    if due <= log.stored_end() {
+        return Some(Ok(()));
+    }
+    log.append_refusal().map(Err)
+}

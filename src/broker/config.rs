@@ -7,6 +7,9 @@
 
 mod address;
 mod authorizer;
+mod cluster;
+mod cluster_security;
+mod cluster_settings;
 mod coordinator_settings;
 mod coordinators;
 mod describe;
@@ -14,12 +17,14 @@ mod dynamic;
 mod environment;
 mod escapes;
 mod file;
+mod foreign;
 mod groups;
 mod host_name;
 mod images;
 mod listeners;
 mod markdown;
 mod metadata_log;
+mod mode;
 mod notes;
 mod prefixed;
 mod providers;
@@ -44,6 +49,8 @@ use std::path::PathBuf;
 
 pub use address::{ADDRESS_DEFAULT, HostPort};
 pub use authorizer::AuthorizerConfig;
+pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
+pub use cluster_security::ClientSettings;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};
 pub use describe::{
     ConfigSource, Described, Synonym, describe_common, describe_listeners, describe_logger,
@@ -74,6 +81,7 @@ use crate::log::config::Durability;
 use crate::ring::Writes;
 use crate::shard::{CleanerOptions, JournalMode, JournalOptions};
 use crate::units::{BrokerId, ByteCount};
+use mode::Mode;
 use source::{Given, SyntaxError};
 
 /// Largest configuration file that is read, in bytes.
@@ -105,6 +113,9 @@ pub struct Sources {
 pub struct ServerConfig {
     given: BTreeMap<&'static str, Value>,
     layers: dynamic::Layers,
+    mode: Mode,
+    /// `--join` or `process.roles=broker`, and what goes with it; `None` is standalone.
+    pub cluster: Option<ClusterConfig>,
     /// `node.id`.
     pub node_id: BrokerId,
     /// `uringlog.cluster.id`, when given.
@@ -218,7 +229,8 @@ struct Value {
 
 impl Value {
     fn shown(&self, name: &str) -> &str {
-        let is_secret = prefixed::setting(name).is_some_and(|it| it.kind == value::Kind::Password);
+        let setting = prefixed::setting(name, Mode::Cluster);
+        let is_secret = setting.is_some_and(|it| it.kind == value::Kind::Password);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
 }
@@ -372,11 +384,12 @@ impl ServerConfig {
         let mut written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
         let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
-        let (given, refused) = sift::sift(written.clone(), &providers, &mut notes);
+        let mode = Mode::of(&written);
+        let (given, refused) = sift::sift(written.clone(), mode, &providers, &mut notes);
         faults.extend(refused);
         let mut values = BTreeMap::new();
         for setting in given {
-            match check_one(setting) {
+            match check_one(setting, mode) {
                 Ok((name, value)) => {
                     let before = values.insert(name, value);
                     faults.extend(before.and_then(|before| repeated(name, &before, &values)));
@@ -385,12 +398,16 @@ impl ServerConfig {
             }
         }
         make_room_for_requests(&mut values);
-        let mut config = ServerConfig::from_values(values);
+        let mut config = ServerConfig::from_values(values, mode);
         let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
         config.cluster_id = id.map(str::to_owned);
         config.scram_users = scram_users;
         faults.extend(config.unusable_cluster_id());
         config.listeners = listeners::all(&written, &config);
+        if mode == Mode::Cluster {
+            config.cluster =
+                ClusterConfig::read(&written, &config).map_err(|it| faults.extend(it)).ok();
+        }
         environment::note_unread(sources, &written, &mut notes);
         faults.extend(notes.unread_faults(&config));
         faults.extend(security::ambiguities(&written, &config));
@@ -401,6 +418,7 @@ impl ServerConfig {
         notes.warnings.extend(config.shadowed());
         notes.warnings.extend(security::idle(&config));
         notes.warnings.extend(authorizer::doubt(&config));
+        notes.warnings.extend(config.loopback_warnings());
         Review { config, notes, faults }
     }
 
@@ -423,7 +441,7 @@ impl ServerConfig {
             .then(|| self.fault(images::CLUSTER_ID, &why))
     }
 
-    fn from_values(given: BTreeMap<&'static str, Value>) -> ServerConfig {
+    fn from_values(given: BTreeMap<&'static str, Value>, mode: Mode) -> ServerConfig {
         let values = Values(&given);
         let idle_ms = values.number("connections.max.idle.ms");
         ServerConfig {
@@ -483,6 +501,8 @@ impl ServerConfig {
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
             partitions_max: values.count("uringlog.partitions.max"),
             layers: dynamic::Layers::default(),
+            mode,
+            cluster: None,
             given,
         }
     }
@@ -528,7 +548,8 @@ impl ServerConfig {
 
     /// What goes for a setting, a secret one too.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        Values(&self.given).optional(name)
+        let given = self.given.get(name).map(|value| value.text.as_str());
+        given.or_else(|| self.mode.server(name)?.default)
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {
@@ -700,7 +721,12 @@ fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>
         }
     }
     for (flag, value) in &sources.flags {
-        given.push(Given::new(flag.trim_start_matches('-'), value.clone(), Origin::Flag(flag)));
+        let name = match *flag {
+            "--node-id" => "node.id",
+            "--rack" => cluster_settings::RACK,
+            _ => flag.trim_start_matches('-'),
+        };
+        given.push(Given::new(name, value.clone(), Origin::Flag(flag)));
     }
     given.extend(sources.durability.map(|it| durability_setting(it, Origin::Flag("--durability"))));
     let syntax = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
@@ -733,9 +759,9 @@ fn repeated(
     Some(ConfigFault::Contradiction { origin: now.origin.clone(), text })
 }
 
-fn check_one(given: Given) -> Result<(&'static str, Value), ConfigFault> {
+fn check_one(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFault> {
     let Given { name, value, origin, .. } = given;
-    let Some(setting) = prefixed::setting(&name) else {
+    let Some(setting) = prefixed::setting(&name, mode) else {
         return Err(not_a_setting(name, origin));
     };
     let value = if setting.name == rest::ADDRESS { rest::with_host(value) } else { value };
@@ -743,7 +769,10 @@ fn check_one(given: Given) -> Result<(&'static str, Value), ConfigFault> {
         Ok(text) => Ok((setting.name, Value { text, origin })),
         Err(mut why) => {
             if setting.kind == table::ONE {
-                why.push_str("; there is no replication, so set it to 1 if one copy is enough");
+                why.push_str(
+                    "; a standalone server has no replication, so set it to 1 if one copy is \
+                     enough",
+                );
             }
             let allowed = setting.kind.to_string();
             Err(ConfigFault::Value { origin, name: setting.name, value, why, allowed })

@@ -8,7 +8,9 @@ use super::args::admin::Check;
 use super::command::CommandError;
 use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
 use super::serve;
-use crate::broker::config::{ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
+use crate::broker::config::{
+    ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig,
+};
 use crate::broker::listeners::{Listeners, certificates};
 
 /// Prints what is obeyed, ignored and refused.
@@ -44,6 +46,8 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
         }
         notes.warnings.extend(listeners.iter().flat_map(|it| it.warnings.clone()));
         faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
+        let clients = config.cluster.iter().flat_map(|it| [&it.to_controllers, &it.to_leaders]);
+        faults.extend(clients.filter_map(|it| it.security().err()));
         faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
     }
 }
@@ -64,8 +68,12 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
     lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
     if faults.is_empty() {
         let directory = serve::directory(None, config);
+        let joined = config.cluster.as_ref().map_or(String::new(), |cluster| {
+            let controllers = controllers(cluster).join(",");
+            format!(", as broker {} of the cluster at {controllers}", config.node_id)
+        });
         lines.push(format!(
-            "ok: would serve {} on {}",
+            "ok: would serve {} on {}{joined}",
             directory.display(),
             serve::listeners::summary(config)
         ));
@@ -91,14 +99,27 @@ fn json(Review { config, notes, faults }: &Review) -> Value {
         let line = fault.origin().and_then(line);
         json!({"line": line, "message": fault.to_string()})
     };
+    let cluster = |it: &ClusterConfig| {
+        json!({
+            "controllers": controllers(it),
+            "controller_protocol": it.to_controllers.protocol.name(),
+            "inter_broker_listener": it.inter_broker_listener,
+            "inter_broker_protocol": it.to_leaders.protocol.name(),
+        })
+    };
     json!({
         "ok": faults.is_empty(),
+        "cluster": config.cluster.as_ref().map(cluster),
         "settings": config.given().map(|(_, name, value)| (name, value)).collect::<Value>(),
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),
         "ignored": notes.ignored.iter().map(ignored).collect::<Value>(),
         "warnings": notes.warnings,
         "errors": faults.iter().map(error).collect::<Value>(),
     })
+}
+
+fn controllers(cluster: &ClusterConfig) -> Vec<String> {
+    cluster.controllers.iter().map(ToString::to_string).collect()
 }
 
 fn line(origin: &Origin) -> Option<usize> {

@@ -121,9 +121,10 @@ fn entries(
             let entries = config::describe_topic(&broker.config(), &topic.overrides);
             Ok(entries.into_iter().map(as_kafka_cuts).collect())
         }
-        kind::BROKER if name.is_empty() => {
-            Ok(config::describe_common(&set(ConfigResource::Broker(String::new()))))
-        }
+        kind::BROKER if name.is_empty() => Ok(config::describe_common(
+            &broker.config(),
+            &set(ConfigResource::Broker(String::new())),
+        )),
         kind::BROKER => {
             alterations::resource(kind::BROKER, name, broker.shared.node)?;
             let mut entries = config::describe_server(&broker.config());

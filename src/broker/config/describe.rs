@@ -1,13 +1,13 @@
 //! What DescribeConfigs tells about topics and brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::server_settings::SERVER;
-use super::table::{self, Setting, TopicSetting};
+use super::mode::Mode;
+use super::table::{Setting, TopicSetting};
 use super::topic::server_value;
 use super::topic_settings::TOPIC;
 use super::value::{Kind, TypeCode};
-use super::{HostPort, ListenerConfig, ServerConfig, dynamic, prefixed};
+use super::{HostPort, ListenerConfig, ServerConfig, dynamic, foreign, listeners, prefixed};
 use crate::wire::topics::NodeEndpoint;
 
 /// Where a value comes from, with Kafka's numbers.
@@ -104,7 +104,33 @@ pub fn describe_topic(
 ) -> Vec<Described> {
     let is_shown =
         |setting: &&TopicSetting| !setting.is_hidden || overrides.contains_key(setting.name);
-    TOPIC.iter().filter(is_shown).map(|setting| topic_config(server, overrides, setting)).collect()
+    let known = TOPIC.iter().filter(is_shown).map(|it| topic_config(server, overrides, it));
+    with_foreign(server, known.collect(), &[(overrides, ConfigSource::DynamicTopic)])
+}
+
+/// In a cluster, adds what the layers have beside the known configs.
+fn with_foreign(
+    server: &ServerConfig,
+    mut known: Vec<Described>,
+    layers: &[(&BTreeMap<String, String>, ConfigSource)],
+) -> Vec<Described> {
+    if server.mode == Mode::Standalone {
+        return known;
+    }
+    let names = BTreeSet::from_iter(layers.iter().flat_map(|it| it.0.keys()));
+    let describe = |name: &String| {
+        let values =
+            Vec::from_iter(layers.iter().map(|(layer, source)| (layer.get(name), *source)));
+        foreign::describe(name, &values).map(Described::without_secret)
+    };
+    // `describe_listeners` has the names of the listeners.
+    let is_foreign = |name: &&String| {
+        known.iter().all(|it| it.name != name.as_str())
+            && !listeners::NAMES.contains(&name.as_str())
+    };
+    let others = Vec::from_iter(names.into_iter().filter(is_foreign).filter_map(describe));
+    known.extend(others);
+    known
 }
 
 fn topic_config(
@@ -150,13 +176,15 @@ pub(super) fn server_synonyms(server: &ServerConfig, names: &[&'static str]) -> 
     let layers = &server.layers;
     let fixed = layers.fixed.as_ref().unwrap_or(&server.given);
     let dynamic = |layer: &BTreeMap<String, String>, name: &str| {
-        layer.get(name).filter(|_| dynamic::is_dynamic(name)).cloned()
+        let is_shown = server.mode == Mode::Cluster || dynamic::is_dynamic(name);
+        layer.get(name).filter(|_| is_shown).cloned()
     };
     let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(&layers.own, name));
     synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(&layers.all, name)));
     synonyms.extend(of(ConfigSource::StaticBroker, &|name| Some(fixed.get(name)?.text.clone())));
-    synonyms
-        .extend(of(ConfigSource::Default, &|name| Some(table::server(name)?.default?.to_owned())));
+    synonyms.extend(of(ConfigSource::Default, &|name| {
+        Some(server.mode.server(name)?.default?.to_owned())
+    }));
     synonyms
 }
 
@@ -176,17 +204,20 @@ pub fn describe_logger(name: &'static str, level: &str) -> Described {
 /// All settings of the server.
 pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
     let of_listeners = server.given.keys().filter(|name| prefixed::split(name).is_some());
-    let known = SERVER.iter().copied().chain(of_listeners.filter_map(|it| prefixed::setting(it)));
+    let of_listeners = of_listeners.filter_map(|it| prefixed::setting(it, server.mode));
+    let known = server.mode.settings().copied().chain(of_listeners);
     let known = known.map(|setting| server_setting(server, &setting).without_secret());
     let (all, own) = (&server.layers.all, &server.layers.own);
-    let taken = dynamic::WITHOUT_EFFECT.iter().filter_map(|setting| {
+    let taken = dynamic::WITHOUT_EFFECT.iter().filter(|it| server.mode.server(it.name).is_none());
+    let taken = taken.filter_map(|setting| {
         let values = [
             (own.get(setting.name), ConfigSource::DynamicBroker),
             (all.get(setting.name), ConfigSource::DynamicDefaultBroker),
         ];
         without_effect(setting, &values)
     });
-    known.chain(taken).collect()
+    let layers = [(own, ConfigSource::DynamicBroker), (all, ConfigSource::DynamicDefaultBroker)];
+    with_foreign(server, known.chain(taken).collect(), &layers)
 }
 
 /// The listeners under Kafka's names, whichever options gave them.
@@ -216,10 +247,15 @@ pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> 
 }
 
 /// What was set for all brokers.
-pub fn describe_common(all: &BTreeMap<String, String>) -> Vec<Described> {
+pub fn describe_common(server: &ServerConfig, all: &BTreeMap<String, String>) -> Vec<Described> {
     let source = ConfigSource::DynamicDefaultBroker;
     let describe = |(name, value): (&String, &String)| {
-        let Some(setting) = prefixed::setting(name) else {
+        // A prefixed name is kept for ever, so in a cluster it must be of a listener here.
+        let setting = match server.mode {
+            Mode::Standalone => prefixed::setting(name, server.mode),
+            Mode::Cluster => server.setting(name),
+        };
+        let Some(setting) = setting else {
             return without_effect(dynamic::ignored(name)?, &[(Some(value), source)]);
         };
         let synonyms = vec![Synonym { name: setting.name, value: Some(value.clone()), source }];
@@ -233,7 +269,8 @@ pub fn describe_common(all: &BTreeMap<String, String>) -> Vec<Described> {
             documentation: setting.text,
         })
     };
-    all.iter().filter_map(describe).map(Described::without_secret).collect()
+    let known = all.iter().filter_map(describe).map(Described::without_secret);
+    with_foreign(server, known.collect(), &[(all, source)])
 }
 
 fn without_effect(
@@ -264,9 +301,15 @@ fn server_setting(server: &ServerConfig, setting: &Setting) -> Described {
     // As Kafka cuts them: what stands before the setting's own name is left out.
     let synonyms: Vec<Synonym> =
         synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect();
+    // What a controller took is shown even if it has no effect here.
+    let is_stored = |it: &&Synonym| {
+        matches!(it.source, ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker)
+    };
+    let stored = synonyms.first().filter(is_stored).filter(|_| server.mode == Mode::Cluster);
+    let value = stored.map_or(server.value(setting.name), |it| it.value.as_deref());
     Described {
         name: setting.name,
-        value: server.value(setting.name).map(str::to_owned),
+        value: value.map(str::to_owned),
         source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
         synonyms,
         type_code: setting.kind.type_code(),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::cluster_settings::{CORDONED, FOLLOWER_RATE};
 use super::server_settings::SERVER;
 use super::source::Origin;
 use super::topic_settings::TOPIC;
@@ -44,7 +45,7 @@ pub const WITHOUT_EFFECT: &[Ignored] = &[
 ];
 
 const fn replication(name: &'static str) -> Ignored {
-    let text = "Accepted without effect: there is one replica.";
+    let text = "Accepted without effect: no replica fetches from this server, or moves within it.";
     Ignored { name, kind: Kind::LONG_NOT_NEGATIVE, text }
 }
 
@@ -122,6 +123,7 @@ pub fn is_dynamic(name: &str) -> bool {
         || is_store
         || base.starts_with("max.connection")
         || base == "connections.max.reauth.ms"
+        || [CORDONED, FOLLOWER_RATE].contains(&name)
         || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
             .contains(&name)
 }
@@ -174,7 +176,7 @@ impl ServerConfig {
     /// The setting that a name given at run time stands for.
     pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
         let exists = prefixed::split(name).is_none_or(|it| self.has_listener(it.listener));
-        exists.then(|| prefixed::setting(name))?
+        exists.then(|| prefixed::setting(name, self.mode))?
     }
 
     /// Those of the names set at run time, by a Kafka most likely, that [`Self::changed`] passes
@@ -242,8 +244,8 @@ impl ServerConfig {
         self.listeners.iter().any(|it| it.name.to_lowercase() == name)
     }
 
-    /// The settings with what was set for all brokers and for this one at run time. What a former
-    /// version took and this one doesn't has no effect.
+    /// The settings with what was set for all brokers and for this one at run time. What a controller or
+    /// a former version took and this one doesn't has no effect.
     pub fn changed(
         &self,
         all: &BTreeMap<String, String>,
@@ -254,7 +256,7 @@ impl ServerConfig {
         for (overrides, origin) in [(all, "all brokers' config"), (own, "the broker's config")] {
             for (name, value) in overrides.iter().filter(|(name, _)| is_dynamic(name)) {
                 let Some(setting) = self.setting(name) else { continue };
-                let Ok(text) = setting.kind.check(value) else { continue };
+                let Some(text) = setting.kind.stored(value) else { continue };
                 given.insert(setting.name, Value { text, origin: Origin::Flag(origin) });
             }
         }

@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 
-use super::server_settings::SERVER;
+use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::unread::Protection;
 use super::{ConfigFault, Notes, Sources, escapes, images, listeners, refusals, security, table};
@@ -153,7 +153,7 @@ fn own(name: &str) -> String {
 /// The setting whose variable differs least from this one, and in how many characters.
 fn nearest_own(variable: &str) -> (usize, &'static str) {
     let others = ["dir", "durability"].into_iter().chain(listeners::NAMES.iter().copied());
-    let names = SERVER.iter().map(|setting| setting.name).chain(others);
+    let names = Mode::Cluster.settings().map(|setting| setting.name).chain(others);
     let variable = variable.to_uppercase();
     names.map(|name| (strsim::osa_distance(&variable, &own(name)), name)).min().expect("many")
 }

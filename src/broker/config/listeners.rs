@@ -104,6 +104,18 @@ pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
     }
 }
 
+/// The name of the listener at which controllers are reached, in upper case.
+pub(super) fn of_controllers(given: &[Given]) -> String {
+    let first = find(given, CONTROLLERS).and_then(|it| items(&it.value).next());
+    first.unwrap_or("CONTROLLER").to_uppercase()
+}
+
+/// Whether the protocol map has an entry for that listener, or should have: both are written out.
+pub(super) fn has_entry_for_controllers(given: &[Given]) -> bool {
+    let Some(map) = find(given, PROTOCOLS) else { return false };
+    find(given, CONTROLLERS).is_some() || map.value.to_uppercase().contains("CONTROLLER")
+}
+
 /// Whether a prefixed setting is meant for a listener of several words, and has dots between them.
 pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
     let listeners = opened(given).into_iter().filter(|it| it.name.contains(['_', '-', '.']));
@@ -282,7 +294,7 @@ fn parse(entry: &str) -> Option<(String, HostPort)> {
     Some((name.to_uppercase(), address))
 }
 
-fn protocol(given: &[Given], listener: &str) -> Result<SecurityProtocol, String> {
+pub(super) fn protocol(given: &[Given], listener: &str) -> Result<SecurityProtocol, String> {
     let map = find(given, PROTOCOLS).map_or("", |it| &it.value);
     let pairs = items(map).filter_map(|pair| pair.split_once(':'));
     let mapped = pairs.filter(|(name, _)| name.trim().eq_ignore_ascii_case(listener)).last();

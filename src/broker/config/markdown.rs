@@ -2,20 +2,18 @@
 
 use std::fmt::Write;
 
+use super::cluster_settings::CLUSTER;
 use super::server_settings::SERVER;
+use super::table::Setting;
 use super::topic_settings::TOPIC;
 
-/// The server's settings and the topic configs, each as a Markdown table under a heading of the
-/// third level.
+/// The server's settings, those of a cluster and the topic configs, each as a Markdown table under
+/// a heading of the third level.
 pub fn markdown_table() -> String {
     let mut out = String::from("### Settings of the server\n\n");
-    row(&mut out, ["name", "default", "values", "meaning"]);
-    out.push_str("|---|---|---|---|\n");
-    for setting in SERVER {
-        let default = setting.default.map_or("not set".to_owned(), code);
-        let values = setting.kind.to_string();
-        row(&mut out, [&code(setting.name), &default, &values, setting.text]);
-    }
+    settings(&mut out, SERVER);
+    out.push_str("\n### Settings in a cluster\n\n");
+    settings(&mut out, CLUSTER);
     out.push_str("\n### Configs of topics\n\n");
     row(&mut out, ["name", "default", "values", "meaning"]);
     out.push_str("|---|---|---|---|\n");
@@ -29,6 +27,16 @@ pub fn markdown_table() -> String {
         row(&mut out, [&code(setting.name), &default, &values, setting.text]);
     }
     out
+}
+
+fn settings(out: &mut String, all: &[Setting]) {
+    row(out, ["name", "default", "values", "meaning"]);
+    out.push_str("|---|---|---|---|\n");
+    for setting in all {
+        let default = setting.default.map_or("not set".to_owned(), code);
+        let values = setting.kind.to_string();
+        row(out, [&code(setting.name), &default, &values, setting.text]);
+    }
 }
 
 fn row(out: &mut String, cells: [&str; 4]) {
@@ -51,6 +59,7 @@ mod tests {
         for setting in SERVER {
             assert_eq!(text.matches(&format!("\n| `{}` | ", setting.name)).count(), {
                 1 + usize::from(table::topic_setting(setting.name).is_some())
+                    + CLUSTER.iter().filter(|it| it.name == setting.name).count()
             });
         }
         assert!(!text.contains("internal.segment.bytes"));

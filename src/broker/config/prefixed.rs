@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use super::table::{self, Setting};
+use super::mode::Mode;
+use super::table::Setting;
 use super::{ConfigFault, Origin, ServerConfig};
 use crate::security::protocol::Mechanism;
 use crate::security::tls::{SettingError, TlsSettings};
@@ -30,7 +31,7 @@ pub(super) fn split(name: &str) -> Option<Prefixed<'_>> {
 
 impl Prefixed<'_> {
     /// The setting, if it may have this prefix.
-    pub fn setting(&self) -> Option<&'static Setting> {
+    pub fn setting(&self, mode: Mode) -> Option<&'static Setting> {
         let is_allowed = match self.base {
             "sasl.jaas.config" => self.mechanism.is_some(),
             "connections.max.reauth.ms" => true,
@@ -38,16 +39,16 @@ impl Prefixed<'_> {
             base if self.mechanism.is_some() => base.starts_with("sasl.oauthbearer."),
             base => base.starts_with("ssl.") || base.starts_with("sasl."),
         };
-        table::server(self.base).filter(|_| is_allowed)
+        mode.server(self.base).filter(|_| is_allowed)
     }
 }
 
 /// The setting of that name, with or without a prefix. Prefixed names are kept for ever, like
 /// those of the table; callers have checked the listener, so there are few.
-pub(super) fn setting(name: &str) -> Option<Setting> {
+pub(super) fn setting(name: &str, mode: Mode) -> Option<Setting> {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let Some(prefixed) = split(name) else { return table::server(name).copied() };
-    let (base, name) = (prefixed.setting()?, name.to_lowercase());
+    let Some(prefixed) = split(name) else { return mode.server(name).copied() };
+    let (base, name) = (prefixed.setting(mode)?, name.to_lowercase());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     let name = names.get(name.as_str()).copied().unwrap_or_else(|| name.leak());
     names.insert(name);
@@ -70,9 +71,12 @@ impl ServerConfig {
 
     /// A fault of a setting, at the place where it was given.
     pub fn fault(&self, name: &str, why: &str) -> ConfigFault {
+        ConfigFault::Contradiction { origin: self.origin(name), text: format!("{name}: {why}") }
+    }
+
+    pub(super) fn origin(&self, name: &str) -> Origin {
         let value = self.given.get(name).or(self.given.get(super::LISTEN));
-        let origin = value.map_or(Origin::Flag("default"), |it| it.origin.clone());
-        ConfigFault::Contradiction { origin, text: format!("{name}: {why}") }
+        value.map_or(Origin::Flag("default"), |it| it.origin.clone())
     }
 }
 
@@ -102,10 +106,17 @@ impl<'a> ListenerSettings<'a> {
     pub fn tls(self, has_login: bool) -> TlsSettings {
         TlsSettings::read(|name| match name {
             "ssl.client.auth" if has_login => self.own(name),
+            _ => self.tls_text(name),
+        })
+    }
+
+    /// What goes for one of its `ssl.*`, on either side of a connection.
+    pub(super) fn tls_text(self, name: &str) -> Option<&'a str> {
+        match name {
             // It belongs to the key store that it was set beside.
             "ssl.key.location" if self.has_other("ssl.keystore.location") => self.own(name),
             _ => self.text(name),
-        })
+        }
     }
 
     /// The error at the place where its setting was given.

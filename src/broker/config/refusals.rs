@@ -36,8 +36,10 @@ pub(super) const fn unless(
 }
 
 pub(super) const PLUGIN: &str = "Java plugins can't be loaded; remove it if you can do without";
-const CLUSTER: &str = "this server is a whole cluster of one and joins no other; remove it to \
-                       serve alone";
+const ROLES: &str = "this server is no controller for other nodes; write broker to join Apache \
+                     Kafka's controllers, or remove it to serve alone";
+const QUORUM: &str = "this server is no member of a quorum; set process.roles=broker to join \
+                      these controllers as a broker, or remove it to serve alone";
 const TIERED: &str = "there is no tiered storage, and remote segments would be out of reach; \
                       remove it to serve from the local disk alone";
 const REPORTERS: &str = "Java plugins can't be loaded; scrape /metrics (--http)";
@@ -55,7 +57,7 @@ const RULES: &[Rule] = &[
     unless("confluent.tier.enable", &["false"], TIERED),
     unless("confluent.tier.feature", &["false"], TIERED),
     unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
-    always("confluent.log.placement.constraints", CLUSTER),
+    always("confluent.log.placement.constraints", "it belongs to Confluent Server; remove it"),
     unless("quota.*.default", LONG_MAX, "set a default quota of clients with kafka-configs"),
     unless(
         "log.message.timestamp.difference.max.ms",
@@ -92,9 +94,9 @@ pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
 /// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
 pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
     match name {
-        "process.roles" => (items(value).count() == 1).then_some(CLUSTER),
+        "process.roles" => (items(value).count() == 1).then_some(ROLES),
         "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
-            (items(value).count() > 1).then_some(CLUSTER)
+            (items(value).count() > 1).then_some(QUORUM)
         }
         _ => rule(name)?.objection(value),
     }

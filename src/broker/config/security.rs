@@ -143,7 +143,10 @@ pub(super) fn idle(config: &ServerConfig) -> impl Iterator<Item = String> {
             config.listeners.iter().any(|it| is_meant(&it.name) && has(it))
         };
         let has_tls = any(&|it| it.protocol.has_tls)
-            || (config.has_https() && is_meant(prefixed::HTTP_LISTENER));
+            || (config.has_https() && is_meant(prefixed::HTTP_LISTENER))
+            || config.cluster.as_ref().is_some_and(|it| {
+                it.to_controllers.protocol.has_tls && is_meant(&it.controller_listener)
+            });
         let is_passed_over = |it: &ListenerConfig| {
             it.protocol.has_tls
                 && it.protocol.has_sasl

@@ -46,7 +46,7 @@ const BROKER: &[Setting] = &[
         "node.id",
         Kind::INT_NOT_NEGATIVE,
         Some("1"),
-        "This broker's number: to clients, and as the only replica of every partition on disk.",
+        "This broker's number: `--node-id`. In a cluster it has no default.",
     ),
     of(
         "log.dirs",
@@ -60,7 +60,7 @@ const BROKER: &[Setting] = &[
         "default.replication.factor",
         ONE,
         Some("1"),
-        "There is one replica of each partition; nothing else is taken.",
+        "A standalone server has one replica of each partition.",
     ),
     of(
         "authorizer.class.name",
@@ -287,12 +287,12 @@ const BROKER: &[Setting] = &[
         "Time after which a silent idempotent producer's sequence numbers are forgotten, by this \
          server's clock since its last append or the start (Kafka: since its last timestamp).",
     ),
-    of("min.insync.replicas", ONE, Some("1"), "There is one replica; nothing else is taken."),
+    of("min.insync.replicas", ONE, Some("1"), "A standalone server has one replica."),
     of(
         "unclean.leader.election.enable",
         Kind::Boolean,
         Some("false"),
-        "Accepted without effect: there is one replica.",
+        "Accepted without effect: only a cluster's controllers elect.",
     ),
     // Compaction.
     of(
@@ -505,7 +505,12 @@ const BROKER: &[Setting] = &[
         "Answers of so many bytes and more travel from the file to the socket by splice; smaller \
          ones are read and sent.",
     ),
-    of("uringlog.cluster.id", Kind::Text, None, "The id of a new data directory; else random."),
+    of(
+        "uringlog.cluster.id",
+        Kind::Text,
+        None,
+        "The id of a new data directory; else random. In a cluster: the id that it must have.",
+    ),
     of(
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,

@@ -4,12 +4,13 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::unread::Protection;
 use super::value::Kind;
 use super::{
-    ConfigFault, LISTEN, Notes, Providers, durability_setting, listeners, not_a_setting, prefixed,
-    refusals, table,
+    ConfigFault, LISTEN, Notes, Providers, cluster_security, durability_setting, listeners,
+    not_a_setting, prefixed, refusals, table,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -40,6 +41,7 @@ enum Verdict {
 /// The settings to be obeyed, the weakest source first, and what is refused.
 pub(super) fn sift(
     given: Vec<Given>,
+    mode: Mode,
     providers: &Providers<'_>,
     notes: &mut Notes,
 ) -> (Vec<Given>, Vec<ConfigFault>) {
@@ -47,7 +49,7 @@ pub(super) fn sift(
     let (mut obeyed, mut faults) = (Vec::new(), Vec::new());
     for setting in &given {
         let Given { name, value, origin, .. } = setting;
-        match judge(setting, &given, providers) {
+        match judge(setting, &given, mode, providers) {
             Ok(Verdict::Obeyed(own)) => obeyed.push(own),
             Ok(Verdict::Ignored(why)) => {
                 let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
@@ -55,7 +57,7 @@ pub(super) fn sift(
                     let fault = not_a_setting(name.clone(), origin.clone());
                     notes.not_read(Protection::of(base, value), fault, None);
                 }
-                notes.ignored.push((origin.clone(), name.clone(), why));
+                notes.ignored.push((origin.clone(), name.clone(), mode.reason(why)));
             }
             Ok(Verdict::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
             Ok(Verdict::Strange(fault, meant)) => {
@@ -107,6 +109,7 @@ fn last_ones(given: Vec<Given>, notes: &mut Notes) -> Vec<Given> {
 fn judge(
     setting: &Given,
     all: &[Given],
+    mode: Mode,
     providers: &Providers<'_>,
 ) -> Result<Verdict, ConfigFault> {
     let (name, value, origin) = (setting.name.as_str(), setting.value.as_str(), &setting.origin);
@@ -119,20 +122,24 @@ fn judge(
         return Ok(Verdict::Warned(why));
     }
     let own = match prefixed::split(name) {
-        None => table::own_name(name),
-        Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting()) {
+        None => mode.own_name(name),
+        Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting(mode)) {
+            (Some(false), Some(_)) if is_towards_controllers(&parts, all, mode) => {
+                prefixed::setting(name, mode).map(|it| it.name)
+            }
             (None | Some(false), _) if listeners::is_cut_short(all, name) => {
                 return Err(refused(CUT_SHORT));
             }
             (None, _) => return Err(refused("no listener has this name; see listeners")),
             (Some(false), _) => return Ok(Verdict::Ignored("that listener is not opened")),
-            (Some(true), Some(_)) => prefixed::setting(name).map(|it| it.name),
+            (Some(true), Some(_)) => prefixed::setting(name, mode).map(|it| it.name),
             (Some(true), None) => {
                 return judge_prefixed(setting, parts.base).map_err(|it| refused(&it));
             }
         },
     };
-    if let Some(secret) = own.and_then(prefixed::setting).filter(|it| it.kind == Kind::Password) {
+    let known = own.and_then(|it| prefixed::setting(it, mode));
+    if let Some(secret) = known.filter(|it| it.kind == Kind::Password) {
         let value = match providers.resolve(value).map_err(|why| refused(&why))? {
             Some(filled) => filled,
             None => exposure(setting).map_or(Ok(value.to_owned()), |why| Err(refused(why)))?,
@@ -164,10 +171,30 @@ fn judge(
                  remove it",
             ))
         }
-        _ => match refusals::remedy(name, value) {
-            Some(remedy) => Err(refused(remedy)),
-            None => judge_foreign(setting),
+        _ => match (of_others(name, mode), refusals::remedy(name, value)) {
+            (Some(why), _) => Ok(Verdict::Ignored(why)),
+            (None, Some(remedy)) => Err(refused(remedy)),
+            (None, None) => judge_foreign(setting),
         },
+    }
+}
+
+/// The controllers' listener is not opened, but in a cluster it is connected to.
+fn is_towards_controllers(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> bool {
+    mode == Mode::Cluster
+        && name.listener.eq_ignore_ascii_case(&listeners::of_controllers(all))
+        && cluster_security::is_of_clients(name.base)
+}
+
+/// Why a setting is left to others, though a server that had to obey it would refuse it.
+fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
+    match mode {
+        Mode::Standalone => {
+            let own = Mode::Cluster.own_name(name).filter(|it| it.starts_with("uringlog."));
+            own.map(|_| "this server joins no cluster")
+        }
+        Mode::Cluster => (name == "delete.topic.enable" || name.ends_with("policy.class.name"))
+            .then_some("the controllers' own setting decides"),
     }
 }
 

@@ -27,6 +27,8 @@ pub enum Origin {
 }
 
 impl Origin {
+    pub(super) const JOIN: Origin = Origin::Flag("--join");
+
     /// A source of a higher rank beats one of a lower.
     pub(super) fn rank(&self) -> u8 {
         match self {

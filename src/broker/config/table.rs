@@ -3,6 +3,7 @@
 //! Names, ranges and defaults are Kafka's; where ours differ the text says so. Own settings begin
 //! with `uringlog.`.
 
+use super::cluster_settings::JOIN;
 use super::server_settings::SERVER;
 use super::topic_settings::TOPIC;
 use super::unsupported::UNSUPPORTED;
@@ -58,7 +59,7 @@ pub(super) const SEGMENT_BYTES: Kind = Kind::Int(1 << 20, i32::MAX);
 pub(super) const INDEX_BYTES: Kind = Kind::Int(24, i32::MAX);
 pub(super) const LZ4_LEVEL: Kind = Kind::Int(1, 17);
 pub(super) const ZSTD_LEVEL: Kind = Kind::Int(-131_072, 22);
-/// There is one replica.
+/// A standalone server has one replica.
 pub(super) const ONE: Kind = Kind::Int(1, 1);
 
 /// The server's setting of that name.
@@ -91,7 +92,7 @@ pub(super) fn is_known(name: &str) -> bool {
 
 /// Names that must not be misspelt unnoticed.
 pub(super) fn names_that_matter() -> impl Iterator<Item = &'static str> {
-    let others = [DURABILITY, "broker.id", "delete.topic.enable"];
+    let others = [DURABILITY, JOIN, "broker.id", "delete.topic.enable"];
     SERVER.iter().map(|setting| setting.name).chain(listeners::NAMES.iter().copied()).chain(others)
 }
 

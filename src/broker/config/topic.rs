@@ -8,7 +8,7 @@ use super::topic_settings::TOPIC;
 use super::value;
 use crate::format::batch::Codec;
 use crate::log::config::{CleanupPolicy, LogConfig, TimestampType};
-use crate::units::ByteCount;
+use crate::units::{ByteCount, PartitionId};
 
 /// Why a topic's configs are refused: the message of an INVALID_CONFIG answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -84,8 +84,8 @@ impl<'a> TopicConfigs<'a> {
         if least > most { Err(TopicConfigError::Lag { least, most }) } else { Ok(()) }
     }
 
-    /// What a partition's log is told. The configs must have been validated; one that a former
-    /// version took and this one doesn't is left at its default.
+    /// What a partition's log is told. A config that a controller or a former version took and
+    /// this one doesn't is left at its default.
     pub fn resolve(&self, overrides: &BTreeMap<String, String>) -> LogConfig {
         let resolved = Resolved { server: self.server, overrides };
         let segment_bytes = match resolved.optional("internal.segment.bytes") {
@@ -123,6 +123,26 @@ impl<'a> TopicConfigs<'a> {
             producer_expiration_ms: self.millis("producer.id.expiration.ms"),
             decompressed_bytes_max: ByteCount(self.millis("uringlog.decompressed.bytes.max")),
         }
+    }
+
+    /// Whether `follower.replication.throttled.replicas` names this broker's replica: as
+    /// `PARTITION:BROKER`, or by `*`.
+    pub fn is_follower_throttled(
+        &self,
+        overrides: &BTreeMap<String, String>,
+        partition: PartitionId,
+    ) -> bool {
+        let own = (partition.0.to_string(), self.server.node_id.0.to_string());
+        let is_own =
+            |(number, broker): (&str, &str)| number.trim() == own.0 && broker.trim() == own.1;
+        overrides.get("follower.replication.throttled.replicas").is_some_and(|list| {
+            value::items(list).any(|it| it == "*" || it.split_once(':').is_some_and(is_own))
+        })
+    }
+
+    /// Whether the topic's older segments may lie in remote storage.
+    pub fn is_tiered(&self, overrides: &BTreeMap<String, String>) -> bool {
+        Resolved { server: self.server, overrides }.flag("remote.storage.enable")
     }
 
     fn millis(&self, name: &str) -> u64 {
@@ -164,7 +184,7 @@ struct Resolved<'a> {
 impl Resolved<'_> {
     fn optional(&self, name: &str) -> Option<String> {
         let setting = table::topic_setting(name).expect("the names here are in the table");
-        let own = self.overrides.get(name).and_then(|text| setting.kind.check(text).ok());
+        let own = self.overrides.get(name).and_then(|text| setting.kind.stored(text));
         own.or_else(|| server_value(self.server, name))
     }
 

@@ -141,7 +141,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "min.insync.replicas",
         ONE,
         &[syn("min.insync.replicas")],
-        "There is one replica; nothing else is taken.",
+        "A standalone server takes nothing else. In a cluster the leaders enforce it.",
     ),
     topic(
         "preallocate",
@@ -193,19 +193,19 @@ pub const TOPIC: &[TopicSetting] = &[
         "unclean.leader.election.enable",
         Kind::Boolean,
         &[syn("unclean.leader.election.enable")],
-        "Accepted without effect: there is one replica.",
+        "Accepted without effect: only a cluster's controllers elect.",
     ),
     topic_only(
         "leader.replication.throttled.replicas",
         Kind::List,
         Some(""),
-        "Accepted without effect: there is one replica.",
+        "Accepted without effect: no replica fetches from this server.",
     ),
     topic_only(
         "follower.replication.throttled.replicas",
         Kind::List,
         Some(""),
-        "Accepted without effect: there is one replica.",
+        "In a cluster: the replicas, as PARTITION:BROKER or `*`, that the follower's rate limits.",
     ),
     topic_only(
         "remote.storage.enable",

@@ -91,6 +91,16 @@ impl Kind {
         }
     }
 
+    /// A value from the metadata log, unless it doesn't fit. Kafka has taken lists with repeated
+    /// words, and the default in place of `compact,compact` would delete what is to be kept.
+    pub fn stored(self, text: &str) -> Option<String> {
+        let Kind::AnyOf(words) = self else { return self.check(text).ok() };
+        let is_named = |word: &&str| items(text).any(|it| it == *word);
+        let named = Vec::from_iter(words.iter().copied().filter(is_named));
+        let once = || items(text).all(|it| words.contains(&it)).then(|| named.join(","));
+        self.check(text).ok().or_else(once)
+    }
+
     /// Whether items can be added and taken out.
     pub fn is_list(self) -> bool {
         matches!(self, Kind::AnyOf(_) | Kind::List)

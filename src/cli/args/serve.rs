@@ -28,6 +28,15 @@ pub struct Serve {
     /// Address that clients are told [default: that of --listen].
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<HostPort>,
+    /// Join an Apache Kafka cluster as a broker that follows: its controllers, separated by commas.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub join: Option<String>,
+    /// This broker's id; with --join, one that no other node has [default: 1, without --join].
+    #[arg(long, value_name = "ID", allow_negative_numbers = true)]
+    pub node_id: Option<i32>,
+    /// This broker's rack or zone in a cluster.
+    #[arg(long, value_name = "NAME")]
+    pub rack: Option<String>,
     /// Number of shards: threads that share the partitions [default: one per CPU, at most 8].
     #[arg(long, value_name = "N", value_parser = shards())]
     pub shards: Option<usize>,
@@ -155,6 +164,9 @@ impl Serve {
         flags.extend(address(&self.http).map(|value| ("--http", value)));
         flags.extend(self.http_token_file.clone().map(|value| ("--http-token-file", value)));
         flags.extend(self.rest.clone().map(|value| ("--rest", value)));
+        flags.extend(self.join.clone().map(|value| ("--join", value)));
+        flags.extend(self.node_id.map(|id| ("--node-id", id.to_string())));
+        flags.extend(self.rack.clone().map(|value| ("--rack", value)));
         let durability = self.durability.map(Durability::from);
         Sources { flags, durability, ..self.overrides.sources(self.config.clone()) }
     }

@@ -1,0 +1,315 @@
+//! What a broker in an Apache Kafka cluster is configured with.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use super::address::{self, HostPort};
+use super::cluster_security::{self, ClientSettings};
+use super::cluster_settings::{
+    BOOTSTRAP, CORDONED, FOLLOWER_RATE, IGNORE_ACLS, JOIN, RACK, ROLES, VOTERS,
+};
+use super::source::Given;
+use super::value::items;
+use super::{ConfigFault, ServerConfig, listeners, rest};
+use crate::units::BrokerId;
+
+/// Longest `broker.rack`. Every Metadata answer of the cluster repeats it.
+const RACK_BYTES_MAX: usize = 255;
+
+/// Settings that need a standalone server, with the remedy.
+const STANDALONE_ONLY: [(&str, &str); 2] = [
+    (
+        rest::ADDRESS,
+        "the REST port needs a broker that leads its partitions, and in a cluster this one leads \
+         none; remove it (--rest)",
+    ),
+    (
+        "uringlog.first.user",
+        "a cluster's users are kept by its controllers; remove it, and use uringlog user add",
+    ),
+];
+
+/// The settings of a broker in a cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClusterConfig {
+    /// Where controllers are looked for; at least one.
+    pub controllers: Vec<HostPort>,
+    /// The controllers' node ids, as far as the settings name them.
+    pub voters: Vec<BrokerId>,
+    /// The first of `controller.listener.names`, in upper case.
+    pub controller_listener: String,
+    /// The listener at which other brokers are reached, in upper case. This broker has it too.
+    pub inter_broker_listener: String,
+    /// TLS and SASL towards controllers.
+    pub to_controllers: ClientSettings,
+    /// TLS and SASL towards other brokers.
+    pub to_leaders: ClientSettings,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// `broker.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: u64,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout_ms: u64,
+    /// `initial.broker.registration.timeout.ms`.
+    pub registration_timeout_ms: u64,
+    /// How long a stop waits for the controller; `None` without `controlled.shutdown.enable`.
+    pub controlled_shutdown_ms: Option<u64>,
+    /// `controller.quorum.*`.
+    pub quorum: QuorumConfig,
+    /// `replica.*`.
+    pub fetch: ReplicaFetchConfig,
+    /// What this broker asks for when it has a topic created.
+    pub new_topics: NewTopicsConfig,
+    /// [`ClusterConfig::IGNORE_ACLS`].
+    pub ignores_acls: bool,
+}
+
+/// How the metadata log is fetched.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QuorumConfig {
+    /// `controller.quorum.request.timeout.ms`.
+    pub request_timeout_ms: u64,
+    /// `controller.quorum.fetch.timeout.ms`.
+    pub fetch_timeout_ms: u64,
+    /// `controller.quorum.retry.backoff.ms`.
+    pub retry_backoff_ms: u64,
+    /// `controller.quorum.fetch.max.bytes`.
+    pub fetch_bytes_max: i32,
+    /// `controller.quorum.fetch.snapshot.max.bytes`.
+    pub snapshot_bytes_max: i32,
+}
+
+/// How replicas are fetched.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicaFetchConfig {
+    /// `replica.fetch.wait.max.ms`.
+    pub wait_ms_max: i32,
+    /// `replica.fetch.min.bytes`.
+    pub bytes_min: i32,
+    /// `replica.fetch.max.bytes`.
+    pub partition_bytes_max: i32,
+    /// `replica.fetch.response.max.bytes`.
+    pub response_bytes_max: i32,
+    /// `replica.fetch.backoff.ms`.
+    pub backoff_ms: u64,
+    /// `replica.socket.timeout.ms`; not below `wait_ms_max`.
+    pub socket_timeout_ms: u64,
+}
+
+/// The shape of topics that are created without a client's CreateTopics.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NewTopicsConfig {
+    /// `num.partitions`; `None` leaves it to the controller.
+    pub partitions: Option<i32>,
+    /// `default.replication.factor`; `None` leaves it to the controller.
+    pub replication_factor: Option<i16>,
+    /// `offsets.topic.replication.factor`.
+    pub offsets_replication_factor: i16,
+    /// `transaction.state.log.replication.factor`.
+    pub transactions_replication_factor: i16,
+    /// `transaction.state.log.min.isr`.
+    pub transactions_min_isr: i32,
+}
+
+/// An entry of a list of controllers.
+struct Controller {
+    id: Option<BrokerId>,
+    address: HostPort,
+}
+
+impl ClusterConfig {
+    /// The setting that lets a broker without an authorizer join a cluster that has ACLs.
+    pub const IGNORE_ACLS: &str = IGNORE_ACLS;
+
+    /// `config` has its listeners already.
+    pub(super) fn read(
+        written: &[Given],
+        config: &ServerConfig,
+    ) -> Result<ClusterConfig, Vec<ConfigFault>> {
+        let mut faults = contradictions(config);
+        let controller_listener = listeners::of_controllers(written);
+        let controllers = controllers(config).map_err(|it| faults.push(it));
+        let to_controllers = cluster_security::to_controllers(written, config);
+        let to_controllers = to_controllers.map_err(|it| faults.push(it));
+        let to_leaders = cluster_security::to_leaders(config).map_err(|it| faults.push(it));
+        let (Ok(controllers), Ok(to_controllers), Ok((inter_broker_listener, to_leaders)), []) =
+            (controllers, to_controllers, to_leaders, faults.as_slice())
+        else {
+            return Err(faults);
+        };
+        let is_controlled: bool = config.parsed("controlled.shutdown.enable");
+        Ok(ClusterConfig {
+            voters: controllers.iter().filter_map(|it| it.id).collect(),
+            controllers: controllers.into_iter().map(|it| it.address).collect(),
+            controller_listener,
+            inter_broker_listener,
+            to_controllers,
+            to_leaders,
+            rack: config.non_empty(RACK).map(str::to_owned),
+            heartbeat_interval_ms: config.parsed("broker.heartbeat.interval.ms"),
+            session_timeout_ms: config.parsed("broker.session.timeout.ms"),
+            registration_timeout_ms: config.parsed("initial.broker.registration.timeout.ms"),
+            controlled_shutdown_ms: is_controlled
+                .then(|| config.parsed("uringlog.controlled.shutdown.timeout.ms")),
+            quorum: QuorumConfig::read(config),
+            fetch: ReplicaFetchConfig::read(config),
+            new_topics: NewTopicsConfig::read(config),
+            ignores_acls: config.parsed(IGNORE_ACLS),
+        })
+    }
+}
+
+impl QuorumConfig {
+    fn read(config: &ServerConfig) -> QuorumConfig {
+        QuorumConfig {
+            request_timeout_ms: config.parsed("controller.quorum.request.timeout.ms"),
+            fetch_timeout_ms: config.parsed("controller.quorum.fetch.timeout.ms"),
+            retry_backoff_ms: config.parsed("controller.quorum.retry.backoff.ms"),
+            fetch_bytes_max: config.parsed("controller.quorum.fetch.max.bytes"),
+            snapshot_bytes_max: config.parsed("controller.quorum.fetch.snapshot.max.bytes"),
+        }
+    }
+}
+
+impl ReplicaFetchConfig {
+    fn read(config: &ServerConfig) -> ReplicaFetchConfig {
+        ReplicaFetchConfig {
+            wait_ms_max: config.parsed("replica.fetch.wait.max.ms"),
+            bytes_min: config.parsed("replica.fetch.min.bytes"),
+            partition_bytes_max: config.parsed("replica.fetch.max.bytes"),
+            response_bytes_max: config.parsed("replica.fetch.response.max.bytes"),
+            backoff_ms: config.parsed("replica.fetch.backoff.ms"),
+            socket_timeout_ms: config.parsed("replica.socket.timeout.ms"),
+        }
+    }
+}
+
+impl NewTopicsConfig {
+    fn read(config: &ServerConfig) -> NewTopicsConfig {
+        let (partitions, factor) = ("num.partitions", "default.replication.factor");
+        NewTopicsConfig {
+            partitions: config.given.contains_key(partitions).then(|| config.parsed(partitions)),
+            replication_factor: config.given.contains_key(factor).then(|| config.parsed(factor)),
+            offsets_replication_factor: config.parsed("offsets.topic.replication.factor"),
+            transactions_replication_factor: config
+                .parsed("transaction.state.log.replication.factor"),
+            transactions_min_isr: config.parsed("transaction.state.log.min.isr"),
+        }
+    }
+}
+
+impl ServerConfig {
+    /// Whether controllers are to place no new replicas here by themselves. With one data directory
+    /// any entry of `cordoned.log.dirs` means that one. May change at run time.
+    pub fn is_cordoned(&self) -> bool {
+        self.non_empty(CORDONED).is_some()
+    }
+
+    /// Bytes per second that throttled replicas may be fetched with. May change at run time.
+    pub fn follower_throttle(&self) -> Option<u64> {
+        let rate: i64 = self.value(FOLLOWER_RATE)?.parse().ok()?;
+        u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
+    }
+
+    /// A warning for each listener that tells clients a loopback address in a cluster that seems to
+    /// span hosts. No refusal: a controller's name may stand for this host.
+    pub(super) fn loopback_warnings(&self) -> Vec<String> {
+        let mut controllers = self.cluster.iter().flat_map(|it| &it.controllers);
+        let Some(remote) = controllers.find(|it| !is_loopback(it)) else { return Vec::new() };
+        let told = self.listeners.iter().map(|it| it.advertised.as_ref().unwrap_or(&it.address));
+        let warning = |address: &HostPort| {
+            format!(
+                "the cluster at {remote} will send clients to {address}, which other hosts can't \
+                 reach; give this host's address with --listen HOST:PORT or --advertise"
+            )
+        };
+        told.filter(|it| is_loopback(it)).map(warning).collect()
+    }
+
+    pub(super) fn non_empty(&self, name: &str) -> Option<&str> {
+        self.value(name).filter(|it| !it.is_empty())
+    }
+
+    fn parsed<T: FromStr>(&self, name: &str) -> T {
+        let parsed = self.value(name).and_then(|it| it.parse().ok());
+        parsed.expect("the setting has a default, and the value was checked against its range")
+    }
+}
+
+/// The setting that makes this server join, where faults of absent settings are reported.
+pub(super) fn joining(config: &ServerConfig) -> &'static str {
+    if config.given.contains_key(JOIN) { JOIN } else { ROLES }
+}
+
+fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
+    let mut faults = Vec::new();
+    if !config.given.contains_key("node.id") {
+        let why = "a broker in a cluster needs an id that no other broker or controller has; give \
+                   it with --node-id N (node.id)";
+        faults.push(config.fault(joining(config), why));
+    }
+    if config.non_empty(ROLES).is_some_and(|it| it != "broker") {
+        let why = "in a cluster this server is a broker and never a controller; write broker";
+        faults.push(config.fault(ROLES, why));
+    }
+    let is_legible = |it: &str| it.len() <= RACK_BYTES_MAX && !it.contains(char::is_control);
+    if !config.value(RACK).is_none_or(is_legible) {
+        let why = format!("write at most {RACK_BYTES_MAX} bytes, without control characters");
+        faults.push(config.fault(RACK, &why));
+    }
+    let (wait, timeout) = ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms");
+    if config.parsed::<u64>(timeout) < config.parsed::<u64>(wait) {
+        let given = if config.given.contains_key(timeout) { timeout } else { wait };
+        let why = format!("{wait} exceeds {timeout}, so every idle fetch would time out");
+        faults.push(config.fault(given, &why));
+    }
+    let refused = STANDALONE_ONLY.iter().filter(|it| config.non_empty(it.0).is_some());
+    faults.extend(refused.map(|(name, why)| config.fault(name, why)));
+    faults
+}
+
+fn controllers(config: &ServerConfig) -> Result<Vec<Controller>, ConfigFault> {
+    let named = [JOIN, BOOTSTRAP, VOTERS].into_iter().find(|it| config.non_empty(it).is_some());
+    let Some(name) = named else {
+        let why = format!("no controller is named; write --join HOST:PORT[,...] or {BOOTSTRAP}");
+        return Err(config.fault(joining(config), &why));
+    };
+    let entries = items(config.value(name).unwrap_or_default());
+    let all = entries.map(|entry| controller(entry, name)).collect::<Result<Vec<_>, _>>();
+    let all = all.map_err(|why| config.fault(name, &why))?;
+    if all.iter().any(|it| it.id == Some(config.node_id)) && config.given.contains_key("node.id") {
+        let why = format!("{} is a controller's id in {name}; choose another", config.node_id);
+        return Err(config.fault("node.id", &why));
+    }
+    Ok(all)
+}
+
+/// `[ID@]HOST:PORT`, an entry of the setting `name`.
+fn controller(entry: &str, name: &str) -> Result<Controller, String> {
+    let (id, address) = entry.split_once('@').map_or((None, entry), |it| (Some(it.0), it.1));
+    let number = |id: &str| id.parse().ok().filter(|it: &i32| 0 <= *it).map(BrokerId);
+    let id = id.map(|id| number(id).ok_or_else(|| format!("{id:?} in {entry:?} is no node id")));
+    let address = match address.split_once("://") {
+        // Kafka passes over the scheme. Whoever writes one after --join would expect its protocol.
+        Some(_) if name == JOIN => {
+            return Err(format!(
+                "write {entry:?} as HOST:PORT; the controllers' protocol comes from \
+                 listener.security.protocol.map"
+            ));
+        }
+        Some((_, address)) => address,
+        None => address,
+    };
+    let address: HostPort = address.parse().map_err(|why: String| {
+        format!("{why}; name the controllers' own listeners, as in c1:9093,c2:9093")
+    })?;
+    match address::unusable(&address.host).or((address.port == 0).then_some("without a port")) {
+        Some(why) => Err(format!("{address} is {why}; write where a controller is reached")),
+        None => Ok(Controller { id: id.transpose()?, address }),
+    }
+}
+
+fn is_loopback(address: &HostPort) -> bool {
+    address.host.eq_ignore_ascii_case("localhost")
+        || address.host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback())
+}

@@ -1,0 +1,187 @@
+//! TLS and SASL towards controllers and leaders. As in Kafka, a broker connects with the settings
+//! of the listener that it connects to, as its own configuration has them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::cluster::joining;
+use super::cluster_settings::{
+    CONTROLLER_MECHANISM, INTER_BROKER_LISTENER, INTER_BROKER_MECHANISM, INTER_BROKER_PROTOCOL,
+    NAME_CHECK,
+};
+use super::source::{Given, Origin};
+use super::{ConfigFault, ListenerConfig, ServerConfig, listeners};
+use crate::client::Security;
+use crate::security::protocol::{Mechanism, SecurityProtocol};
+
+const JAAS: &str = "sasl.jaas.config";
+
+/// What a TLS client is given.
+const TLS: [&str; 11] = [
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.key.location",
+    "ssl.key.password",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.certificates",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+];
+
+/// What a client of OAUTHBEARER is given beside its login module.
+const TOKENS: [&str; 4] = [
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.scope",
+];
+
+/// How this broker connects to one listener of other nodes. No file has been read for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClientSettings {
+    /// What the listener speaks.
+    pub protocol: SecurityProtocol,
+    listener: String,
+    /// By the names of Kafka's clients, secrets among them.
+    properties: BTreeMap<String, String>,
+    /// Where a fault is reported.
+    origin: Origin,
+}
+
+impl fmt::Debug for ClientSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.listener, self.protocol.name())
+    }
+}
+
+impl ClientSettings {
+    /// Reads the key stores.
+    ///
+    /// # Errors
+    /// The setting that can't be obeyed.
+    pub fn security(&self) -> Result<Security, ConfigFault> {
+        Security::from_properties(&self.properties).map_err(|error| ConfigFault::Contradiction {
+            origin: self.origin.clone(),
+            text: format!("{error} (to connect to the listener {} of other nodes)", self.listener),
+        })
+    }
+
+    /// `mechanism` is the name of the setting that has it.
+    fn read(
+        config: &ServerConfig,
+        (listener, protocol): (&str, SecurityProtocol),
+        mechanism: &str,
+    ) -> Result<ClientSettings, ConfigFault> {
+        let settings = config.of_listener(listener);
+        let mut pairs = vec![("security.protocol", protocol.name())];
+        if protocol.has_tls {
+            pairs.extend(TLS.into_iter().filter_map(|it| Some((it, settings.tls_text(it)?))));
+            // An empty value switches the check off.
+            let check = settings.own(NAME_CHECK).or(config.value(NAME_CHECK));
+            pairs.extend(check.map(|it| (NAME_CHECK, it)));
+        }
+        if protocol.has_sasl {
+            pairs.extend(login(config, listener, mechanism)?);
+        }
+        let properties = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Ok(ClientSettings {
+            protocol,
+            listener: listener.to_owned(),
+            properties: properties.collect(),
+            origin: config.origin(joining(config)),
+        })
+    }
+}
+
+/// Whether a setting of the controllers' listener is one that their clients read.
+pub(super) fn is_of_clients(base: &str) -> bool {
+    TLS.contains(&base) || TOKENS.contains(&base) || [JAAS, NAME_CHECK].contains(&base)
+}
+
+/// Plain text is assumed only where nothing speaks of anything else.
+pub(super) fn to_controllers(
+    written: &[Given],
+    config: &ServerConfig,
+) -> Result<ClientSettings, ConfigFault> {
+    let listener = listeners::of_controllers(written);
+    let prefix = format!("listener.name.{}.", listener.to_lowercase());
+    let has_security = config.listeners.iter().any(|it| it.protocol != SecurityProtocol::default())
+        || config.non_empty(CONTROLLER_MECHANISM).is_some()
+        || config.given.keys().any(|name| name.starts_with(&prefix));
+    let may_be_plain = !has_security && !listeners::has_entry_for_controllers(written);
+    let protocol = listeners::protocol(written, &listener)
+        .or_else(|why| if may_be_plain { Ok(SecurityProtocol::default()) } else { Err(why) })
+        .map_err(|why| {
+            let why = format!("the controllers' listener {why}, as in {listener}:SSL");
+            config.fault(joining(config), &why)
+        })?;
+    ClientSettings::read(config, (&listener, protocol), CONTROLLER_MECHANISM)
+}
+
+/// With the name of the inter-broker listener.
+pub(super) fn to_leaders(config: &ServerConfig) -> Result<(String, ClientSettings), ConfigFault> {
+    let ListenerConfig { name, protocol, .. } = inter_broker_listener(config)?;
+    let settings = ClientSettings::read(config, (name, *protocol), INTER_BROKER_MECHANISM)?;
+    Ok((name.clone(), settings))
+}
+
+fn inter_broker_listener(config: &ServerConfig) -> Result<&ListenerConfig, ConfigFault> {
+    let named = |name: &str| config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name));
+    let all = Vec::from_iter(config.listeners.iter().map(|it| it.name.as_str())).join(", ");
+    let lacking = |setting: &str, name: &str| {
+        let why = format!("this broker has no listener {name:?}, only {all}; add it to listeners");
+        config.fault(setting, &why)
+    };
+    match (config.non_empty(INTER_BROKER_LISTENER), config.non_empty(INTER_BROKER_PROTOCOL)) {
+        (Some(_), Some(_)) => {
+            let why = format!("{INTER_BROKER_LISTENER} is set too; keep one");
+            Err(config.fault(INTER_BROKER_PROTOCOL, &why))
+        }
+        (Some(name), None) => named(name).ok_or_else(|| lacking(INTER_BROKER_LISTENER, name)),
+        (None, Some(name)) => match named(name) {
+            Some(it) if Some(it.protocol) == SecurityProtocol::named(name) => Ok(it),
+            Some(it) => {
+                let (name, protocol) = (&it.name, it.protocol.name());
+                let why = format!("{name} speaks {protocol}; name it in {INTER_BROKER_LISTENER}");
+                Err(config.fault(INTER_BROKER_PROTOCOL, &why))
+            }
+            None => Err(lacking(INTER_BROKER_PROTOCOL, name)),
+        },
+        (None, None) => {
+            let only = config.listeners.first().filter(|_| config.listeners.len() == 1);
+            only.or(named("PLAINTEXT")).ok_or_else(|| {
+                let why = format!("say in {INTER_BROKER_LISTENER} which of {all} brokers use");
+                config.fault(joining(config), &why)
+            })
+        }
+    }
+}
+
+/// The `sasl.*` of a client. `setting` names the mechanism.
+fn login<'a>(
+    config: &'a ServerConfig,
+    listener: &'a str,
+    setting: &str,
+) -> Result<Vec<(&'static str, &'a str)>, ConfigFault> {
+    let fault = |why: String| match config.non_empty(setting) {
+        Some(_) => config.fault(setting, &why),
+        None => config.fault(joining(config), &why),
+    };
+    let mechanism = config.value(setting).and_then(Mechanism::named).ok_or_else(|| {
+        fault(format!("{listener} has SASL; set {setting} to one of {}", Mechanism::NAMES))
+    })?;
+    let settings = config.of_listener(listener).of_mechanism(mechanism);
+    let module = settings.own(JAAS).filter(|it| !it.is_empty());
+    let mut pairs = vec![("sasl.mechanism", mechanism.name())];
+    pairs.extend(module.map(|it| (JAAS, it)));
+    if mechanism == Mechanism::OAuthBearer {
+        pairs.extend(TOKENS.into_iter().filter_map(|it| Some((it, settings.text(it)?))));
+    } else if module.is_none() {
+        let name = format!("listener.name.{listener}.{}.{JAAS}", mechanism.name()).to_lowercase();
+        return Err(fault(format!("this broker's own username and password belong in {name}")));
+    }
+    Ok(pairs)
+}

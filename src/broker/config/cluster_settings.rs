@@ -1,0 +1,133 @@
+//! The settings of a broker in a cluster. A standalone server ignores or refuses them.
+
+use super::server_settings::of;
+use super::table::Setting;
+use super::value::Kind;
+
+pub(super) const JOIN: &str = "uringlog.join";
+pub(super) const ROLES: &str = "process.roles";
+pub(super) const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
+pub(super) const VOTERS: &str = "controller.quorum.voters";
+pub(super) const RACK: &str = "broker.rack";
+pub(super) const INTER_BROKER_LISTENER: &str = "inter.broker.listener.name";
+pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+pub(super) const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+pub(super) const CORDONED: &str = "cordoned.log.dirs";
+pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub(super) const IGNORE_ACLS: &str = "uringlog.ignore.cluster.acls";
+
+/// The protocol has 16 bits for it.
+const FACTOR: Kind = Kind::Int(1, 32_767);
+const MEBIBYTE: &str = "1048576";
+
+const fn positive(name: &'static str, default: &'static str, text: &'static str) -> Setting {
+    of(name, Kind::INT_POSITIVE, Some(default), text)
+}
+
+const fn count(name: &'static str, default: &'static str, text: &'static str) -> Setting {
+    of(name, Kind::INT_NOT_NEGATIVE, Some(default), text)
+}
+
+/// The settings, in the order of the documentation.
+pub(super) const CLUSTER: &[Setting] = &[
+    of(JOIN, Kind::List, None, "The controllers, as HOST:PORT: `--join`. It beats the next three."),
+    of(ROLES, Kind::List, None, "`broker` joins the controllers that the next two name."),
+    of(BOOTSTRAP, Kind::List, None, "The controllers, as HOST:PORT."),
+    of(VOTERS, Kind::List, None, "The controllers, as ID@HOST:PORT, unless the previous is set."),
+    of(RACK, Kind::Text, None, "This broker's rack or zone: `--rack`."),
+    of(
+        INTER_BROKER_LISTENER,
+        Kind::Text,
+        None,
+        "The listener at which leaders are reached, with the protocol that it has here. Not set: \
+         the only one, or PLAINTEXT.",
+    ),
+    of(INTER_BROKER_PROTOCOL, Kind::Text, None, "The same, for a listener named as its protocol."),
+    of(INTER_BROKER_MECHANISM, Kind::Text, None, "SASL mechanism towards leaders. Kafka: GSSAPI."),
+    of(CONTROLLER_MECHANISM, Kind::Text, None, "The same towards controllers. Kafka: GSSAPI."),
+    of(
+        NAME_CHECK,
+        Kind::Text,
+        Some("https"),
+        "Empty: the certificates of controllers and leaders need not name their hosts.",
+    ),
+    of(
+        "sasl.oauthbearer.token.endpoint.url",
+        Kind::Text,
+        None,
+        "Where this broker gets its own tokens: an https, http or file URL.",
+    ),
+    of("sasl.oauthbearer.client.credentials.client.id", Kind::Text, None, "Its name there."),
+    of("sasl.oauthbearer.client.credentials.client.secret", Kind::Password, None, "Its secret."),
+    of("sasl.oauthbearer.scope", Kind::Text, None, "The scope that it asks for."),
+    of(
+        IGNORE_ACLS,
+        Kind::Boolean,
+        Some("false"),
+        "Join a cluster that has ACLs without an authorizer: every client of this broker may then \
+         read all of its replicas.",
+    ),
+    of(
+        CORDONED,
+        Kind::List,
+        Some("*"),
+        "Unless it is empty, controllers place no new replicas here by themselves. Kafka: empty.",
+    ),
+    positive("broker.heartbeat.interval.ms", "2000", "Time between two heartbeats."),
+    positive(
+        "broker.session.timeout.ms",
+        "9000",
+        "Time without a heartbeat after which the controllers fence a broker; give their value.",
+    ),
+    positive(
+        "initial.broker.registration.timeout.ms",
+        "60000",
+        "How long a start waits for a controller, and for its node id to be free.",
+    ),
+    of(
+        "controlled.shutdown.enable",
+        Kind::Boolean,
+        Some("true"),
+        "Whether a stop first asks the controller to take this broker out of the ISRs.",
+    ),
+    positive(
+        "uringlog.controlled.shutdown.timeout.ms",
+        "15000",
+        "How long it waits for that. Kafka: 5 minutes.",
+    ),
+    positive("controller.quorum.request.timeout.ms", "2000", "Time for a controller's answer."),
+    positive(
+        "controller.quorum.fetch.timeout.ms",
+        "2000",
+        "Time without metadata from the active controller after which the others are asked.",
+    ),
+    count("controller.quorum.retry.backoff.ms", "20", "Pause after a controller's error."),
+    positive("controller.quorum.fetch.max.bytes", MEBIBYTE, "Metadata that one fetch asks for."),
+    positive("controller.quorum.fetch.snapshot.max.bytes", MEBIBYTE, "The same of a snapshot."),
+    count("replica.fetch.wait.max.ms", "500", "How long a leader may hold a fetch back."),
+    count("replica.fetch.min.bytes", "1", "Bytes that it waits for meanwhile."),
+    count("replica.fetch.max.bytes", MEBIBYTE, "Bytes asked for of one partition in a fetch."),
+    count("replica.fetch.response.max.bytes", "10485760", "Bytes asked for in a whole fetch."),
+    count("replica.fetch.backoff.ms", "1000", "Pause of a partition after a leader's error."),
+    positive("replica.socket.timeout.ms", "30000", "Time for a leader's answer."),
+    of(
+        FOLLOWER_RATE,
+        Kind::LONG_NOT_NEGATIVE,
+        None,
+        "Bytes per second for the replicas in follower.replication.throttled.replicas that are \
+         not in sync.",
+    ),
+    of(
+        "default.replication.factor",
+        FACTOR,
+        Some("1"),
+        "Of topics that a Metadata request creates. Not set: the controllers' value counts, as \
+         for num.partitions.",
+    ),
+    positive("min.insync.replicas", "1", "Accepted: it is the leaders that enforce it."),
+    of("offsets.topic.replication.factor", FACTOR, Some("3"), "If this broker creates the topic."),
+    of("transaction.state.log.replication.factor", FACTOR, Some("3"), "Likewise."),
+    positive("transaction.state.log.min.isr", "2", "Likewise."),
+];

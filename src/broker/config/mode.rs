@@ -1,0 +1,60 @@
+//! Standalone or in a cluster: the two have different settings.
+
+use super::cluster_settings::{CLUSTER, JOIN, ROLES};
+use super::server_settings::SERVER;
+use super::source::{Given, Origin};
+use super::table::{self, Setting};
+use super::unsupported::{IN_ONE, NO_LOGIN, ONE_BROKER, ONE_REPLICA};
+use super::value::items;
+
+/// Which settings exist.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Standalone,
+    /// Those of `cluster_settings.rs` are added, or replace the ones of the same name.
+    Cluster,
+}
+
+impl Mode {
+    /// An empty `--join` counts: a script's unset variable must not start a standalone server.
+    pub fn of(written: &[Given]) -> Mode {
+        let join = written.iter().rfind(|it| Mode::Cluster.own_name(&it.name) == Some(JOIN));
+        let joins = join.is_some_and(|it| !it.value.is_empty() || it.origin == Origin::JOIN);
+        let roles = written.iter().rfind(|it| it.name == ROLES);
+        let is_broker = roles.is_some_and(|it| items(&it.value).eq(["broker"]));
+        if joins || is_broker { Mode::Cluster } else { Mode::Standalone }
+    }
+
+    /// The setting of that name, without a listener's prefix.
+    pub fn server(self, name: &str) -> Option<&'static Setting> {
+        self.additions().iter().find(|it| it.name == name).or_else(|| table::server(name))
+    }
+
+    /// All of them, in the order of the documentation.
+    pub fn settings(self) -> impl Iterator<Item = &'static Setting> {
+        let is_kept = move |it: &&Setting| self.additions().iter().all(|new| new.name != it.name);
+        SERVER.iter().filter(is_kept).chain(self.additions())
+    }
+
+    /// The setting that a name stands for: itself, its older name, or the name of its option.
+    pub fn own_name(self, name: &str) -> Option<&'static str> {
+        let full = if name == "join" { JOIN } else { name };
+        table::own_name(name).or_else(|| self.server(full).map(|it| it.name))
+    }
+
+    /// Why a setting is ignored, given the reason of a standalone server.
+    pub fn reason(self, standalone: &'static str) -> &'static str {
+        match (self, standalone) {
+            (Mode::Cluster, ONE_BROKER | ONE_REPLICA | IN_ONE) => "a follower here needs none",
+            (Mode::Cluster, NO_LOGIN) => "logins to other nodes need none here",
+            _ => standalone,
+        }
+    }
+
+    fn additions(self) -> &'static [Setting] {
+        match self {
+            Mode::Standalone => &[],
+            Mode::Cluster => CLUSTER,
+        }
+    }
+}

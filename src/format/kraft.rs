@@ -5,24 +5,25 @@
 //! frame version uvarint (1) | record type uvarint | record version uvarint | flexible struct
 //! ```
 //!
-//! Read are the types that this broker writes and those that Kafka adds when it runs on the same
-//! directory. Of these, records about brokers and controllers are checked and say nothing here;
-//! what would have to be obeyed and isn't (delegation tokens) is an error, never skipped.
+//! Read are all types of Kafka 4.3 and 4.4. A standalone broker owns its log and must give it back
+//! to Kafka whole, so for it what it can't obey (delegation tokens) is an error, never skipped.
+
+mod partitions;
+
+mod cluster;
 
 mod registrations;
 
+pub use cluster::{BrokerChange, BrokerRegistration, ClusterRecord, Endpoint};
+pub use partitions::{PartitionChange, PartitionRecord};
 pub use registrations::Registrations;
 
 use crate::format::acl::{Acl, AclId, UnknownCode};
-use crate::format::compact::{
-    self, CompactError, Reader, put_items, put_nullable_string, put_string, put_tagged,
-};
+use crate::format::compact::{CompactError, Reader, put_nullable_string, put_string, put_tagged};
 use crate::format::kraft_users::{self, QuotaRecord, ScramRecord};
 use crate::format::names::{TopicName, TopicNameError};
-use crate::format::properties::DirectoryId;
-use crate::format::schema::{self, SchemaError};
 use crate::format::varint;
-use crate::units::{BrokerId, LeaderEpoch, PartitionId, ProducerId, TopicId};
+use crate::units::{BrokerId, ProducerId, TopicId};
 
 const FRAME_VERSION: u32 = 1;
 
@@ -43,19 +44,9 @@ const BEGIN_TRANSACTION: u32 = 23;
 const END_TRANSACTION: u32 = 24;
 const ABORT_TRANSACTION: u32 = 25;
 
-/// Registered, unregistered, fenced, unfenced brokers and changes of them, a migration that is
-/// over, controllers, and what a broker forgets that was stopped in order.
-const OF_BROKERS: [u32; 8] = [0, 1, 7, 8, 17, 21, 27, 28];
-
 /// Version of the partition record that is written: with directories and eligible replicas.
 const PARTITION_VERSION: u32 = 2;
-const DIRECTORIES_SINCE: u32 = 1;
-const RECOVERY_STATE_TAG: u32 = 0;
-const ELIGIBLE_TAG: u32 = 1;
-const LAST_KNOWN_TAG: u32 = 2;
-
 const CHANGE_VERSION: u32 = 2;
-const CHANGED_LEADER_TAG: u32 = 1;
 
 /// Why a record can't be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -77,9 +68,6 @@ pub enum KraftError {
     /// A partition number below 0.
     #[error("metadata record: partition {0} is negative")]
     Partition(i32),
-    /// A record about brokers that isn't one.
-    #[error("metadata record: {0}")]
-    OfBrokers(#[from] SchemaError),
     /// A topic whose name breaks the rules.
     #[error("metadata record: {0}")]
     Topic(#[from] TopicNameError),
@@ -179,80 +167,8 @@ pub enum MetadataRecord {
     End,
     /// Those since the last beginning don't.
     Abort,
-    /// About brokers and controllers of Kafka: says nothing here.
-    OfBrokers {
-        /// KRaft's number of the type.
-        kind: u32,
-    },
-}
-
-/// What a change says that matters to a single broker.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PartitionChange {
-    /// The partition.
-    pub partition: PartitionId,
-    /// Its topic.
-    pub topic_id: TopicId,
-    /// The new leader, -1 for none, if the record names one. Each such record raises the leader
-    /// epoch by 1, a leader that stays included (Kafka's `PartitionRegistration.merge`).
-    pub leader: Option<BrokerId>,
-}
-
-/// A partition's state.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PartitionRecord {
-    /// The partition.
-    pub partition: PartitionId,
-    /// Its topic.
-    pub topic_id: TopicId,
-    /// Brokers that hold it.
-    pub replicas: Vec<BrokerId>,
-    /// Those of them in sync.
-    pub isr: Vec<BrokerId>,
-    /// Replicas being removed.
-    pub removing: Vec<BrokerId>,
-    /// Replicas being added.
-    pub adding: Vec<BrokerId>,
-    /// The leader, -1 for none.
-    pub leader: BrokerId,
-    /// 1 while a leader that was elected uncleanly recovers.
-    pub recovery_state: i8,
-    /// Rises with each election.
-    pub leader_epoch: LeaderEpoch,
-    /// Rises with each change of the record.
-    pub partition_epoch: i32,
-    /// For each replica the log directory that holds it.
-    pub directories: Vec<DirectoryId>,
-    /// Replicas that may lead without loss though they are not in sync.
-    pub eligible: Option<Vec<BrokerId>>,
-    /// Last known members of that set.
-    pub last_known_eligible: Option<Vec<BrokerId>>,
-}
-
-impl PartitionRecord {
-    /// The only state that a single broker's partition has.
-    pub fn single(
-        topic_id: TopicId,
-        partition: PartitionId,
-        broker: BrokerId,
-        directory: DirectoryId,
-    ) -> PartitionRecord {
-        PartitionRecord {
-            partition,
-            topic_id,
-            replicas: vec![broker],
-            isr: vec![broker],
-            removing: Vec::new(),
-            adding: Vec::new(),
-            leader: broker,
-            recovery_state: 0,
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: 0,
-            directories: vec![directory],
-            eligible: None,
-            last_known_eligible: None,
-        }
-    }
+    /// What only Kafka's controllers write.
+    Cluster(ClusterRecord),
 }
 
 impl MetadataRecord {
@@ -285,7 +201,7 @@ impl MetadataRecord {
             MetadataRecord::Begin => (BEGIN_TRANSACTION, 0),
             MetadataRecord::End => (END_TRANSACTION, 0),
             MetadataRecord::Abort => (ABORT_TRANSACTION, 0),
-            MetadataRecord::OfBrokers { .. } => unreachable!("it is read, never written"),
+            MetadataRecord::Cluster(_) => unreachable!("it is read, never written"),
         }
     }
 
@@ -296,8 +212,8 @@ impl MetadataRecord {
                 put_string(out, name.as_str());
                 out.extend(topic_id.0);
             }
-            MetadataRecord::Partition(partition) => tagged = put_partition(out, partition),
-            MetadataRecord::PartitionChange(change) => tagged = put_change(out, change),
+            MetadataRecord::Partition(partition) => tagged = partition.put(out),
+            MetadataRecord::PartitionChange(change) => tagged = change.put(out),
             MetadataRecord::Config { resource, name, value } => {
                 let (kind, resource_name) = match resource {
                     ConfigResource::Topic(topic) => (RESOURCE_TOPIC, topic.as_str()),
@@ -332,26 +248,27 @@ impl MetadataRecord {
             | MetadataRecord::Begin
             | MetadataRecord::End
             | MetadataRecord::Abort
-            | MetadataRecord::OfBrokers { .. } => {}
+            | MetadataRecord::Cluster(_) => {}
         }
         put_tagged(out, &tagged);
     }
 
-    /// Reads a record's value.
+    /// Reads a record's value, as a standalone broker does.
     ///
     /// # Errors
     /// [`KraftError`].
     pub fn decode(value: &[u8]) -> Result<MetadataRecord, KraftError> {
-        let mut reader = Reader::new(value);
-        let frame = reader.uvarint()?;
-        if frame != FRAME_VERSION {
-            return Err(KraftError::Frame(frame));
-        }
-        let (kind, version) = (reader.uvarint()?, reader.uvarint()?);
+        let (kind, version, mut reader) = split(value)?;
         let record = match (kind, version) {
-            (PARTITION, 0..=PARTITION_VERSION) => decode_partition(&mut reader, version)?,
-            (PARTITION_CHANGE, 0..=CHANGE_VERSION) => decode_change(&mut reader)?,
-            _ if OF_BROKERS.contains(&kind) => decode_of_brokers(&mut reader, kind, version)?,
+            (PARTITION, 0..=PARTITION_VERSION) => {
+                MetadataRecord::Partition(PartitionRecord::take(&mut reader, version)?)
+            }
+            (PARTITION_CHANGE, 0..=CHANGE_VERSION) => {
+                MetadataRecord::PartitionChange(PartitionChange::take(&mut reader)?)
+            }
+            _ if cluster::is_known(kind, version) => {
+                MetadataRecord::Cluster(cluster::take(&mut reader, kind, version)?)
+            }
             (_, 0) => {
                 let record = decode_fields(&mut reader, kind)?;
                 reader.tagged(|_, _| Ok(()))?;
@@ -361,6 +278,33 @@ impl MetadataRecord {
         };
         reader.end()?;
         Ok(record)
+    }
+
+    /// The same for a member of a cluster, which also takes the records of Kafka 4.4 and those
+    /// that are other nodes' to obey.
+    ///
+    /// # Errors
+    /// [`KraftError`].
+    pub fn decode_in_cluster(value: &[u8]) -> Result<MetadataRecord, KraftError> {
+        match MetadataRecord::decode(value) {
+            Err(KraftError::Unknown { version: 0, .. } | KraftError::Resource(_)) => {
+                let (kind, _, mut reader) = split(value)?;
+                let record = cluster::take_for_member(&mut reader, kind)?;
+                reader.tagged(|_, _| Ok(()))?;
+                reader.end()?;
+                Ok(MetadataRecord::Cluster(record))
+            }
+            decoded => decoded,
+        }
+    }
+}
+
+/// A record's type and version, and a reader at its first field.
+fn split(value: &[u8]) -> Result<(u32, u32, Reader<'_>), KraftError> {
+    let mut reader = Reader::new(value);
+    match reader.uvarint()? {
+        FRAME_VERSION => Ok((reader.uvarint()?, reader.uvarint()?, reader)),
+        frame => Err(KraftError::Frame(frame)),
     }
 }
 
@@ -434,116 +378,6 @@ fn put_acl(out: &mut Vec<u8>, id: AclId, acl: &Acl) {
     put_string(out, &acl.host);
     out.extend(acl.operation.code().to_be_bytes());
     out.extend(acl.permission.code().to_be_bytes());
-}
-
-/// Only its form matters.
-fn decode_of_brokers(
-    reader: &mut Reader<'_>,
-    kind: u32,
-    version: u32,
-) -> Result<MetadataRecord, KraftError> {
-    let unknown = || KraftError::Unknown { kind, version };
-    let number = |it: u32| i16::try_from(it).ok();
-    let schema = number(kind).and_then(|it| schema::METADATA.values.get(&it));
-    let version_number = number(version).ok_or_else(unknown)?;
-    schema.ok_or_else(unknown)?.decode_front(version_number, reader)?;
-    Ok(MetadataRecord::OfBrokers { kind })
-}
-
-fn partition_id(reader: &mut Reader<'_>) -> Result<PartitionId, KraftError> {
-    let number = reader.i32()?;
-    u32::try_from(number).map(PartitionId).map_err(|_| KraftError::Partition(number))
-}
-
-/// The other tagged fields are about replicas; a single broker is its own.
-fn decode_change(reader: &mut Reader<'_>) -> Result<MetadataRecord, KraftError> {
-    let partition = partition_id(reader)?;
-    let topic_id = TopicId(reader.array()?);
-    let mut leader = None;
-    reader.tagged(|tag, mut field| {
-        if tag != CHANGED_LEADER_TAG {
-            return Ok(());
-        }
-        leader = Some(BrokerId(field.i32()?));
-        field.end()
-    })?;
-    Ok(MetadataRecord::PartitionChange(PartitionChange { partition, topic_id, leader }))
-}
-
-fn decode_partition(reader: &mut Reader<'_>, version: u32) -> Result<MetadataRecord, KraftError> {
-    let mut record = PartitionRecord {
-        partition: partition_id(reader)?,
-        topic_id: TopicId(reader.array()?),
-        replicas: brokers(reader)?,
-        isr: brokers(reader)?,
-        removing: brokers(reader)?,
-        adding: brokers(reader)?,
-        leader: BrokerId(reader.i32()?),
-        recovery_state: 0,
-        leader_epoch: LeaderEpoch(reader.i32()?),
-        partition_epoch: reader.i32()?,
-        directories: Vec::new(),
-        eligible: None,
-        last_known_eligible: None,
-    };
-    if version >= DIRECTORIES_SINCE {
-        record.directories = reader.items(16, |reader| reader.array().map(DirectoryId))?;
-    }
-    reader.tagged(|tag, mut field| {
-        match tag {
-            RECOVERY_STATE_TAG => record.recovery_state = field.i8()?,
-            ELIGIBLE_TAG => record.eligible = nullable_brokers(&mut field)?,
-            LAST_KNOWN_TAG => record.last_known_eligible = nullable_brokers(&mut field)?,
-            _ => return Ok(()),
-        }
-        field.end()
-    })?;
-    Ok(MetadataRecord::Partition(record))
-}
-
-fn nullable_brokers(reader: &mut Reader<'_>) -> Result<Option<Vec<BrokerId>>, CompactError> {
-    reader.nullable_items(size_of::<i32>(), |reader| reader.i32().map(BrokerId))
-}
-
-fn brokers(reader: &mut Reader<'_>) -> Result<Vec<BrokerId>, CompactError> {
-    nullable_brokers(reader)?.ok_or(CompactError::Null)
-}
-
-/// Appends the fields; gives the tagged ones, which are left out at their defaults.
-fn put_partition(out: &mut Vec<u8>, record: &PartitionRecord) -> Vec<(u32, Vec<u8>)> {
-    out.extend(i32::try_from(record.partition.0).expect("below 2^31").to_be_bytes());
-    out.extend(record.topic_id.0);
-    for brokers in [&record.replicas, &record.isr, &record.removing, &record.adding] {
-        put_brokers(out, brokers);
-    }
-    for number in [record.leader.0, record.leader_epoch.0, record.partition_epoch] {
-        out.extend(number.to_be_bytes());
-    }
-    put_items(out, &record.directories, |out, directory| out.extend(directory.0));
-    let mut tagged = Vec::new();
-    if record.recovery_state != 0 {
-        tagged.push((RECOVERY_STATE_TAG, record.recovery_state.to_be_bytes().to_vec()));
-    }
-    let sets = [(ELIGIBLE_TAG, &record.eligible), (LAST_KNOWN_TAG, &record.last_known_eligible)];
-    for (tag, brokers) in sets {
-        if let Some(brokers) = brokers {
-            let mut field = Vec::new();
-            put_brokers(&mut field, brokers);
-            tagged.push((tag, field));
-        }
-    }
-    tagged
-}
-
-fn put_change(out: &mut Vec<u8>, change: &PartitionChange) -> Vec<(u32, Vec<u8>)> {
-    out.extend(i32::try_from(change.partition.0).expect("below 2^31").to_be_bytes());
-    out.extend(change.topic_id.0);
-    let leader = change.leader.map(|leader| (CHANGED_LEADER_TAG, leader.0.to_be_bytes().to_vec()));
-    leader.into_iter().collect()
-}
-
-fn put_brokers(out: &mut Vec<u8>, brokers: &[BrokerId]) {
-    compact::put_items(out, brokers, |out, broker| out.extend(broker.0.to_be_bytes()));
 }
 
 #[cfg(test)]

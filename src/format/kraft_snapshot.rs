@@ -16,8 +16,9 @@ use bytes::BytesMut;
 
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use crate::format::schema::{self, Value};
 use crate::format::{control, stored};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
+use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, Timestamp};
 
 /// What the name of a snapshot ends in.
 pub const SUFFIX: &str = ".checkpoint";
@@ -90,6 +91,25 @@ impl Quorum {
         if let Ok(kind @ (KRAFT_VERSION | VOTERS)) = control::kind(key) {
             self.0.insert(kind, value.to_vec());
         }
+    }
+
+    /// The level of `kraft.version`; 0 for a static quorum.
+    pub fn kraft_version(&self) -> i16 {
+        let record = self.record(KRAFT_VERSION);
+        record.and_then(|it| number(it.get("kRaftVersion")?)).unwrap_or(0)
+    }
+
+    /// The ids of the voters; none for a static quorum.
+    pub fn voters(&self) -> Vec<BrokerId> {
+        let record = self.record(VOTERS);
+        let Some(Value::List(voters)) = record.as_ref().and_then(|it| it.get("voters")) else {
+            return Vec::new();
+        };
+        voters.iter().filter_map(|it| number(it.get("voterId")?).map(BrokerId)).collect()
+    }
+
+    fn record(&self, kind: i16) -> Option<Value> {
+        schema::CONTROL.values.get(&kind)?.decode(0, self.0.get(&kind)?).ok()
     }
 }
 
@@ -167,6 +187,11 @@ impl Snapshot {
         }
         Ok(first_kind)
     }
+}
+
+fn number<T: TryFrom<i64>>(value: &Value) -> Option<T> {
+    let Value::Number(number) = value else { return None };
+    T::try_from(*number).ok()
 }
 
 fn control_batch<'a>(

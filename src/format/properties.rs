@@ -24,6 +24,15 @@ pub const FILE_NAME: &str = "meta.properties";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DirectoryId(pub [u8; 16]);
 
+impl DirectoryId {
+    /// In a partition's registration: one from before directories had ids.
+    pub const MIGRATING: DirectoryId = DirectoryId(0_u128.to_be_bytes());
+    /// There: the broker has not chosen one yet.
+    pub const UNASSIGNED: DirectoryId = DirectoryId(1_u128.to_be_bytes());
+    /// There: the replica is offline.
+    pub const LOST: DirectoryId = DirectoryId(2_u128.to_be_bytes());
+}
+
 /// As the file has it.
 impl std::fmt::Display for DirectoryId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

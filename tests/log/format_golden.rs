@@ -8,6 +8,7 @@ use std::path::Path;
 
 use uringlog::format::batch::{BatchHeader, Codec};
 use uringlog::format::codec::decompress;
+use uringlog::format::kraft::ClusterRecord::{RegisterBroker, RegisterController};
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::record::{self, NewRecord, RecordView, RecordsIter};
 use uringlog::format::scan::{Scan, Window, batch_at, bytes_of};
@@ -92,7 +93,9 @@ fn metadata_records_are_read_and_written_alike() {
             let value = item.expect("Kafka wrote it").value.expect("a metadata record");
             match MetadataRecord::decode(value) {
                 // Kafka's brokers and controllers register; ours doesn't.
-                Ok(MetadataRecord::OfBrokers { kind: 0 | 27 }) => unknown += 1,
+                Ok(MetadataRecord::Cluster(RegisterBroker(_) | RegisterController(_))) => {
+                    unknown += 1
+                }
                 Ok(record) => {
                     assert_eq!(record.encode(), value, "{record:?}");
                     known += 1;

@@ -151,7 +151,7 @@ mod tests {
         Ok(std::sync::Arc::new(Topic {
             name: TopicName::new("topic").expect("a legal name"),
             id: TopicId([id; 16]),
-            leader_epochs: Vec::new(),
+            registrations: Vec::new(),
             overrides: Overrides::new(),
         }))
     }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::broker::config::AuthorizerConfig;
-use crate::broker::metadata::acls::{Acls, Subject};
+use crate::broker::metadata::acls::Acls;
 use crate::format::acl::{
     Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
@@ -85,11 +85,11 @@ impl<'a> Rights<'a> {
             return Rule::SuperUser;
         }
         let (kind, name) = resource.parts();
-        let subjects = Subject::all_of(self.principal, self.address);
+        let subjects = self.acls.subjects_of(self.principal, self.address);
         let (mut allowing, mut is_covered) = (None, false);
         for entries in self.acls.covering(kind, name) {
             is_covered = true;
-            let own = subjects.iter().filter_map(|it| entries.get(it)).flatten();
+            let own = subjects.clone().filter_map(|it| entries.get(&it)).flatten();
             for acl in own.map(|entry| &entry.1).filter(|acl| applies(acl, operation)) {
                 match acl.permission {
                     Permission::Deny => return Rule::MatchingAcl(acl),
@@ -109,18 +109,18 @@ impl<'a> Rights<'a> {
     pub fn may_write_some_topic(self) -> bool {
         /// What Kafka asks about first, for super users and resources without ACLs.
         const ANY_TOPIC: Resource<'_> = Resource::Topic("hardcode");
-        let subjects = Subject::all_of(self.principal, self.address);
+        let subjects = self.acls.subjects_of(self.principal, self.address);
         let is_write = |acl: &Acl, permission| {
             (acl.resource_type, acl.permission) == (ResourceType::Topic, permission)
                 && applies(acl, Operation::Write)
         };
         let is_void = |allow: &Acl| {
             let resources = self.acls.covering(ResourceType::Topic, &allow.name);
-            let own =
-                resources.flat_map(|entries| subjects.iter().filter_map(|it| entries.get(it)));
+            let own = resources
+                .flat_map(|entries| subjects.clone().filter_map(move |it| entries.get(&it)));
             own.flatten().any(|it| is_write(&it.1, Permission::Deny) && includes(&it.1, allow))
         };
-        let mut own = subjects.iter().flat_map(|subject| self.acls.of_subject(subject));
+        let mut own = subjects.clone().flat_map(|subject| self.acls.of_subject(&subject));
         self.rule(Operation::Write, ANY_TOPIC).allows()
             || own.any(|it| is_write(&it.1, Permission::Allow) && !is_void(&it.1))
     }

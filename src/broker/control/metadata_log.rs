@@ -5,7 +5,7 @@
 
 mod state;
 
-mod snapshot_files;
+pub(crate) mod snapshot_files;
 
 mod replay;
 
@@ -16,10 +16,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use replay::Replay;
+pub use replay::Replay;
 pub(super) use replay::formatted_users;
 use snapshots::Snapshots;
-use state::State;
+pub use state::State;
 
 use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::log_loader::tell;

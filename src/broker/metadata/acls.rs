@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
+use crate::broker::metadata::network::Network;
 use crate::format::acl::{Acl, AclFilter, AclId, EVERYONE, PatternType, ResourceType, WILDCARD};
 
 /// Most ACLs: one answer can list them all.
@@ -26,29 +27,23 @@ pub struct Subject {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Host {
     Address(IpAddr),
-    /// Kafka stores any text. A name or a network matches no client.
+    Network(Network),
+    /// Kafka stores any text. A name matches no client.
     Other(Box<str>),
 }
 
 impl Subject {
-    /// The subjects that a client is one of.
-    pub fn all_of(principal: &Arc<str>, address: IpAddr) -> [Subject; 4] {
-        [(true, true), (true, false), (false, true), (false, false)].map(|(is_named, has_host)| {
-            Subject {
-                principal: is_named.then(|| principal.clone()),
-                host: has_host.then(|| Host::Address(address.to_canonical())),
-            }
-        })
-    }
-
     fn new(principal: &str, host: &str) -> Subject {
         // Java writes a link-local address with its zone.
-        let address = host.split_once('%').map_or(host, |(address, _)| address);
+        let zoned = host.split_once('%').filter(|(_, zone)| !zone.contains('/'));
+        let address = zoned.map_or(host, |(address, _)| address);
         Subject {
             principal: (principal != EVERYONE).then(|| principal.into()),
             host: (host != WILDCARD).then(|| match address.parse::<IpAddr>() {
                 Ok(address) => Host::Address(address.to_canonical()),
-                Err(_) => Host::Other(host.into()),
+                Err(_) => {
+                    Network::parse(host).map_or_else(|| Host::Other(host.into()), Host::Network)
+                }
             }),
         }
     }
@@ -79,9 +74,33 @@ pub struct Acls {
     by_subject: RedBlackTreeMapSync<(Subject, AclId), Entry>,
     text_bytes: usize,
     version: u64,
+    /// How many ACLs have a network of each length; `None` where networks match no client.
+    network_lengths: Option<BTreeMap<u8, usize>>,
 }
 
 impl Acls {
+    /// None yet. Hosts in CIDR notation will count, as in Kafka 4.4; by default they don't, as in
+    /// Kafka 4.3.
+    pub fn with_networks() -> Acls {
+        Acls { network_lengths: Some(BTreeMap::new()), ..Acls::default() }
+    }
+
+    /// The subjects that a client is one of.
+    pub fn subjects_of(
+        &self,
+        principal: &Arc<str>,
+        address: IpAddr,
+    ) -> impl Iterator<Item = Subject> + Clone {
+        let address = address.to_canonical();
+        let lengths = self.network_lengths.iter().flat_map(BTreeMap::keys);
+        let networks = lengths.filter_map(move |it| Network::around(address, *it));
+        let hosts = std::iter::once(Host::Address(address)).chain(networks.map(Host::Network));
+        [Some(principal), None].into_iter().flat_map(move |principal| {
+            let hosts = hosts.clone().map(Some).chain([None]);
+            hosts.map(move |host| Subject { principal: principal.cloned(), host })
+        })
+    }
+
     /// How many there are.
     pub fn count(&self) -> usize {
         self.by_id.size()
@@ -95,6 +114,10 @@ impl Acls {
     /// Grows with every change.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    pub(super) fn set_version(&mut self, version: u64) {
+        self.version = version;
     }
 
     /// Whether an equal one is there.
@@ -120,7 +143,10 @@ impl Acls {
     }
 
     /// Those of one subject.
-    pub fn of_subject(&self, subject: &Subject) -> impl Iterator<Item = &Entry> {
+    pub fn of_subject<'a>(
+        &'a self,
+        subject: &Subject,
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let all_ids = (subject.clone(), [0; 16])..=(subject.clone(), [u8::MAX; 16]);
         self.by_subject.range(all_ids).map(|(_, entry)| entry)
     }
@@ -159,6 +185,10 @@ impl Acls {
         }
         let (entry, subject) =
             (Arc::new((id, acl.clone())), Subject::new(&acl.principal, &acl.host));
+        if let (Some(lengths), Some(Host::Network(it))) = (&mut self.network_lengths, &subject.host)
+        {
+            *lengths.entry(it.length).or_default() += 1;
+        }
         self.by_id.insert_mut(id, entry.clone());
         self.by_subject.insert_mut((subject.clone(), id), entry.clone());
         self.by_resource.entry(acl.resource_type).or_default().insert(subject, &entry);
@@ -173,6 +203,10 @@ impl Acls {
         let Some(entry) = self.by_id.get(&id).cloned() else { return false };
         let acl = &entry.1;
         let subject = Subject::new(&acl.principal, &acl.host);
+        if let (Some(lengths), Some(Host::Network(it))) = (&mut self.network_lengths, &subject.host)
+        {
+            count_down(lengths, it.length);
+        }
         self.by_id.remove_mut(&id);
         self.by_resource.get_mut(&acl.resource_type).expect(INDEXED).remove(&subject, &entry);
         self.by_subject.remove_mut(&(subject, id));
@@ -221,11 +255,15 @@ impl Resources {
             names.remove_mut(name);
         }
         if pattern == PatternType::Prefixed {
-            let count = self.prefix_lengths.get_mut(&name.len()).expect(INDEXED);
-            *count -= 1;
-            if *count == 0 {
-                self.prefix_lengths.remove(&name.len());
-            }
+            count_down(&mut self.prefix_lengths, name.len());
         }
+    }
+}
+
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
+    let count = counts.get_mut(&key).expect(INDEXED);
+    *count -= 1;
+    if *count == 0 {
+        counts.remove(&key);
     }
 }

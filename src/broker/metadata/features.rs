@@ -25,3 +25,39 @@ pub const FEATURES: [(&str, i16); 3] = [
     (TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL),
     (GROUP_VERSION, GROUP_VERSION_LEVEL),
 ];
+
+/// The feature whose level says whether the voters can change. Control records carry it.
+pub const KRAFT_VERSION: &str = "kraft.version";
+
+/// The feature that turns eligible leader replicas on (KIP-966).
+pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
+
+/// The lowest `metadata.version` of a cluster that can be joined: that of Kafka 3.9, which has
+/// directory ids and Fetch 17.
+pub const METADATA_VERSION_MIN: i16 = 21;
+
+/// The highest: that of Kafka 4.4.
+pub const METADATA_VERSION_MAX: i16 = 33;
+
+/// From this `metadata.version` on brokers know Fetch 18.
+pub const FETCH_18_SINCE: i16 = 27;
+
+/// From this one on a broker can cordon its directories (KIP-1066).
+pub const CORDON_SINCE: i16 = 30;
+
+/// What a member of a cluster declares: name, lowest and highest level. It serves neither share
+/// groups nor streams groups, but the controllers register no broker that lacks a feature in use.
+pub const SUPPORTED: [(&str, i16, i16); 7] = [
+    (ELR_VERSION, 0, 1),
+    (GROUP_VERSION, 0, GROUP_VERSION_LEVEL),
+    (KRAFT_VERSION, 0, 1),
+    (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
+    ("share.version", 0, 2),
+    ("streams.version", 0, 1),
+    (TRANSACTION_VERSION, 0, TRANSACTION_VERSION_LEVEL),
+];
+
+/// The lowest and highest level of a feature in a cluster. One that is unknown has to be off.
+pub fn supported(name: &str) -> (i16, i16) {
+    SUPPORTED.iter().find(|it| it.0 == name).map_or((0, 0), |it| (it.1, it.2))
+}

@@ -1,19 +1,26 @@
 //! The metadata image: which topics there are, with their ids, partitions and configs.
 //!
 //! A plain value, made by applying KRaft records in the order of `__cluster_metadata-0`, and by
-//! nothing else. The controller owns the working copy; the shards see frozen ones (`Arc<Image>`),
-//! told apart by their version.
+//! nothing else. The controller, or in a cluster the observer, owns the working copy; the shards
+//! see frozen ones (`Arc<Image>`), told apart by their version.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::broker::metadata::acls::Acls;
+use crate::broker::metadata::features::KRAFT_VERSION;
+use crate::broker::metadata::nodes::Nodes;
+use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::metadata::settings::Settings;
 use crate::format::acl::AclId;
 use crate::format::id;
-use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionChange, PartitionRecord};
+use crate::format::kraft::{
+    BrokerRegistration, ClusterRecord, ConfigResource, MetadataRecord, PartitionChange,
+    PartitionRecord,
+};
+use crate::format::kraft_snapshot::Quorum;
 use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
-use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+use crate::units::{BrokerId, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, usize_of};
 
 /// Topic configs as they were set: Kafka's names and the values' text.
 pub type Overrides = BTreeMap<String, String>;
@@ -25,8 +32,8 @@ pub struct Topic {
     pub name: TopicName,
     /// Its id; a topic that is deleted and made again gets another one.
     pub id: TopicId,
-    /// Leader epoch of each partition; the partition's number is the place in the list.
-    pub leader_epochs: Vec<LeaderEpoch>,
+    /// The state of each partition; the partition's number is the place in the list.
+    pub registrations: Vec<Registration>,
     /// What was set for this topic.
     pub overrides: Overrides,
 }
@@ -34,7 +41,7 @@ pub struct Topic {
 impl Topic {
     /// How many partitions it has.
     pub fn partition_count(&self) -> u32 {
-        u32::try_from(self.leader_epochs.len()).expect("partition numbers fit 31 bits")
+        u32::try_from(self.registrations.len()).expect("partition numbers fit 31 bits")
     }
 
     /// The numbers of its partitions, from 0.
@@ -49,8 +56,12 @@ impl Topic {
 
     /// Leader epoch of a partition; `None` when there is no such partition.
     pub fn leader_epoch(&self, partition: PartitionId) -> Option<LeaderEpoch> {
-        let index = usize::try_from(partition.0).ok()?;
-        self.leader_epochs.get(index).copied()
+        self.registration(partition).map(|it| it.leader_epoch)
+    }
+
+    /// The state of a partition; `None` when there is no such partition.
+    pub fn registration(&self, partition: PartitionId) -> Option<&Registration> {
+        self.registrations.get(usize::try_from(partition.0).ok()?)
     }
 }
 
@@ -69,6 +80,14 @@ pub enum ImageError {
     /// The removal of an ACL that isn't there.
     #[error("a record removes the ACL {}, which no earlier record creates", id::encode(*.0))]
     UnknownAcl(AclId),
+    /// A change of a broker that isn't there.
+    #[error("a record changes broker {id} in epoch {epoch}, which no earlier record registers")]
+    UnknownBroker {
+        /// The broker.
+        id: BrokerId,
+        /// Its epoch, by the record.
+        epoch: i64,
+    },
     /// Partitions come in order from 0.
     #[error("a record is about partition {partition} of {topic}, whose next one is {next}")]
     PartitionOrder {
@@ -84,8 +103,10 @@ pub enum ImageError {
 /// Everything that the metadata log says, up to some record.
 #[derive(Clone, Default, Debug)]
 pub struct Image {
-    /// Grows by one with every change that the controller publishes.
+    /// Grows with every change: by one, or in a cluster to the offset after the record.
     pub version: u64,
+    is_of_cluster: bool,
+    nodes: Arc<Nodes>,
     names: BTreeMap<Box<str>, TopicId>,
     ids: HashMap<TopicId, Arc<Topic>>,
     deleted: Arc<HashSet<TopicId>>,
@@ -101,6 +122,42 @@ pub struct Image {
 }
 
 impl Image {
+    /// The empty image of a cluster. The default is that of a standalone broker, which takes no
+    /// notice of other nodes.
+    pub fn of_cluster() -> Image {
+        Image { is_of_cluster: true, acls: Arc::new(Acls::with_networks()), ..Image::default() }
+    }
+
+    /// Which of the two it is.
+    pub fn is_of_cluster(&self) -> bool {
+        self.is_of_cluster
+    }
+
+    /// What `node` is for a partition. A standalone broker leads all that exist, whatever Kafka
+    /// left in its log.
+    pub fn role(&self, topic: &Topic, partition: PartitionId, node: BrokerId) -> Role {
+        match topic.registration(partition) {
+            Some(registration) if self.is_of_cluster => registration.role_of(node),
+            Some(_) => Role::Leader,
+            None => Role::None,
+        }
+    }
+
+    /// The cluster's brokers by id, fenced ones too.
+    pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
+        self.nodes.brokers.values().map(|it| &**it)
+    }
+
+    /// One of them.
+    pub fn broker(&self, id: BrokerId) -> Option<&BrokerRegistration> {
+        self.nodes.brokers.get(&id).map(|it| &**it)
+    }
+
+    /// The ids of the controllers that have registered or vote, in order.
+    pub fn controller_ids(&self) -> impl Iterator<Item = BrokerId> {
+        self.nodes.controllers.union(&self.nodes.voters).copied()
+    }
+
     /// The topic of that name. A name that is longer than any topic's is not looked at, as requests
     /// may have it for each of many partitions.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
@@ -127,6 +184,7 @@ impl Image {
     }
 
     /// Whether a topic with that id was there and has been deleted since they were last forgotten.
+    /// Never in a cluster, where a snapshot may hide a deletion.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deleted.contains(&id)
     }
@@ -207,7 +265,7 @@ impl Image {
             }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
             MetadataRecord::FeatureLevel { name, level } => {
-                self.features.insert(name.clone(), *level);
+                self.set_feature(name, *level);
                 Ok(())
             }
             MetadataRecord::ProducerIds { next, .. } => {
@@ -215,12 +273,64 @@ impl Image {
                 Ok(())
             }
             MetadataRecord::PartitionChange(change) => self.change_partition(change),
+            MetadataRecord::Cluster(record) if self.is_of_cluster => self.apply_of_cluster(record),
             // Whoever replays the log puts off what stands between a beginning and its end.
             MetadataRecord::NoOp
             | MetadataRecord::Begin
             | MetadataRecord::End
             | MetadataRecord::Abort
-            | MetadataRecord::OfBrokers { .. } => Ok(()),
+            | MetadataRecord::Cluster(_) => Ok(()),
+        }
+    }
+
+    /// Takes what the control records of a cluster's log say.
+    pub fn set_quorum(&mut self, quorum: &Quorum) {
+        self.set_feature(KRAFT_VERSION, quorum.kraft_version());
+        Arc::make_mut(&mut self.nodes).voters = quorum.voters().into_iter().collect();
+    }
+
+    /// Says that it was made of a cluster's snapshot that ends here. Its versions then differ from
+    /// those of any image before it, which caches rely on.
+    pub fn set_snapshot_end(&mut self, end: Offset) {
+        (self.version, self.log_end) = (end.0, end);
+        Arc::make_mut(&mut self.acls).set_version(end.0);
+    }
+
+    fn apply_of_cluster(&mut self, record: &ClusterRecord) -> Result<(), ImageError> {
+        let nodes = Arc::make_mut(&mut self.nodes);
+        match record {
+            ClusterRecord::RegisterBroker(broker) => {
+                nodes.brokers.insert(broker.id, broker.clone().into());
+            }
+            ClusterRecord::UnregisterBroker(id) => drop(nodes.brokers.remove(id)),
+            ClusterRecord::BrokerChange(change) => nodes.change_broker(change)?,
+            ClusterRecord::RegisterController(id) => _ = nodes.controllers.insert(*id),
+            ClusterRecord::UnregisterController(id) => _ = nodes.controllers.remove(id),
+            ClusterRecord::ClearElr(topic) => self.clear_eligible(topic),
+            ClusterRecord::MigrationState | ClusterRecord::Unused { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// A standalone broker keeps a level of 0, or its next start would raise it.
+    fn set_feature(&mut self, name: &str, level: i16) {
+        if level == 0 && self.is_of_cluster {
+            self.features.remove(name);
+        } else {
+            self.features.insert(name.to_owned(), level);
+        }
+    }
+
+    /// Of one topic, or of all for an empty name.
+    fn clear_eligible(&mut self, name: &str) {
+        let has_any =
+            |it: &Registration| !(it.eligible().is_empty() && it.last_known_eligible().is_empty());
+        let change = PartitionChange::clearing_eligible();
+        let named = self.ids.values_mut().filter(|it| name.is_empty() || it.name.as_str() == name);
+        for topic in named.filter(|topic| topic.registrations.iter().any(has_any)) {
+            for known in Arc::make_mut(topic).registrations.iter_mut().filter(|it| has_any(it)) {
+                *known = known.merged(&change, &[]);
+            }
         }
     }
 
@@ -230,7 +340,7 @@ impl Image {
         }
         self.names.insert(name.as_str().into(), id);
         let name = name.clone();
-        let topic = Topic { name, id, leader_epochs: Vec::new(), overrides: Overrides::new() };
+        let topic = Topic { name, id, registrations: Vec::new(), overrides: Overrides::new() };
         self.ids.insert(id, Arc::new(topic));
         Ok(())
     }
@@ -245,13 +355,13 @@ impl Image {
             let (topic, partition) = (topic.name.clone(), record.partition);
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        let epochs = &mut Arc::make_mut(topic).leader_epochs;
+        let (all, index) = (&mut Arc::make_mut(topic).registrations, usize_of(number.into()));
+        let registration = Registration::new(record, &all[..index]);
         if number == next {
-            epochs.push(record.leader_epoch);
+            all.push(registration);
             self.partition_count += 1;
         } else {
-            let index = usize::try_from(number).expect("a list's index fits memory");
-            epochs[index] = record.leader_epoch;
+            all[index] = registration;
         }
         Ok(())
     }
@@ -264,10 +374,8 @@ impl Image {
             let topic = topic.name.clone();
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        if change.leader.is_some() {
-            let index = usize::try_from(partition.0).expect("a list's index fits memory");
-            Arc::make_mut(topic).leader_epochs[index].0 += 1;
-        }
+        let (all, index) = (&mut Arc::make_mut(topic).registrations, usize_of(partition.0.into()));
+        all[index] = all[index].merged(change, &all[..index]);
         Ok(())
     }
 
@@ -286,7 +394,9 @@ impl Image {
         let topic = self.ids.remove(&id).ok_or(ImageError::UnknownTopic(id))?;
         self.names.remove(topic.name.as_str());
         self.partition_count -= u64::from(topic.partition_count());
-        Arc::make_mut(&mut self.deleted).insert(id);
+        if !self.is_of_cluster {
+            Arc::make_mut(&mut self.deleted).insert(id);
+        }
         Ok(())
     }
 }
@@ -296,7 +406,7 @@ mod tests {
     use super::*;
 
     use crate::format::properties::DirectoryId;
-    use crate::units::{BrokerId, ProducerId};
+    use crate::units::ProducerId;
 
     const FLIGHTS: TopicId = TopicId([7; 16]);
 
@@ -342,7 +452,8 @@ mod tests {
             partition(1, 3),
         ]);
         let found = image.topic("flights").expect("it was created");
-        assert_eq!(found.leader_epochs, [LeaderEpoch(0), LeaderEpoch(3)]);
+        let epochs = Vec::from_iter(found.registrations.iter().map(|it| it.leader_epoch));
+        assert_eq!(epochs, [LeaderEpoch(0), LeaderEpoch(3)]);
         assert_eq!(image.topic_by_id(FLIGHTS), Some(found));
         assert_eq!(found.overrides.iter().len(), 1);
         assert_eq!(image.partition_count(), 2);
@@ -353,7 +464,8 @@ mod tests {
     fn a_change_of_the_leader_raises_the_epoch() {
         let change = |number, leader: Option<i32>| {
             let (partition, leader) = (PartitionId(number), leader.map(BrokerId));
-            let change = PartitionChange { partition, topic_id: FLIGHTS, leader };
+            let change =
+                PartitionChange { partition, topic_id: FLIGHTS, leader, ..Default::default() };
             MetadataRecord::PartitionChange(change)
         };
         let mut image = image(&[
@@ -362,10 +474,10 @@ mod tests {
             change(0, Some(-1)),
             change(0, None),
             change(0, Some(1)),
-            MetadataRecord::OfBrokers { kind: 17 },
+            MetadataRecord::Cluster(ClusterRecord::BrokerChange(Default::default())),
         ]);
         let found = image.topic("flights").expect("it was created");
-        assert_eq!(found.leader_epochs, [LeaderEpoch(6)]);
+        assert_eq!(found.leader_epoch(PartitionId(0)), Some(LeaderEpoch(6)));
         let beyond = image.apply(&change(1, Some(1)));
         assert!(matches!(beyond, Err(ImageError::PartitionOrder { next: 1, .. })));
     }

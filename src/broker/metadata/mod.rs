@@ -4,11 +4,17 @@ pub mod errors;
 
 pub mod placement;
 
+pub mod registration;
+
+mod nodes;
+
 pub mod image;
 
 pub mod features;
 
 pub mod settings;
+
+mod network;
 
 pub mod acls;
 

@@ -74,7 +74,7 @@ impl Settings {
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::PartitionChange(_)
-            | MetadataRecord::OfBrokers { .. }
+            | MetadataRecord::Cluster(_)
             | MetadataRecord::Acl { .. }
             | MetadataRecord::RemoveAcl { .. }
             | MetadataRecord::Begin

@@ -3,27 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use super::cluster::{BROKER_CHANGE, CHANGED_FENCING_TAG};
 use super::{
-    FRAME_VERSION, KraftError, MetadataRecord, PartitionChange, PartitionRecord, brokers,
-    nullable_brokers,
+    BrokerChange, ClusterRecord, FRAME_VERSION, KraftError, MetadataRecord, PartitionChange,
+    PartitionRecord, split,
 };
-use crate::format::compact::{CompactError, Reader, put_tagged};
+use crate::format::compact::put_tagged;
 use crate::format::names::TopicName;
-use crate::format::properties::DirectoryId;
 use crate::format::varint;
 use crate::units::{BrokerId, TopicId, usize_of};
-
-const REGISTER_BROKER: u32 = 0;
-const UNREGISTER_BROKER: u32 = 1;
-const FENCE_BROKER: u32 = 7;
-const UNFENCE_BROKER: u32 = 8;
-const BROKER_CHANGE: u32 = 17;
-const MIGRATION_STATE: u32 = 21;
-const REGISTER_CONTROLLER: u32 = 27;
-const CLEAR_ELIGIBLE: u32 = 28;
-
-/// In a change of a broker: 1 fences it, -1 ends that.
-const FENCED_TAG: u32 = 0;
 
 /// The values of a topic's partition records, by the partition's number.
 type Partitions = Vec<Box<[u8]>>;
@@ -32,9 +20,10 @@ type Partitions = Vec<Box<[u8]>>;
 #[derive(Clone, Default, Debug)]
 pub struct Registrations {
     topics: BTreeMap<TopicId, (TopicName, Partitions)>,
-    brokers: BTreeMap<i32, Broker>,
-    controllers: BTreeMap<i32, Vec<u8>>,
+    brokers: BTreeMap<BrokerId, Broker>,
+    controllers: BTreeMap<BrokerId, Vec<u8>>,
     migration_state: Option<Vec<u8>>,
+    unused: BTreeMap<Vec<String>, Vec<u8>>,
 }
 
 /// A registration, and all its changes as one: they may have fields that its version lacks.
@@ -51,7 +40,7 @@ impl Registrations {
     /// that isn't there changes nothing.
     ///
     /// # Errors
-    /// When a field that [`MetadataRecord::decode`] passes over is malformed.
+    /// When `value` is malformed.
     pub fn apply(&mut self, record: &MetadataRecord, value: &[u8]) -> Result<(), KraftError> {
         if let MetadataRecord::Topic { name, topic_id } = record {
             self.topics.insert(*topic_id, (name.clone(), Vec::new()));
@@ -60,9 +49,9 @@ impl Registrations {
         } else if let MetadataRecord::Partition(partition) = record {
             self.set_partition(partition, value);
         } else if let MetadataRecord::PartitionChange(change) = record {
-            self.change_partition(change, value)?;
-        } else if let MetadataRecord::OfBrokers { kind } = record {
-            self.apply_of_brokers(*kind, value)?;
+            self.change_partition(change);
+        } else if let MetadataRecord::Cluster(record) = record {
+            self.apply_of_cluster(record, value)?;
         }
         Ok(())
     }
@@ -79,6 +68,7 @@ impl Registrations {
             values.push(MetadataRecord::Topic { name: name.clone(), topic_id: *id }.encode());
             values.extend(partitions.iter().map(|it| it.to_vec()));
         }
+        values.extend(self.unused.values().cloned());
         values
     }
 
@@ -92,39 +82,36 @@ impl Registrations {
         }
     }
 
-    fn change_partition(
-        &mut self,
-        change: &PartitionChange,
-        value: &[u8],
-    ) -> Result<(), KraftError> {
+    fn change_partition(&mut self, change: &PartitionChange) {
         let number = usize_of(change.partition.0.into());
         let topic = self.topics.get_mut(&change.topic_id);
-        let Some(known) = topic.and_then(|it| it.1.get_mut(number)) else { return Ok(()) };
-        let (_, mut fields) = fields_of(value)?;
-        fields.take(size_of::<i32>() + size_of::<TopicId>())?;
-        let mut record = partition_of(known);
-        fields.tagged(|tag, field| merge(&mut record, tag, field))?;
-        *known = changed(record);
-        Ok(())
+        if let Some(known) = topic.and_then(|it| it.1.get_mut(number)) {
+            *known = changed(partition_of(known), change);
+        }
     }
 
-    fn apply_of_brokers(&mut self, kind: u32, value: &[u8]) -> Result<(), CompactError> {
-        let (version, mut fields) = fields_of(value)?;
-        match kind {
-            REGISTER_BROKER => {
+    fn apply_of_cluster(&mut self, record: &ClusterRecord, value: &[u8]) -> Result<(), KraftError> {
+        match record {
+            ClusterRecord::RegisterBroker(registered) => {
                 let broker = Broker { registration: value.to_vec(), ..Broker::default() };
-                self.brokers.insert(fields.i32()?, broker);
+                self.brokers.insert(registered.id, broker);
             }
-            UNREGISTER_BROKER => drop(self.brokers.remove(&fields.i32()?)),
-            FENCE_BROKER | UNFENCE_BROKER | BROKER_CHANGE => {
-                if let Some(broker) = self.brokers.get_mut(&fields.i32()?) {
-                    broker.merge(kind, version, fields)?;
+            ClusterRecord::UnregisterBroker(id) => drop(self.brokers.remove(id)),
+            ClusterRecord::BrokerChange(change) => {
+                if let Some(broker) = self.brokers.get_mut(&change.id) {
+                    broker.merge(change, value)?;
                 }
             }
-            REGISTER_CONTROLLER => drop(self.controllers.insert(fields.i32()?, value.to_vec())),
-            MIGRATION_STATE => self.migration_state = Some(value.to_vec()),
-            CLEAR_ELIGIBLE => self.clear_eligible(fields.string()?),
-            _ => unreachable!("no other type is decoded as being about brokers"),
+            ClusterRecord::RegisterController(id) => {
+                self.controllers.insert(*id, value.to_vec());
+            }
+            ClusterRecord::UnregisterController(id) => drop(self.controllers.remove(id)),
+            ClusterRecord::MigrationState => self.migration_state = Some(value.to_vec()),
+            ClusterRecord::ClearElr(topic) => self.clear_eligible(topic),
+            ClusterRecord::Unused { key, is_removal: true } => drop(self.unused.remove(key)),
+            ClusterRecord::Unused { key, is_removal: false } => {
+                self.unused.insert(key.clone(), value.to_vec());
+            }
         }
         Ok(())
     }
@@ -134,37 +121,34 @@ impl Registrations {
         let topics = self.topics.values_mut();
         let named = topics.filter(|(name, _)| topic.is_empty() || name.as_str() == topic);
         for known in named.flat_map(|(_, partitions)| partitions) {
-            let mut record = partition_of(known);
-            let sets = [record.eligible.take(), record.last_known_eligible.take()];
-            if sets.iter().flatten().any(|it| !it.is_empty()) {
-                *known = changed(record);
+            let record = partition_of(known);
+            let sets = [&record.eligible, &record.last_known_eligible];
+            if sets.into_iter().flatten().any(|it| !it.is_empty()) {
+                *known = changed(record, &PartitionChange::clearing_eligible());
             }
         }
     }
 }
 
 impl Broker {
-    fn merge(
-        &mut self,
-        kind: u32,
-        version: u32,
-        mut fields: Reader<'_>,
-    ) -> Result<(), CompactError> {
-        self.epoch = fields.i64()?;
+    fn merge(&mut self, change: &BrokerChange, value: &[u8]) -> Result<(), KraftError> {
+        let (kind, version, mut fields) = split(value)?;
+        self.epoch = change.epoch;
         if kind != BROKER_CHANGE {
-            let fenced: i8 = if kind == FENCE_BROKER { 1 } else { -1 };
-            self.changes.insert(FENCED_TAG, fenced.to_be_bytes().to_vec());
+            let fenced: i8 = if change.is_fenced == Some(true) { 1 } else { -1 };
+            self.changes.insert(CHANGED_FENCING_TAG, fenced.to_be_bytes().to_vec());
             return Ok(());
         }
         self.change_version = self.change_version.max(version);
+        let (_id, _epoch) = (fields.i32()?, fields.i64()?);
         // A field that doesn't change is left out.
-        fields.tagged(|tag, mut field| {
+        Ok(fields.tagged(|tag, mut field| {
             self.changes.insert(tag, field.take(field.left())?.to_vec());
             Ok(())
-        })
+        })?)
     }
 
-    fn change(&self, id: i32) -> Option<Vec<u8>> {
+    fn change(&self, id: BrokerId) -> Option<Vec<u8>> {
         if self.changes.is_empty() {
             return None;
         }
@@ -172,18 +156,11 @@ impl Broker {
         for number in [FRAME_VERSION, BROKER_CHANGE, self.change_version] {
             varint::put_u32(&mut out, number);
         }
-        out.extend(id.to_be_bytes());
+        out.extend(id.0.to_be_bytes());
         out.extend(self.epoch.to_be_bytes());
         put_tagged(&mut out, &Vec::from_iter(self.changes.clone()));
         Some(out)
     }
-}
-
-/// A record's version, and a reader at its first field.
-fn fields_of(value: &[u8]) -> Result<(u32, Reader<'_>), CompactError> {
-    let mut reader = Reader::new(value);
-    let (_frame, _kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
-    Ok((version, reader))
 }
 
 fn partition_of(value: &[u8]) -> PartitionRecord {
@@ -193,37 +170,7 @@ fn partition_of(value: &[u8]) -> PartitionRecord {
     record
 }
 
-/// Every change raises the partition's epoch.
-fn changed(mut record: PartitionRecord) -> Box<[u8]> {
-    record.partition_epoch = record.partition_epoch.wrapping_add(1);
+fn changed(mut record: PartitionRecord, change: &PartitionChange) -> Box<[u8]> {
+    record.merge(change);
     MetadataRecord::Partition(record).encode().into()
-}
-
-/// One tagged field of a partition's change (`PartitionRegistration#merge`).
-fn merge(
-    record: &mut PartitionRecord,
-    tag: u32,
-    mut field: Reader<'_>,
-) -> Result<(), CompactError> {
-    match tag {
-        0 => record.isr = brokers(&mut field)?,
-        1 => {
-            record.leader = BrokerId(field.i32()?);
-            record.leader_epoch.0 += 1;
-        }
-        2 => record.replicas = brokers(&mut field)?,
-        3 => record.removing = brokers(&mut field)?,
-        4 => record.adding = brokers(&mut field)?,
-        5 => record.recovery_state = field.i8()?,
-        6 => record.eligible = non_empty(nullable_brokers(&mut field)?),
-        7 => record.last_known_eligible = non_empty(nullable_brokers(&mut field)?),
-        8 => record.directories = field.items(16, |it| it.array().map(DirectoryId))?,
-        _ => {}
-    }
-    Ok(())
-}
-
-/// Kafka's snapshots have null for an empty set.
-fn non_empty(set: Option<Vec<BrokerId>>) -> Option<Vec<BrokerId>> {
-    set.filter(|it| !it.is_empty())
 }

@@ -1,6 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::format::properties::DirectoryId;
+use crate::units::{LeaderEpoch, PartitionId};
 
 #[test]
 fn bytes_are_kafkas() {
@@ -77,6 +79,30 @@ fn partition() -> impl Strategy<Value = MetadataRecord> {
     )
 }
 
+fn change() -> impl Strategy<Value = PartitionChange> {
+    let sets = prop::array::uniform6(prop::option::of(brokers()));
+    let directories = prop::collection::vec(any::<[u8; 16]>().prop_map(DirectoryId), 0..3);
+    let numbers = (0..=i32::MAX.unsigned_abs(), prop::option::of(-1..9), prop::option::of(0_i8..2));
+    (numbers, any::<[u8; 16]>(), sets, prop::option::of(directories)).prop_map(
+        |((partition, leader, recovery_state), topic_id, sets, directories)| {
+            let [isr, replicas, removing, adding, eligible, last_known_eligible] = sets;
+            PartitionChange {
+                partition: PartitionId(partition),
+                topic_id: TopicId(topic_id),
+                leader: leader.map(BrokerId),
+                isr,
+                replicas,
+                removing,
+                adding,
+                recovery_state,
+                eligible,
+                last_known_eligible,
+                directories,
+            }
+        },
+    )
+}
+
 fn record() -> impl Strategy<Value = MetadataRecord> {
     let topic = || "[a-z_-]{1,30}".prop_map(|name| TopicName::new(&name).expect("valid"));
     let id = || any::<[u8; 16]>().prop_map(TopicId);
@@ -98,13 +124,7 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
             let (broker, next) = (BrokerId(broker), ProducerId(next));
             MetadataRecord::ProducerIds { broker, broker_epoch, next }
         }),
-        (0..=i32::MAX.unsigned_abs(), id(), prop::option::of(any::<i32>())).prop_map(
-            |(partition, topic_id, leader)| {
-                let (partition, leader) = (PartitionId(partition), leader.map(BrokerId));
-                let change = PartitionChange { partition, topic_id, leader };
-                MetadataRecord::PartitionChange(change)
-            }
-        ),
+        change().prop_map(MetadataRecord::PartitionChange),
         quota().prop_map(MetadataRecord::ClientQuota),
         scram().prop_map(MetadataRecord::UserScramCredential),
         (".{0,20}", any::<i8>()).prop_map(|(user, mechanism)| {

@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn every_list_is_read() {
         for (topic, keys, values) in [
-            (&METADATA, 0, 26),
+            (&METADATA, 0, 27),
             (&GROUPS, 22, 22),
             (&TRANSACTIONS, 1, 1),
             (&SHARE_STATE, 2, 2),

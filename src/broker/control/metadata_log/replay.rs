@@ -1,7 +1,8 @@
 //! From the newest sound snapshot and the records after it to the state.
 //!
 //! Kafka may have run on the directory in between. Then there are records about brokers, and
-//! records between a beginning and an end that count together.
+//! records between a beginning and an end that count together. In a cluster the observer feeds
+//! it the snapshots and batches that it fetches.
 
 use std::fs;
 use std::io;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use super::snapshot_files::{self, Sound};
 use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
+use crate::broker::metadata::image::Image;
 use crate::format::batch::RecordBatch;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
@@ -24,19 +26,24 @@ use crate::units::{ByteCount, LeaderEpoch, Offset};
 /// How much of the log is read at a time when it is replayed.
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
 
+/// Most bytes of the records of one metadata transaction in a cluster.
+const TRANSACTION_BYTES_MAX: usize = 256 << 20;
+
 /// What the batches read so far say.
 #[derive(Default)]
 pub struct Replay {
+    /// Without the records of a transaction that has not ended.
     pub state: State,
     /// The snapshot that it began with.
     pub snapshot: Option<SnapshotId>,
-    pub snapshot_bytes: ByteCount,
+    pub(super) snapshot_bytes: ByteCount,
     /// The newer ones.
-    pub damaged: Vec<Mismatch>,
+    pub(super) damaged: Vec<Mismatch>,
     /// The segments that had a flipped bit.
-    pub mended: Vec<Mismatch>,
+    pub(super) mended: Vec<Mismatch>,
     /// The values of the records since a beginning that has no end yet, with their offsets.
-    pub put_off: Option<Vec<(i64, Vec<u8>)>>,
+    pub(super) put_off: Option<Vec<(i64, Vec<u8>)>>,
+    put_off_bytes: usize,
     /// The offset after the last batch.
     next: Option<Offset>,
     /// Whether a loss was reported: no gap is passed over unnoticed.
@@ -48,8 +55,36 @@ pub struct Replay {
 }
 
 impl Replay {
+    /// Begins at the start of a cluster's log.
+    pub fn of_cluster() -> Replay {
+        let state = State { image: Image::of_cluster(), ..State::default() };
+        Replay { state, next: Some(Offset(0)), ..Replay::default() }
+    }
+
+    /// Begins with a cluster's snapshot.
+    ///
+    /// # Errors
+    /// When a record can't be read or applied.
+    pub fn of_cluster_snapshot(id: SnapshotId, from: Snapshot) -> Result<Replay, MetadataError> {
+        let mut replay = Replay::of_cluster();
+        replay.take_snapshot(id, from)?;
+        replay.state.image.set_quorum(&replay.state.quorum);
+        replay.state.image.set_snapshot_end(id.end);
+        Ok(replay)
+    }
+
+    /// What counts so far. In a cluster its `log_end` and `version` are kept up to date.
+    pub fn image(&self) -> &Image {
+        &self.state.image
+    }
+
+    /// Whether a metadata transaction is open; no snapshot may end here then.
+    pub fn is_in_transaction(&self) -> bool {
+        self.put_off.is_some()
+    }
+
     /// Reads the newest sound snapshot, if there is one. Blocks.
-    pub fn of_snapshot(directory: &Path) -> Result<Replay, MetadataError> {
+    pub(super) fn of_snapshot(directory: &Path) -> Result<Replay, MetadataError> {
         let (mut sound, damaged) = snapshot_files::newest(directory, 1, Offset::MAX)
             .map_err(|error| MetadataError::Snapshot { path: directory.to_owned(), error })?;
         // Kafka's snapshots don't come in pairs, and the log before one may be gone.
@@ -58,14 +93,19 @@ impl Replay {
         }
         let mut replay = Replay { damaged, ..Replay::default() };
         let Some(Sound { id, bytes, snapshot }) = sound.pop() else { return Ok(replay) };
-        (replay.snapshot, replay.snapshot_bytes) = (Some(id), bytes);
-        replay.state.quorum = snapshot.quorum;
+        replay.snapshot_bytes = bytes;
+        replay.take_snapshot(id, snapshot)?;
+        Ok(replay)
+    }
+
+    fn take_snapshot(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), MetadataError> {
+        (self.snapshot, self.state.quorum) = (Some(id), snapshot.quorum);
         // What `kafka-storage format` leaves has no record of the log.
         if id.end == Offset(0) {
-            return Ok(replay);
+            return Ok(());
         }
         let offset = id.end.to_wire();
-        let records = snapshot.values.iter().map(|it| Ok((decode(offset, it)?, it)));
+        let records = snapshot.values.iter().map(|it| Ok((self.decode(offset, it)?, it)));
         let mut records = records.collect::<Result<Vec<_>, MetadataError>>()?;
         // In Kafka's snapshots a topic's partitions stand in the order of a hash map.
         records.sort_by_key(|(record, _)| match record {
@@ -75,15 +115,15 @@ impl Replay {
             _ => (0, 0),
         });
         for (record, value) in records {
-            replay.apply(offset, &record, value)?;
+            self.apply(offset, &record, value)?;
         }
-        replay.next = Some(id.end);
-        Ok(replay)
+        self.next = Some(id.end);
+        Ok(())
     }
 
     /// Reads the log, and says how many bytes of that were before the snapshot's end and after it.
     /// With `has_losses` it may have gaps.
-    pub async fn take_log(
+    pub(super) async fn take_log(
         &mut self,
         partition: &Partition,
         has_losses: bool,
@@ -131,7 +171,12 @@ impl Replay {
         Err(MetadataError::NoSnapshot { start, damaged })
     }
 
-    fn take(&mut self, batch: &RecordBatch) -> Result<(), MetadataError> {
+    /// Applies the next batch.
+    ///
+    /// # Errors
+    /// When it can't be read or applied, or in a cluster doesn't follow the last one. Part of it
+    /// may have been applied then.
+    pub fn take(&mut self, batch: &RecordBatch) -> Result<(), MetadataError> {
         let header = batch.header();
         let next = std::mem::replace(&mut self.next, header.last_offset().map(|it| it + 1));
         if self.has_losses && next.is_some() && next < header.base() {
@@ -141,23 +186,48 @@ impl Replay {
         }
         let base = header.base_offset;
         let damaged = |error: String| MetadataError::Batch { offset: base, error };
+        if self.image().is_of_cluster() && next != header.base() {
+            return Err(damaged("it does not follow the batch before it".to_owned()));
+        }
         let codec = header.codec().map_err(|error| damaged(error.to_string()))?;
         let payload = codec::decompress(codec, batch.payload(), BATCH_BYTES_MAX);
         let payload = payload.map_err(|error| damaged(error.to_string()))?;
         for record in RecordsIter::new(header, &payload) {
             let record = record.map_err(|error| damaged(error.to_string()))?;
             let value = record.value.unwrap_or_default();
+            let offset = base.saturating_add(record.offset_delta.into());
             if header.is_control() {
-                self.state.quorum.apply(record.key, value);
+                self.take_control(offset, record.key, value);
             } else {
-                self.take_record(base + i64::from(record.offset_delta), value)?;
+                self.take_record(offset, value)?;
+            }
+            if self.image().is_of_cluster() && !self.is_in_transaction() {
+                self.state.image.log_end = after(offset);
             }
         }
         Ok(())
     }
 
+    fn take_control(&mut self, offset: i64, key: Option<&[u8]>, value: &[u8]) {
+        let State { image, quorum, .. } = &mut self.state;
+        quorum.apply(key, value);
+        if image.is_of_cluster() {
+            image.set_quorum(quorum);
+            image.version = image.version.max(after(offset).0);
+        }
+    }
+
     fn take_record(&mut self, offset: i64, value: &[u8]) -> Result<(), MetadataError> {
-        match (decode(offset, value)?, &mut self.put_off) {
+        let record = self.decode(offset, value)?;
+        if self.image().is_of_cluster() {
+            self.check_transaction(&record, value)
+                .map_err(|why| MetadataError::Batch { offset, error: why.to_owned() })?;
+            // A quiet cluster writes two of these a second.
+            if record != MetadataRecord::NoOp {
+                self.state.image.version = self.state.image.version.max(after(offset).0);
+            }
+        }
+        match (record, &mut self.put_off) {
             (MetadataRecord::Begin, put_off) => *put_off = Some(Vec::new()),
             (MetadataRecord::Abort, put_off) => *put_off = None,
             (MetadataRecord::End, _) => self.end()?,
@@ -165,6 +235,32 @@ impl Replay {
             (record, None) => self.apply(offset, &record, value)?,
         }
         Ok(())
+    }
+
+    /// A standalone log may have lost a beginning or an end. A cluster's has no gaps.
+    fn check_transaction(
+        &mut self,
+        record: &MetadataRecord,
+        value: &[u8],
+    ) -> Result<(), &'static str> {
+        let is_open = self.is_in_transaction();
+        self.put_off_bytes = if is_open { self.put_off_bytes + value.len() } else { 0 };
+        match record {
+            MetadataRecord::Begin if is_open => Err("a transaction begins inside another"),
+            MetadataRecord::End | MetadataRecord::Abort if !is_open => {
+                Err("a transaction ends that has not begun")
+            }
+            _ if TRANSACTION_BYTES_MAX < self.put_off_bytes => Err("its transaction is too large"),
+            _ => Ok(()),
+        }
+    }
+
+    fn decode(&self, offset: i64, value: &[u8]) -> Result<MetadataRecord, MetadataError> {
+        if !self.image().is_of_cluster() {
+            return decode(offset, value);
+        }
+        let record = MetadataRecord::decode_in_cluster(value);
+        record.map_err(|error| MetadataError::Record { offset, error })
     }
 
     fn end(&mut self) -> Result<(), MetadataError> {
@@ -216,6 +312,10 @@ pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, Metadata
     Ok(records)
 }
 
+fn after(offset: i64) -> Offset {
+    Offset::from_wire(offset.saturating_add(1)).unwrap_or_default()
+}
+
 fn decode(offset: i64, value: &[u8]) -> Result<MetadataRecord, MetadataError> {
     MetadataRecord::decode(value).map_err(|error| MetadataError::Record { offset, error })
 }
@@ -253,7 +353,7 @@ mod tests {
         replay.take(&batch(&[MetadataRecord::Begin, topic(), partition(0)])).expect("read");
         replay.take(&batch(&[MetadataRecord::End])).expect("read");
         let found = replay.state.image.topic("flights").expect("it counts");
-        assert_eq!(found.leader_epochs, [LeaderEpoch(0)]);
+        assert_eq!(found.leader_epoch(PartitionId(0)), Some(LeaderEpoch(0)));
         assert!(replay.put_off.is_none());
     }
 
@@ -278,7 +378,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name);
         fs::write(path("00000000000000000004-0000000001.checkpoint"), b"older").expect("written");
-        let change = PartitionChange { partition: PartitionId(1), topic_id: ID, leader: None };
+        let change =
+            PartitionChange { partition: PartitionId(1), topic_id: ID, ..Default::default() };
         let values = Vec::from([topic(), partition(1), partition(0)].map(|it| it.encode()));
         let snapshot = Snapshot { values, ..Snapshot::default() };
         let bytes = snapshot.encode(LeaderEpoch(2), crate::shard::now());

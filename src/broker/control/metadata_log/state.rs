@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::metadata::features::METADATA_VERSION;
+use crate::broker::metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::format::kraft::{ConfigResource, MetadataRecord, Registrations};
 use crate::format::kraft_snapshot::{Quorum, Snapshot};
@@ -12,8 +12,11 @@ use crate::units::{BrokerId, ProducerId};
 /// Cheap to clone, so that another thread can make a snapshot of it.
 #[derive(Clone, Default)]
 pub struct State {
+    /// What the broker goes by.
     pub image: Image,
+    /// The records that a snapshot gives back as they came.
     pub registrations: Arc<Registrations>,
+    /// Who votes.
     pub quorum: Quorum,
 }
 
@@ -51,6 +54,8 @@ impl State {
 /// kept, or the next start would raise it.
 fn features(image: &Image) -> impl Iterator<Item = MetadataRecord> {
     let mut features = Vec::from_iter(image.features().clone());
+    // A cluster's image has that one from the control records.
+    features.retain(|(name, _)| !image.is_of_cluster() || name != KRAFT_VERSION);
     features.sort_by_key(|(name, _)| name != METADATA_VERSION);
     features.into_iter().map(|(name, level)| MetadataRecord::FeatureLevel { name, level })
 }

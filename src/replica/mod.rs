@@ -4,3 +4,5 @@
 //! module carries them out, and the simulation drives the same code.
 //!
 //! This module is not a stable interface.
+
+pub mod follower;

@@ -1,0 +1,236 @@
+//! The follower: what to ask the leaders for, and what their answers mean.
+//!
+//! ```text
+//! update(key, facts)     the image or the health of a log has changed
+//! next(leader)           -> a request for that leader, or how long to wait
+//! fetched, listed, lost  its outcome -> tasks: append, truncate, begin anew
+//! done(task)             the log has stored it, so the partition is asked for again
+//! ```
+//!
+//! A fetch offset is the follower's acknowledgement of everything before it. So the follower keeps
+//! no offsets of its own: it looks at the log when it asks, and again when the answer arrives.
+//! A round costs work only for the partitions that changed, because the rest stay in the leader's
+//! fetch session.
+
+mod messages;
+
+mod replica;
+
+mod fetcher;
+
+mod session;
+
+mod verdict;
+
+mod batches;
+
+mod reason;
+
+mod throttle;
+
+use std::collections::{BTreeMap, VecDeque};
+
+pub use batches::{BadBatch, Selected, select};
+pub use fetcher::{ANSWERS_HELD_MAX, STORE_WAIT_MS_MAX};
+pub use messages::{
+    Action, Answer, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, Listed, Logs, Lookup, Next,
+    RequestId, Row, Task, Ticket, code,
+};
+pub use reason::Reason;
+pub use replica::{Facts, Status};
+pub use throttle::Throttle;
+
+use crate::units::{BrokerId, ByteCount, Timestamp, u64_of};
+use fetcher::Fetcher;
+use replica::Replica;
+
+/// The bytes of all answers that one follower holds at a time. A leader exceeds its share only to
+/// send one whole batch.
+pub const ANSWER_MEMORY_BYTES_MAX: ByteCount = ByteCount(128 << 20);
+
+/// What the operator chooses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// This broker.
+    pub broker: BrokerId,
+    /// `replica.fetch.wait.max.ms`.
+    pub wait_ms_max: i64,
+    /// `replica.fetch.backoff.ms`: the longest delay after an error.
+    pub backoff_ms: i64,
+    /// `replica.fetch.response.max.bytes`.
+    pub answer_bytes_max: ByteCount,
+}
+
+/// What holds when a request is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Moment {
+    /// By a clock that never goes back.
+    pub now: Timestamp,
+    /// Of this broker's registration.
+    pub broker_epoch: i64,
+    /// See [`Throttle::exceeded_until`].
+    pub throttled_until: Option<Timestamp>,
+}
+
+/// The replicas of one shard, and the state of their replication.
+#[derive(Debug)]
+pub struct Follower {
+    /// One for each leader that has a followed partition.
+    fetchers: BTreeMap<BrokerId, Fetcher>,
+    /// Which fetcher has a followed replica.
+    leaders: BTreeMap<Key, BrokerId>,
+    unfollowed: BTreeMap<Key, Replica>,
+    context: Context,
+}
+
+/// What the fetchers have in common.
+#[derive(Debug)]
+struct Context {
+    settings: Settings,
+    /// A fetcher's share of the memory.
+    answer_bytes_max: ByteCount,
+    /// The last number that a request or a task got.
+    serial: u64,
+    tasks: VecDeque<Task>,
+    reports: VecDeque<(Key, Reason)>,
+}
+
+impl Follower {
+    /// A follower without replicas.
+    pub fn new(settings: Settings) -> Follower {
+        let context = Context {
+            settings,
+            answer_bytes_max: settings.answer_bytes_max,
+            serial: 0,
+            tasks: VecDeque::new(),
+            reports: VecDeque::new(),
+        };
+        let (fetchers, leaders, unfollowed) = Default::default();
+        Follower { fetchers, leaders, unfollowed, context }
+    }
+
+    /// Takes what is true of a replica now. Also to be called, even with the same facts, when its
+    /// log was changed by anything but a task: the leader goes on counting the old offset until a
+    /// request names the partition.
+    pub fn update(&mut self, key: Key, facts: Facts) {
+        let leader = facts.leader_to_follow(self.context.settings.broker).ok();
+        if let Some(fetcher) = self.fetcher_of(key).filter(|it| Some(it.leader()) == leader) {
+            return fetcher.update(key, facts);
+        }
+        let mut replica = self.take(key).unwrap_or_else(|| Replica::new(facts));
+        replica.begin_anew(facts);
+        let Some(leader) = leader else {
+            self.unfollowed.insert(key, replica);
+            return;
+        };
+        self.leaders.insert(key, leader);
+        self.fetchers.entry(leader).or_insert_with(|| Fetcher::new(leader)).add(key, replica);
+    }
+
+    /// The replica is deleted, or assigned to another broker.
+    pub fn remove(&mut self, key: Key) {
+        self.take(key);
+    }
+
+    /// The brokers that lead a followed partition.
+    pub fn leaders(&self) -> impl Iterator<Item = BrokerId> {
+        self.fetchers.keys().copied()
+    }
+
+    /// What to send to `leader`. After a request, one of [`Follower::fetched`],
+    /// [`Follower::listed`] and [`Follower::lost`] has to follow. It may leave tasks.
+    pub fn next(&mut self, leader: BrokerId, moment: Moment, logs: &impl Logs) -> Next {
+        let answers = u64_of(self.fetchers.len().max(1) * ANSWERS_HELD_MAX);
+        let share = ByteCount(ANSWER_MEMORY_BYTES_MAX.0 / answers);
+        self.context.answer_bytes_max = share.min(self.context.settings.answer_bytes_max);
+        match self.fetchers.get_mut(&leader) {
+            Some(fetcher) => fetcher.next(moment, logs, &mut self.context),
+            None => Next::Wait(None),
+        }
+    }
+
+    /// Takes the answer to a [`Fetch`].
+    pub fn fetched(
+        &mut self,
+        answer: Answer<impl IntoIterator<Item = Row>>,
+        now: Timestamp,
+        logs: &impl Logs,
+    ) {
+        if let Some(fetcher) = self.fetchers.get_mut(&answer.request.leader) {
+            fetcher.fetched(answer, (now, logs), &mut self.context);
+        }
+    }
+
+    /// Takes the answer to a [`Lookup`].
+    pub fn listed(&mut self, (id, rows): (RequestId, &[Listed]), now: Timestamp, logs: &impl Logs) {
+        if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
+            fetcher.listed((id, rows), (now, logs), &mut self.context);
+        }
+    }
+
+    /// A request will not be answered: the connection failed, or the time is over.
+    pub fn lost(&mut self, id: RequestId, now: Timestamp) {
+        if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
+            fetcher.lost(id, now, &self.context.settings);
+        }
+    }
+
+    /// The next thing to do to a log. Each has to be started before the logs are changed in any
+    /// other way, and ends with [`Follower::done`] or [`Follower::failed`].
+    pub fn pop_task(&mut self) -> Option<Task> {
+        self.context.tasks.pop_front()
+    }
+
+    /// The next reason to tell the operator. One that lasts comes once.
+    pub fn pop_report(&mut self) -> Option<(Key, Reason)> {
+        self.context.reports.pop_front()
+    }
+
+    /// A task is over, and what it appended is stored. Names the leader for which
+    /// [`Follower::next`] may have something new.
+    pub fn done(&mut self, ticket: Ticket) -> Option<BrokerId> {
+        if let Some(replica) = self.unfollowed.get_mut(&ticket.key) {
+            replica.finish(ticket);
+        }
+        let fetcher = self.fetcher_of(ticket.key)?;
+        fetcher.done(ticket).then(|| fetcher.leader())
+    }
+
+    /// The same for a task that the log refused or could not store.
+    pub fn failed(&mut self, ticket: Ticket, why: String, now: Timestamp) -> Option<BrokerId> {
+        self.done(ticket);
+        let leader = *self.leaders.get(&ticket.key)?;
+        let fetcher = self.fetchers.get_mut(&leader)?;
+        fetcher.delay((ticket.key, Reason::Log(why)), now, &mut self.context);
+        Some(leader)
+    }
+
+    /// How a replica fares.
+    pub fn status(&self, key: Key) -> Option<Status> {
+        match self.leaders.get(&key) {
+            Some(leader) => self.fetchers.get(leader)?.status(key),
+            None => Some(self.unfollowed.get(&key)?.status(self.context.settings.broker)),
+        }
+    }
+
+    fn fetcher_of(&mut self, key: Key) -> Option<&mut Fetcher> {
+        self.fetchers.get_mut(self.leaders.get(&key)?)
+    }
+
+    fn take(&mut self, key: Key) -> Option<Replica> {
+        let Some(leader) = self.leaders.remove(&key) else { return self.unfollowed.remove(&key) };
+        let fetcher = self.fetchers.get_mut(&leader).expect("a followed replica has a fetcher");
+        let replica = fetcher.take(key);
+        if fetcher.is_empty() {
+            self.fetchers.remove(&leader);
+        }
+        replica
+    }
+}
+
+impl Context {
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+}

@@ -1,0 +1,100 @@
+//! Why a replica is not followed, or makes no progress.
+
+use super::batches::BadBatch;
+use crate::units::{BrokerId, LeaderEpoch, Offset};
+
+/// Why a replica is not followed, or makes no progress.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Reason {
+    /// The controller has found no candidate.
+    #[error("the partition has no leader")]
+    NoLeader,
+    /// This broker is the leader.
+    #[error("this broker was elected its leader")]
+    Elected,
+    /// It was given up, or its log is failed or not open.
+    #[error("the replica is offline")]
+    Offline,
+    /// It must not come back into the ISR.
+    #[error("this broker is shutting down")]
+    ShuttingDown,
+    /// The leader's registration lacks the listener.
+    #[error(
+        "its leader, broker {0}, has no listener with the name in inter.broker.listener.name; \
+         use the same name on all brokers"
+    )]
+    NoAddress(BrokerId),
+    /// The last request as a whole has failed.
+    #[error("its leader, broker {0}, does not answer")]
+    Unreachable(BrokerId),
+    /// FENCED_LEADER_EPOCH.
+    #[error("the leader has a newer epoch; waiting for the controller's metadata")]
+    Fenced,
+    /// OFFSET_MOVED_TO_TIERED_STORAGE.
+    #[error(
+        "the leader has moved the records to tiered storage, which uringlog cannot read; \
+         reassign the partition to Apache Kafka brokers"
+    )]
+    TieredStorage,
+    /// Any other error of the partition.
+    #[error("the leader answers with error {0}")]
+    Error(i16),
+    /// OFFSET_OUT_OF_RANGE that the ends of the leader's log do not explain.
+    #[error("the leader has no offset {offset} after epoch {epoch}, although its log covers it")]
+    OutOfRange {
+        /// The fetch offset.
+        offset: Offset,
+        /// The last fetched epoch.
+        epoch: LeaderEpoch,
+    },
+    /// A `DivergingEpoch` that is not before the log's end.
+    #[error("the leader says that the logs diverge after epoch {epoch} at {end}, beyond this log")]
+    NoDivergence {
+        /// As the leader says.
+        epoch: LeaderEpoch,
+        /// As the leader says.
+        end: Offset,
+    },
+    /// The answer's batches.
+    #[error("the leader's answer is refused and will be fetched again: {0}")]
+    Refused(BadBatch),
+    /// The log takes no appends, or has not stored what it has.
+    #[error("its log is not ready for appends")]
+    NotStored,
+    /// A task has failed.
+    #[error("its log has failed: {0}")]
+    Log(String),
+}
+
+impl Reason {
+    /// A short name for metrics and JSON.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Reason::NoLeader => "no_leader",
+            Reason::Elected => "elected",
+            Reason::Offline => "offline",
+            Reason::ShuttingDown => "shutting_down",
+            Reason::NoAddress(_) => "no_address",
+            Reason::Unreachable(_) => "unreachable",
+            Reason::Fenced => "fenced",
+            Reason::TieredStorage => "tiered_storage",
+            Reason::Error(_) | Reason::OutOfRange { .. } => "leader_error",
+            Reason::NoDivergence { .. } | Reason::Refused(_) => "bad_answer",
+            Reason::NotStored | Reason::Log(_) => "storage",
+        }
+    }
+
+    /// Whether it occurs for a moment in a healthy cluster. It is then tried again soon, and told
+    /// only if it lasts.
+    pub(super) fn is_routine(&self) -> bool {
+        matches!(
+            self,
+            Reason::Fenced | Reason::Error(_) | Reason::OutOfRange { .. } | Reason::NotStored
+        )
+    }
+
+    /// Whether asking again in the same leader epoch is in vain.
+    pub(super) fn needs_new_epoch(&self) -> bool {
+        matches!(self, Reason::Fenced | Reason::TieredStorage)
+    }
+}

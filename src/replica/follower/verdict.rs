@@ -1,0 +1,106 @@
+//! What an answer means for one partition whose request is still the current one.
+
+use super::batches::{self, BadBatch, Selected};
+use super::messages::{Action, Append, Bound, Ends, EpochEnd, Listed, Logs, Row, code};
+use super::reason::Reason;
+use super::replica::Facts;
+use crate::units::{ByteCount, LeaderEpoch, Offset};
+
+#[derive(Debug)]
+pub(super) enum Verdict {
+    Append { append: Append, lag: u64 },
+    Cut(Action),
+    List(Bound),
+    Fail(Reason),
+}
+
+/// The circumstances of a row.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asked {
+    pub facts: Facts,
+    pub ends: Ends,
+    /// Whether no earlier row of the answer has records, so that no limit of bytes holds for it.
+    pub is_first: bool,
+}
+
+/// Without an epoch the leader cannot tell whether the logs diverge, and only what is below the
+/// high watermark is known to be the same.
+pub(super) fn before_first_fetch(ends: Ends) -> Option<Action> {
+    let is_doubtful = ends.last_epoch == LeaderEpoch::NONE && ends.high_watermark < ends.next;
+    is_doubtful.then_some(Action::Truncate(ends.high_watermark))
+}
+
+pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Verdict {
+    match (row.error, row.diverging) {
+        // The row's high watermark would cover records that are about to go (KAFKA-14704).
+        (code::NONE, Some(theirs)) => {
+            of_divergence(theirs, logs.end_of_epoch(row.key, theirs.epoch), asked.ends)
+        }
+        (code::NONE, None) => of_records(row, asked),
+        (code::OFFSET_OUT_OF_RANGE, _) => Verdict::List(Bound::Latest),
+        (error, _) => of_error(error),
+    }
+}
+
+/// After OFFSET_OUT_OF_RANGE: the leader's log ends before ours, or starts after our end.
+pub(super) fn of_lookup(row: Option<&Listed>, bound: Bound, ends: Ends) -> Verdict {
+    if let Some(row) = row.filter(|it| it.error != code::NONE) {
+        return of_error(row.error);
+    }
+    match (bound, row.and_then(|it| it.offset)) {
+        (Bound::Latest, Some(end)) if end < ends.next => cut(end, ends),
+        (Bound::Latest, Some(_)) => Verdict::List(Bound::Earliest),
+        (Bound::Earliest, Some(start)) if ends.next < start && start < Offset::MAX => {
+            Verdict::Cut(Action::Restart(start))
+        }
+        _ => Verdict::Fail(Reason::OutOfRange { offset: ends.next, epoch: ends.last_epoch }),
+    }
+}
+
+fn of_error(error: i16) -> Verdict {
+    Verdict::Fail(match error {
+        code::FENCED_LEADER_EPOCH => Reason::Fenced,
+        code::OFFSET_MOVED_TO_TIERED_STORAGE => Reason::TieredStorage,
+        _ => Reason::Error(error),
+    })
+}
+
+/// Truncates to the end of the largest epoch that may be common (KIP-279). If this log lacks the
+/// leader's epoch, the next fetch names an earlier one, and the leader may name another divergence.
+fn of_divergence(theirs: EpochEnd, ours: (LeaderEpoch, Option<Offset>), ends: Ends) -> Verdict {
+    let is_divergence = (theirs.epoch, theirs.end) < (ends.last_epoch, ends.next);
+    match ours {
+        (epoch, Some(end)) if is_divergence && epoch == theirs.epoch => {
+            cut(end.min(theirs.end), ends)
+        }
+        (_, Some(end)) if is_divergence => cut(end, ends),
+        _ => Verdict::Fail(Reason::NoDivergence { epoch: theirs.epoch, end: theirs.end }),
+    }
+}
+
+/// Also at the log's end, where an epoch without records may stand (KAFKA-10706).
+fn cut(to: Offset, ends: Ends) -> Verdict {
+    Verdict::Cut(match to < ends.log_start {
+        true => Action::Restart(to),
+        false => Action::Truncate(to.min(ends.next)),
+    })
+}
+
+fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Verdict {
+    let selected = match batches::select(row.records, facts.leader_epoch, ends) {
+        Ok(selected) => selected,
+        Err(BadBatch::Cut { .. }) if !is_first => Selected::nothing(ends),
+        Err(bad) => return Verdict::Fail(Reason::Refused(bad)),
+    };
+    let Selected { restart_at, batches, bytes, next } = selected;
+    let theirs = row.high_watermark.unwrap_or_default();
+    let high_watermark = theirs.min(next);
+    let append = Append {
+        restart_at,
+        batches,
+        high_watermark,
+        log_start: row.log_start.unwrap_or_default().min(high_watermark),
+        throttled_bytes: if facts.is_throttled { bytes } else { ByteCount(0) },
+    };
+    Verdict::Append { append, lag: theirs - high_watermark }
+}

@@ -1,0 +1,154 @@
+"""The processes of a cluster: Apache Kafka's controllers and brokers, and uringlog."""
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import lib
+
+
+class Node:
+    """`work` holds `data`, the log directory, and `server.log`, which all starts append to."""
+
+    READY = ""
+
+    def __init__(self, work, node_id, port):
+        self.work = Path(work)
+        self.id = node_id
+        self.port = port
+        self.address = f"127.0.0.1:{port}"
+        self.data = self.work / "data"
+        self.log = self.work / "server.log"
+        self.command = []
+        self.environment = {}
+        self.process = None
+        self.is_paused = False
+        self.log_start = 0
+
+    def __repr__(self):
+        return f"{type(self).__name__} {self.id}"
+
+    def folder(self, topic, partition=0):
+        return self.data / f"{topic}-{partition}"
+
+    def launch(self):
+        """Starts the process without waiting. Only the main thread may call this: the kernel kills
+        the node when the thread that started it ends, however that happens."""
+        assert not self.is_running(), f"{self} runs already"
+        self.work.mkdir(parents=True, exist_ok=True)
+        with open(self.log, "ab") as log:
+            self.log_start = log.tell()
+            self.process = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", *map(str, self.command)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=os.environ | self.environment,
+                start_new_session=True,
+            )
+        return self
+
+    def start(self):
+        return self.launch().wait_until_ready()
+
+    def wait_until_ready(self):
+        return self.wait_to_say(self.READY)
+
+    def wait_to_say(self, text):
+        def has_said():
+            was_running = self.is_running()
+            is_said = text in self.said()
+            assert is_said or was_running, f"{self} has ended: {self.said()[-2000:]}"
+            return is_said
+
+        lib.wait_until(has_said, f"{self} to say {text!r}", pause=0.1)
+        return self
+
+    def said(self, since=None):
+        """What it has logged since its last start, or from a position in the file."""
+        with open(self.log, "rb") as log:
+            log.seek(self.log_start if since is None else since)
+            return log.read().decode(errors="replace")
+
+    def is_running(self):
+        return self.process is not None and self.process.poll() is None
+
+    def can_answer(self):
+        return self.is_running() and not self.is_paused
+
+    def wait_for_end(self):
+        """The exit status."""
+        return self.process.wait(lib.DEADLINE_S)
+
+    def stop(self):
+        """An orderly stop; returns the exit status."""
+        self.resume()
+        self.process.terminate()
+        return self.wait_for_end()
+
+    def kill(self):
+        if self.is_running():
+            self.process.kill()
+            self.wait_for_end()
+        self.is_paused = False
+
+    def pause(self):
+        self.process.send_signal(signal.SIGSTOP)
+        self.is_paused = True
+
+    def resume(self):
+        if self.is_paused:
+            self.process.send_signal(signal.SIGCONT)
+        self.is_paused = False
+
+
+class Apache(Node):
+    """A controller or a broker in a folder that scripts/kafka has formatted."""
+
+    READY = "Kafka Server started"
+
+    def __init__(self, work, environment=None):
+        lines = (Path(work) / "server.properties").read_text().splitlines()
+        self.settings = dict(line.split("=", 1) for line in lines if line)
+        port = int(self.settings["listeners"].split(",")[0].rsplit(":", 1)[1])
+        super().__init__(work, int(self.settings["node.id"]), port)
+        self.rack = self.settings.get("broker.rack")
+        self.command = [lib.KAFKA, "run", self.work]
+        self.environment = environment or {}
+
+
+class Attached(Apache):
+    """A node that somebody else runs."""
+
+    def is_running(self):
+        return True
+
+    def kill(self):
+        pass
+
+
+class Uringlog(Node):
+    """`uringlog serve --join`. `flags` and `settings` may be changed between starts."""
+
+    READY = "ready:"
+
+    def __init__(self, work, node_id, binary, flags, settings):
+        super().__init__(work, node_id, lib.free_port(8))
+        self.binary = binary
+        self.rack = f"rack-{node_id}"
+        self.flags = {"listen": self.address, "rack": self.rack, "shards": 1, **flags}
+        self.settings = list(settings)
+
+    def launch(self):
+        flags = {"dir": self.data, "node-id": self.id, **self.flags}
+        self.command = [self.binary, "serve"]
+        self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]
+        self.command += [f"--set={setting}" for setting in self.settings]
+        return super().launch()
+
+    def refusal(self):
+        """Starts, expects the start to fail, and returns what it has said."""
+        status = self.launch().wait_for_end()
+        assert status > 0, f"{self} has ended with status {status}: {self.said()}"
+        return self.said()

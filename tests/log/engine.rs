@@ -36,7 +36,7 @@ fn batch(bytes: usize) -> RecordBatch {
     builder.build()
 }
 
-async fn within<F: Future>(what: &str, wait: F) -> F::Output {
+pub async fn within<F: Future>(what: &str, wait: F) -> F::Output {
     // A timeout would ask once more at its end, and so hide a wake-up that never came.
     tokio::select! {
         biased;
@@ -46,11 +46,11 @@ async fn within<F: Future>(what: &str, wait: F) -> F::Output {
 }
 
 /// Waits in a task of its own: the main one is polled whenever any task is woken.
-async fn woken<F: Future<Output: 'static> + 'static>(what: &str, wait: F) -> F::Output {
+pub async fn woken<F: Future<Output: 'static> + 'static>(what: &str, wait: F) -> F::Output {
     within(what, tokio::task::spawn_local(wait)).await.expect("it doesn't panic")
 }
 
-fn spec(number: u32, config: LogConfig) -> PartitionSpec {
+pub fn spec(number: u32, config: LogConfig) -> PartitionSpec {
     PartitionSpec {
         topic: TopicName::new("topic").expect("a legal name"),
         partition: PartitionId(number),

@@ -11,6 +11,7 @@ mod checklist;
 mod compaction;
 mod disks;
 mod engine;
+mod following;
 mod format_golden;
 #[cfg(feature = "server")]
 mod golden;

@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::apis;
 use super::error::{ClientError, OTHER_PROTOCOLS};
 use super::login::Session;
+use super::read_ahead::ReadAhead;
 use super::security::{Credentials, Security};
 use crate::security::tls::{self, explain};
 use crate::units::{ByteCount, usize_of};
@@ -56,6 +57,16 @@ impl ReceiveBudget {
         let size = u32::try_from(size).ok().filter(|it| UNCOUNTED_BYTES_MAX < *it)?;
         self.free.clone().acquire_many_owned(size.min(self.bytes)).await.ok()
     }
+}
+
+/// How a connection reads its answers.
+#[derive(Debug)]
+pub(super) enum Receiving {
+    /// Each into memory of its own, as a client does.
+    Apart(Option<ReceiveBudget>),
+    /// As between brokers. A request that is given up ends the connection, because a silent peer
+    /// would otherwise keep its socket open.
+    Ahead(ReadAhead),
 }
 
 /// How a connection is made.
@@ -132,6 +143,8 @@ struct Outgoing {
 #[derive(Debug)]
 struct Waiting {
     correlation_id: i32,
+    /// Limit of the answer's frame with [`Receiving::Ahead`].
+    bytes_max: i32,
     reply: oneshot::Sender<BytesMut>,
     _permit: OwnedSemaphorePermit,
 }
@@ -167,12 +180,21 @@ impl Connection {
         options: &ConnectionOptions,
         security: &Security,
     ) -> Result<Connection, ClientError> {
+        Connection::open_with(address, options, security, Receiving::Apart(None)).await
+    }
+
+    pub(super) async fn open_with(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+        receiving: Receiving,
+    ) -> Result<Connection, ClientError> {
         // Before the broker's time begins, so that a slow provider is not blamed on the broker.
         if let Some(Credentials::Token(tokens)) = security.sasl.as_deref() {
             tokens.current().await?;
         }
         let limit = options.connect_timeout;
-        let opening = Box::pin(Connection::open_unlimited(address, options, security));
+        let opening = Box::pin(Connection::open_unlimited(address, options, security, receiving));
         match tokio::time::timeout(limit, opening).await {
             Ok(result) => result,
             Err(_) => Err(ClientError::Timeout {
@@ -187,16 +209,17 @@ impl Connection {
         address: &str,
         options: &ConnectionOptions,
         security: &Security,
+        receiving: Receiving,
     ) -> Result<Connection, ClientError> {
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let inner = match security.tls.clone() {
-            None => Inner::start(stream.into_split(), address, options, None),
+            None => Inner::start(stream.into_split(), address, options, receiving),
             Some(config) => {
                 let host = address.rsplit_once(':').map_or(address, |it| it.0);
                 let stream = tls::connect(stream, host, config).await.map_err(failed)?;
-                Inner::start(tokio::io::split(stream), address, options, None)
+                Inner::start(tokio::io::split(stream), address, options, receiving)
             }
         };
         let mut connection = Connection::greet(inner).await?;
@@ -215,8 +238,8 @@ impl Connection {
         const ADDRESS: &str = "the broker";
         let stream = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream));
         let failed = |source| ClientError::Connect { address: ADDRESS.to_owned(), source };
-        let inner =
-            Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options, Some(budget));
+        let receiving = Receiving::Apart(Some(budget));
+        let inner = Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options, receiving);
         let (what, after) = (format!("connecting to {ADDRESS}"), options.connect_timeout);
         let greeted = tokio::time::timeout(after, Connection::greet(inner)).await;
         greeted.map_err(|_| ClientError::Timeout { what, after, last: String::new() })?
@@ -275,9 +298,13 @@ impl Connection {
             let theirs = theirs.map(|(_, min, max)| (*min, *max));
             return Err(apis::unsupported(&self.inner.address, api_key, theirs));
         };
+        Ok(self.header_in(api_key, version))
+    }
+
+    pub(super) fn header_in(&self, api_key: i16, version: i16) -> RequestHeader {
         let correlation_id = self.inner.next_id.fetch_add(1, Ordering::Relaxed);
         let client_id = Some(self.inner.client_id.clone());
-        Ok(RequestHeader { api_key, version, correlation_id, client_id })
+        RequestHeader { api_key, version, correlation_id, client_id }
     }
 
     /// Sends a frame once fewer than the allowed number of requests are in flight, without waiting
@@ -286,6 +313,18 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Lost`].
     pub async fn send(&self, request: Encoded) -> Result<Answering, ClientError> {
+        let range = apis::range(request.header.api_key);
+        let has_tags = range.is_some_and(|api| api.answer_header_has_tags(request.header.version));
+        self.send_limited(request, has_tags, FRAME_BYTES_MAX).await
+    }
+
+    /// `has_tags` is about the answer's header, and `bytes_max` about its frame.
+    pub(super) async fn send_limited(
+        &self,
+        request: Encoded,
+        has_tags: bool,
+        bytes_max: i32,
+    ) -> Result<Answering, ClientError> {
         let _turn = match self.session.clone() {
             Some(session) => Some(Session::turn(session).await?),
             None => None,
@@ -294,16 +333,12 @@ impl Connection {
         let permit = permits.acquire_owned().await.map_err(|_| self.lost())?;
         let (reply, receiver) = oneshot::channel();
         let correlation_id = request.header.correlation_id;
-        let waiting = Waiting { correlation_id, reply, _permit: permit };
+        let waiting = Waiting { correlation_id, bytes_max, reply, _permit: permit };
         let waiting = request.is_answered.then_some(waiting);
         let outgoing = Outgoing { parts: request.parts, waiting };
         self.inner.outgoing.send(outgoing).await.map_err(|_| self.lost())?;
-        let range = apis::range(request.header.api_key);
-        Ok(Answering {
-            connection: self.clone(),
-            reply: request.is_answered.then_some(receiver),
-            has_tags: range.is_some_and(|api| api.answer_header_has_tags(request.header.version)),
-        })
+        let reply = request.is_answered.then_some(receiver);
+        Ok(Answering { connection: self.clone(), reply, has_tags })
     }
 
     /// Sends a control request and waits for its answer.
@@ -397,7 +432,7 @@ impl Inner {
         ),
         address: &str,
         options: &ConnectionOptions,
-        budget: Option<ReceiveBudget>,
+        receiving: Receiving,
     ) -> Inner {
         // Just enough to notice an end while idle; frames go past the buffer.
         let read = BufReader::with_capacity(SIZE_BYTES, read);
@@ -408,7 +443,7 @@ impl Inner {
         let ending = Ending::default();
         tokio::spawn(write_requests(write, requests, (sent, Arc::clone(&ending))));
         let closing = (Arc::clone(&permits), Arc::clone(&ending));
-        tokio::spawn(read_answers(read, waiting, budget, closing));
+        tokio::spawn(read_answers(read, waiting, receiving, closing));
         Inner {
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),
@@ -460,12 +495,12 @@ async fn write_requests(
 async fn read_answers(
     mut stream: impl AsyncBufRead + Unpin,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
-    budget: Option<ReceiveBudget>,
+    mut receiving: Receiving,
     (permits, ending): (Arc<Semaphore>, Ending),
 ) {
     let why = loop {
         let step = match next_event(&mut stream, &mut waiting).await {
-            Event::Waiting(one) => read_answer(&mut stream, one, budget.as_ref()).await,
+            Event::Waiting(one) => read_answer(&mut stream, one, &mut receiving).await,
             Event::Dropped => Err("it was closed".to_owned()),
             Event::Idle(Ok(0)) => Err("the broker closed it".to_owned()),
             // What is awaited is noted before it is sent.
@@ -509,10 +544,17 @@ async fn next_event(
 
 async fn read_answer(
     stream: &mut (impl AsyncRead + Unpin),
-    waiting: Waiting,
-    budget: Option<&ReceiveBudget>,
+    mut waiting: Waiting,
+    receiving: &mut Receiving,
 ) -> Result<(), String> {
-    let (mut frame, _share) = read_frame(stream, budget).await?;
+    let (mut frame, _share) = match receiving {
+        Receiving::Apart(budget) => read_frame(stream, budget.as_ref()).await?,
+        Receiving::Ahead(buffer) => tokio::select! {
+            biased;
+            frame = buffer.frame(stream, waiting.bytes_max) => (frame?, None),
+            () = waiting.reply.closed() => return Err("a request was given up".to_owned()),
+        },
+    };
     let correlation_id = frame.get_i32();
     if correlation_id != waiting.correlation_id {
         let expected = waiting.correlation_id;
@@ -528,15 +570,8 @@ async fn read_frame(
     budget: Option<&ReceiveBudget>,
 ) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), String> {
     let mut prefix = [0; SIZE_BYTES];
-    let ended = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
-        _ => explain(&error),
-    };
-    stream.read_exact(&mut prefix).await.map_err(ended)?;
-    if let Some((_, text)) = OTHER_PROTOCOLS.iter().find(|(first, _)| prefix.starts_with(first)) {
-        return Err((*text).to_owned());
-    }
-    let size = frame_size(prefix, FRAME_BYTES_MAX).map_err(|error| error.to_string())?;
+    stream.read_exact(&mut prefix).await.map_err(read_failure)?;
+    let size = answer_size(prefix, FRAME_BYTES_MAX)?;
     let share = match budget {
         Some(budget) => budget.take(size).await,
         None => None,
@@ -544,12 +579,26 @@ async fn read_frame(
     let mut frame = BytesMut::with_capacity(size);
     while frame.len() < size {
         let left = size - frame.len();
-        let read = stream.read_buf(&mut (&mut frame).limit(left)).await.map_err(ended)?;
+        let read = stream.read_buf(&mut (&mut frame).limit(left)).await.map_err(read_failure)?;
         if read == 0 {
             return Err("the broker closed it in the middle of an answer".to_owned());
         }
     }
     Ok((frame, share))
+}
+
+pub(super) fn answer_size(prefix: [u8; SIZE_BYTES], bytes_max: i32) -> Result<usize, String> {
+    if let Some((_, text)) = OTHER_PROTOCOLS.iter().find(|(first, _)| prefix.starts_with(first)) {
+        return Err((*text).to_owned());
+    }
+    frame_size(prefix, bytes_max).map_err(|error| error.to_string())
+}
+
+pub(super) fn read_failure(error: std::io::Error) -> String {
+    match error.kind() {
+        std::io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
+        _ => explain(&error),
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ mod security;
 
 mod connection;
 
+mod read_ahead;
+
 mod login;
 
 mod keys;
@@ -49,6 +51,10 @@ mod nodes;
 
 pub mod member;
 
+mod peer;
+
+mod controllers;
+
 pub(crate) use aborted::Aborted;
 pub(crate) use batches::Batches;
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
@@ -56,6 +62,11 @@ pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, ti
 pub use cluster_records::Target;
 pub(crate) use connection::ReceiveBudget;
 pub use connection::{Answering, Connection, ConnectionOptions, Encoded};
+#[doc(hidden)]
+pub use controllers::{
+    ActiveController, ControllerApis, ControllerClient, ControllerError, ControllerFault,
+    Controllers,
+};
 pub use error::ClientError;
 pub use fetch::{
     AbortedTransaction, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
@@ -65,6 +76,8 @@ pub use groups::{Committed, GroupDescription, GroupListing, GroupMember, TopicPa
 pub use keys::{key_hash, partition_of_key};
 pub use lookup::{Asker, Lookup};
 pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
+#[doc(hidden)]
+pub use peer::Peer;
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
 pub use resources::{Alteration, Resource, Setting};
 pub use security::Security;

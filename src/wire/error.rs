@@ -183,6 +183,8 @@ error_codes! {
     UnknownLeaderEpoch = 75 "UNKNOWN_LEADER_EPOCH",
     /// The version doesn't allow the codec.
     UnsupportedCompressionType = 76 "UNSUPPORTED_COMPRESSION_TYPE",
+    /// The broker epoch is not that of the broker's registration.
+    StaleBrokerEpoch = 77 "STALE_BROKER_EPOCH",
     /// The leader doesn't know its high watermark yet.
     OffsetNotAvailable = 78 "OFFSET_NOT_AVAILABLE",
     /// The partition has the leader that it should have.
@@ -213,8 +215,16 @@ error_codes! {
     UnacceptableCredential = 93 "UNACCEPTABLE_CREDENTIAL",
     /// The level of the feature is not allowed.
     InvalidUpdateVersion = 95 "INVALID_UPDATE_VERSION",
+    /// The controller can't read the principal of a forwarded request.
+    PrincipalDeserializationFailure = 97 "PRINCIPAL_DESERIALIZATION_FAILURE",
+    /// The controller has no such snapshot.
+    SnapshotNotFound = 98 "SNAPSHOT_NOT_FOUND",
+    /// The position lies outside the snapshot.
+    PositionOutOfRange = 99 "POSITION_OUT_OF_RANGE",
     /// This broker has no topic with this id.
     UnknownTopicId = 100 "UNKNOWN_TOPIC_ID",
+    /// Another incarnation of the broker still has a session.
+    DuplicateBrokerRegistration = 101 "DUPLICATE_BROKER_REGISTRATION",
     /// The cluster has no such broker.
     BrokerIdNotRegistered = 102 "BROKER_ID_NOT_REGISTERED",
     /// The log has another topic id.
@@ -225,6 +235,8 @@ error_codes! {
     TransactionalIdNotFound = 105 "TRANSACTIONAL_ID_NOT_FOUND",
     /// A fetch session mixed names and ids.
     FetchSessionTopicIdError = 106 "FETCH_SESSION_TOPIC_ID_ERROR",
+    /// The leader has moved the records to remote storage.
+    OffsetMovedToTieredStorage = 109 "OFFSET_MOVED_TO_TIERED_STORAGE",
     /// The member's epoch is not the one that it should have.
     FencedMemberEpoch = 110 "FENCED_MEMBER_EPOCH",
     /// A member with this instance id is still there.
@@ -237,6 +249,8 @@ error_codes! {
     MismatchedEndpointType = 114 "MISMATCHED_ENDPOINT_TYPE",
     /// There is no such kind of endpoint.
     UnsupportedEndpointType = 115 "UNSUPPORTED_ENDPOINT_TYPE",
+    /// The registration's directories or features are not allowed.
+    InvalidRegistration = 119 "INVALID_REGISTRATION",
     /// The transaction can only be aborted.
     TransactionAbortable = 120 "TRANSACTION_ABORTABLE",
     /// The regular expression is not valid.

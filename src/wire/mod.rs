@@ -31,6 +31,8 @@ pub mod offsets;
 
 pub mod control;
 
+pub mod cluster;
+
 pub mod admin;
 mod group_answers;
 

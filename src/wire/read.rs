@@ -27,6 +27,11 @@ impl<B: Buf + AsRef<[u8]>> Reader<B> {
         Reader { bytes, flexible, tags_left: TAGS_MAX }
     }
 
+    /// Allows another number of tagged fields than [`TAGS_MAX`].
+    pub fn with_tags_max(self, tags_left: u64) -> Reader<B> {
+        Reader { tags_left, ..self }
+    }
+
     /// Bytes not read yet.
     pub fn left(&self) -> usize {
         self.bytes.remaining()

@@ -1,0 +1,182 @@
+//! One connection to whichever controller is active.
+//!
+//! A request goes to the active controller as far as it is known, then to all others in turn. One
+//! that is not active is asked who is. Whenever any task of the process hears of a newer active
+//! controller, a request that still waits for the old one is sent there.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::error::{ControllerError, ControllerFault};
+use super::{ActiveController, Controllers};
+use crate::client::peer::Peer;
+use crate::wire::cluster::{Call, ReplicaFetch};
+use crate::wire::error::ErrorCode;
+
+/// The pause after all controllers have been tried.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// How long one controller may take for an administrative request, as at Kafka's brokers.
+const ADMINISTRATIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Sends requests to the active controller, one at a time.
+#[derive(Debug)]
+pub struct ControllerClient {
+    controllers: Arc<Controllers>,
+    news: watch::Receiver<Option<ActiveController>>,
+    /// The connection that gave the last answer. It is taken out during a call, so that a call
+    /// that is cancelled closes it.
+    peer: Option<Peer>,
+    /// The addresses left in this round. It outlasts a call, so that calls with short limits don't
+    /// all begin at the same silent controller.
+    untried: VecDeque<String>,
+}
+
+impl ControllerClient {
+    /// Connects at its first call, on the runtime of that call.
+    pub fn new(controllers: Arc<Controllers>) -> ControllerClient {
+        let news = controllers.active.subscribe();
+        ControllerClient { controllers, news, peer: None, untried: VecDeque::new() }
+    }
+
+    /// Sends the request until the active controller answers it, for `limit` at most. It may
+    /// arrive more than once. The answer's error code is never NOT_CONTROLLER. Cancel-safe.
+    ///
+    /// # Errors
+    /// The most telling [`ControllerError`] that was met. One that
+    /// [is permanent](ControllerError::is_permanent) comes before `limit` is over, and only if
+    /// every controller has such a fault.
+    pub async fn call<C: Call>(
+        &mut self,
+        call: &C,
+        limit: Duration,
+    ) -> Result<C::Answer, ControllerError> {
+        let mut worst = None;
+        let outcome = timeout(limit, self.search(call, &mut worst)).await;
+        outcome.unwrap_or_else(|_| Err(worst.unwrap_or_else(|| self.silence(limit))))
+    }
+
+    async fn search<C: Call>(
+        &mut self,
+        call: &C,
+        worst: &mut Option<ControllerError>,
+    ) -> Result<C::Answer, ControllerError> {
+        let mut permanent = Vec::new();
+        loop {
+            let address = self.next_address();
+            let Some(outcome) = self.attempt(&address, call).await else { continue };
+            let error = match outcome {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            if self.untried.is_empty() && !self.has_news() {
+                sleep(BACKOFF).await;
+            }
+            if error.is_permanent() && !permanent.contains(&address) {
+                permanent.push(address);
+            }
+            if error.is_permanent()
+                && self.controllers.addresses().iter().all(|it| permanent.contains(it))
+            {
+                return Err(error);
+            }
+            if worst.as_ref().is_none_or(|it| it.fault <= error.fault) {
+                *worst = Some(error.among_others());
+            }
+        }
+    }
+
+    fn has_news(&self) -> bool {
+        self.news.has_changed().unwrap_or(false)
+    }
+
+    fn next_address(&mut self) -> String {
+        let has_news = self.has_news();
+        let active = self.news.borrow_and_update().as_ref().map(|it| it.address.clone());
+        let is_stale = |it: &mut Peer| has_news && active.as_deref() != Some(it.address());
+        self.peer.take_if(|it| it.is_closed() || is_stale(it));
+        if has_news || self.untried.is_empty() {
+            let first = self.peer.as_ref().map(|it| it.address().to_owned()).or(active);
+            let mut others = self.controllers.addresses();
+            others.retain(|it| Some(it) != first.as_ref());
+            self.untried = first.into_iter().chain(others).collect();
+        }
+        self.untried.pop_front().unwrap_or_default()
+    }
+
+    /// `None` if another controller has become active meanwhile.
+    async fn attempt<C: Call>(
+        &mut self,
+        address: &str,
+        call: &C,
+    ) -> Option<Result<C::Answer, ControllerError>> {
+        let mut news = self.news.clone();
+        let moved = async {
+            while news.changed().await.is_ok() {
+                if news.borrow().as_ref().is_some_and(|it| it.address != address) {
+                    return;
+                }
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = exchange(&self.controllers, self.peer.take(), address, call) => outcome,
+            () = moved => return None,
+        };
+        Some(outcome.map(|(peer, answer)| {
+            self.peer = Some(peer);
+            self.untried.clear();
+            answer
+        }))
+    }
+
+    fn silence(&self, limit: Duration) -> ControllerError {
+        let (addresses, limit) = (self.controllers.addresses().join(", "), limit.as_millis());
+        let text = format!("no controller at {addresses} has answered within {limit} ms");
+        ControllerError::new(ControllerFault::Unreachable, text)
+    }
+}
+
+async fn exchange<C: Call>(
+    controllers: &Controllers,
+    peer: Option<Peer>,
+    address: &str,
+    call: &C,
+) -> Result<(Peer, C::Answer), ControllerError> {
+    let peer = match peer {
+        Some(peer) => peer,
+        None => Box::pin(connect(controllers, address)).await?,
+    };
+    let usual = controllers.request_timeout();
+    let limit = if C::IS_ADMINISTRATIVE { ADMINISTRATIVE_TIMEOUT.max(usual) } else { usual };
+    let answer = peer.call(call, limit).await?;
+    if C::is_misdirected(&answer) {
+        ask_who_is_active(controllers, &peer).await?;
+        return Err(ControllerError::none_active(address));
+    }
+    controllers.note_apis(&peer);
+    Ok((peer, answer))
+}
+
+/// Not every request is refused by a controller that isn't active, so the first connection of the
+/// process asks before it sends.
+async fn connect(controllers: &Controllers, address: &str) -> Result<Peer, ControllerError> {
+    let peer = controllers.connect(address).await?;
+    if controllers.active().is_none() {
+        ask_who_is_active(controllers, &peer).await?;
+    }
+    Ok(peer)
+}
+
+async fn ask_who_is_active(controllers: &Controllers, peer: &Peer) -> Result<(), ControllerError> {
+    let answer = peer.call(&ReplicaFetch::WHO_IS_ACTIVE, controllers.request_timeout()).await?;
+    if answer.error == ErrorCode::ClusterAuthorizationFailed {
+        return Err(ControllerError::not_authorized(peer.address()));
+    }
+    controllers.note_leader(&answer);
+    Ok(())
+}

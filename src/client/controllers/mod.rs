@@ -1,0 +1,166 @@
+//! The controllers of a cluster, as its brokers reach them.
+//!
+//! [`Controllers`] is what a whole process knows of them. Each of its tasks that has requests for
+//! the active controller owns a [`ControllerClient`], so that none waits for another's answer.
+
+mod client;
+mod error;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+pub use client::ControllerClient;
+pub use error::{ControllerError, ControllerFault};
+
+use super::cluster::join_address;
+use super::connection::ConnectionOptions;
+use super::peer::Peer;
+use super::security::Security;
+use crate::units::{BrokerId, LeaderEpoch};
+use crate::wire::cluster::{
+    BrokerHeartbeat, BrokerRegistration, Call, FetchSnapshot, ReplicaFetch, ReplicaFetched,
+};
+use crate::wire::topics::NodeEndpoint;
+use crate::wire::versions::api;
+
+/// Addresses that are kept beside the bootstrap list; the oldest makes room.
+const LEARNT_ADDRESSES_MAX: usize = 16;
+
+/// The versions that a controller speaks: the API's number, lowest and highest version.
+pub type ControllerApis = Arc<[(i16, i16, i16)]>;
+
+/// Where the controllers are, how to log in there, and which one is active.
+#[derive(Debug)]
+pub struct Controllers {
+    bootstrap: Vec<String>,
+    security: Security,
+    options: ConnectionOptions,
+    active: watch::Sender<Option<ActiveController>>,
+    learnt: Mutex<Learnt>,
+}
+
+/// The leader of the controllers' quorum.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ActiveController {
+    /// Its node id.
+    pub id: BrokerId,
+    /// The quorum's epoch.
+    pub epoch: LeaderEpoch,
+    /// Host and port.
+    pub address: String,
+}
+
+#[derive(Default, Debug)]
+struct Learnt {
+    addresses: Vec<String>,
+    apis: Option<ControllerApis>,
+}
+
+impl Controllers {
+    /// `bootstrap` has `host:port` of one controller or more. `request_timeout` limits connecting,
+    /// and the wait for one answer.
+    pub fn new(
+        bootstrap: Vec<String>,
+        security: Security,
+        node: BrokerId,
+        request_timeout: Duration,
+    ) -> Controllers {
+        let options = ConnectionOptions {
+            client_id: format!("uringlog-{node}"),
+            in_flight_max: 1,
+            connect_timeout: request_timeout,
+        };
+        let (active, learnt) = (watch::Sender::new(None), Mutex::default());
+        Controllers { bootstrap, security, options, active, learnt }
+    }
+
+    /// The addresses that were given.
+    pub fn bootstrap(&self) -> &[String] {
+        &self.bootstrap
+    }
+
+    /// The addresses that were given, then those that controllers have named.
+    pub fn addresses(&self) -> Vec<String> {
+        self.bootstrap.iter().chain(&self.learnt().addresses).cloned().collect()
+    }
+
+    /// How long a controller may take to accept a connection, or to answer.
+    pub fn request_timeout(&self) -> Duration {
+        self.options.connect_timeout
+    }
+
+    /// The newest active controller that has been heard of. It may have failed since.
+    pub fn active(&self) -> Option<ActiveController> {
+        self.active.borrow().clone()
+    }
+
+    /// What the active controller speaks, once one has answered.
+    pub fn apis(&self) -> Option<ControllerApis> {
+        self.learnt().apis.clone()
+    }
+
+    /// Notes that the active controller has answered on this connection.
+    pub fn note_apis(&self, peer: &Peer) {
+        let mut learnt = self.learnt();
+        if learnt.apis.as_deref() != Some(peer.spoken()) {
+            learnt.apis = Some(peer.spoken().into());
+        }
+    }
+
+    /// Notes the active controller that an answer to a Fetch of the metadata log names, if any.
+    pub fn note_leader(&self, answer: &ReplicaFetched) -> Option<ActiveController> {
+        let leader = answer.partitions.first()?.leader?;
+        let node = answer.nodes.iter().find(|it| it.id == leader.id)?;
+        let address = self.note_endpoint(node);
+        let named = ActiveController { id: leader.id, epoch: leader.epoch, address };
+        self.active.send_if_modified(|active| {
+            let is_newer = active.as_ref().is_none_or(|it| it.epoch < named.epoch);
+            if is_newer {
+                *active = Some(named.clone());
+            }
+            is_newer
+        });
+        Some(named)
+    }
+
+    /// Notes where a controller is, for the time when those of the bootstrap list are down.
+    pub fn note_endpoint(&self, node: &NodeEndpoint) -> String {
+        let address = join_address(&node.host, node.port.into());
+        let addresses = &mut self.learnt().addresses;
+        if !self.bootstrap.contains(&address) && !addresses.contains(&address) {
+            if addresses.len() == LEARNT_ADDRESSES_MAX {
+                addresses.remove(0);
+            }
+            addresses.push(address.clone());
+        }
+        address
+    }
+
+    /// Connects to one controller, active or not.
+    ///
+    /// # Errors
+    /// [`ControllerError`], also if the node is no controller that a broker can work with.
+    pub async fn connect(&self, address: &str) -> Result<Peer, ControllerError> {
+        let peer = Peer::open(address, &self.options, &self.security).await?;
+        let speaks = |key| peer.spoken().iter().any(|it| it.0 == key);
+        if speaks(api::PRODUCE) && !speaks(BrokerRegistration::API.key) {
+            let text = format!(
+                "{address} is a broker, not a controller: name the port of the controllers' \
+                 listener (controller.listener.names)"
+            );
+            return Err(ControllerError::new(ControllerFault::NotAController, text));
+        }
+        for needed in
+            [BrokerRegistration::API, BrokerHeartbeat::API, ReplicaFetch::API, FetchSnapshot::API]
+        {
+            peer.version(&needed)?;
+        }
+        Ok(peer)
+    }
+
+    fn learnt(&self) -> MutexGuard<'_, Learnt> {
+        self.learnt.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

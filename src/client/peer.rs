@@ -1,0 +1,94 @@
+//! A broker's connection to another node of its cluster: a leader or a controller.
+
+use std::time::Duration;
+
+use super::connection::{Connection, ConnectionOptions, Encoded, Receiving};
+use super::error::ClientError;
+use super::login;
+use super::read_ahead::ReadAhead;
+use super::security::Security;
+use crate::wire::cluster::{self, Call};
+use crate::wire::versions::{ApiRange, api};
+
+/// A connection for the requests of [`crate::wire::cluster`], one at a time.
+///
+/// A call that fails or is cancelled ends the connection, so a late answer is never read.
+#[derive(Debug)]
+pub struct Peer(Connection);
+
+impl Peer {
+    /// Connects and logs in, all within `options.connect_timeout`.
+    ///
+    /// # Errors
+    /// As [`Connection::open_secured`]; [`ClientError::Refused`] also if the listener wants a
+    /// login and `security` has none.
+    pub async fn open(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+    ) -> Result<Peer, ClientError> {
+        let deadline = tokio::time::Instant::now() + options.connect_timeout;
+        let receiving = Receiving::Ahead(ReadAhead::new());
+        let connection = Connection::open_with(address, options, security, receiving).await?;
+        if security.sasl.is_none() && connection.speaks(api::SASL_HANDSHAKE) {
+            let demand = tokio::time::timeout_at(deadline, login::demand(&connection)).await;
+            let late = |_| timeout(format!("connecting to {address}"), options.connect_timeout);
+            demand.map_err(late)??.map_or(Ok(()), Err)?;
+        }
+        Ok(Peer(connection))
+    }
+
+    /// Host and port.
+    pub fn address(&self) -> &str {
+        self.0.address()
+    }
+
+    /// The APIs that the node speaks: number, lowest and highest version.
+    pub fn spoken(&self) -> &[(i16, i16, i16)] {
+        self.0.spoken()
+    }
+
+    /// Whether the connection has ended.
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// Sends a request and waits for its answer, for `limit` at most.
+    ///
+    /// # Errors
+    /// [`ClientError::Unsupported`], [`ClientError::Lost`], [`ClientError::Timeout`],
+    /// [`ClientError::Wire`]. An error code is part of the answer.
+    pub async fn call<C: Call>(&self, call: &C, limit: Duration) -> Result<C::Answer, ClientError> {
+        let version = self.version(&ApiRange { max: call.version_max(), ..C::API })?;
+        let header = self.0.header_in(C::API.key, version);
+        let frame = cluster::encode(&header, call).map_err(ClientError::Encode)?;
+        let (request, has_tags) = (Encoded::whole(header, frame), C::API.key != api::API_VERSIONS);
+        let exchange = async {
+            self.0.send_limited(request, has_tags, call.answer_bytes_max()).await?.body().await
+        };
+        let late = |_| timeout(format!("{} at {}", C::API.name, self.address()), limit);
+        let body = tokio::time::timeout(limit, exchange).await.map_err(late)??;
+        cluster::decode::<C>(body, version).map_err(|source| self.0.wrong(source))
+    }
+
+    /// The highest version that both sides know.
+    pub(super) fn version(&self, ours: &ApiRange) -> Result<i16, ClientError> {
+        let theirs = self.spoken().iter().find(|it| it.0 == ours.key);
+        let ApiRange { name, min, max, .. } = *ours;
+        let api = match theirs.copied() {
+            None => format!("{name} at all"),
+            Some((_, _, highest)) if highest < min => {
+                format!("{name} {min}, only up to {highest}: it is too old, so upgrade Kafka")
+            }
+            Some((_, lowest, _)) if max < lowest => {
+                format!("{name} {max}, only from {lowest}: it is too new, so upgrade uringlog")
+            }
+            Some((_, _, highest)) => return Ok(highest.min(max)),
+        };
+        Err(ClientError::Unsupported { address: self.address().to_owned(), api })
+    }
+}
+
+fn timeout(what: String, after: Duration) -> ClientError {
+    ClientError::Timeout { what, after, last: String::new() }
+}

@@ -1,0 +1,90 @@
+//! AssignReplicasToDirs: in which of its directories a broker keeps replicas.
+
+use super::{Body, Call, api, check_limit};
+use crate::format::properties::DirectoryId;
+use crate::units::{BrokerId, PartitionId, TopicId};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame::FRAME_BYTES_MAX;
+use crate::wire::guard::LIST_ELEMENTS_MAX;
+use crate::wire::versions::ApiRange;
+use crate::wire::write::Writer;
+
+/// The request.
+#[derive(Clone, Copy, Debug)]
+pub struct AssignReplicasToDirs<'a> {
+    /// This broker.
+    pub broker: BrokerId,
+    /// From its registration.
+    pub broker_epoch: i64,
+    /// In any order, and at most [`AssignReplicasToDirs::ASSIGNMENTS_MAX`].
+    pub assignments: &'a [Assignment],
+}
+
+/// One replica and its directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Assignment {
+    /// A directory of the broker, or the reserved id of a lost one.
+    pub directory: DirectoryId,
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: PartitionId,
+}
+
+/// Each assignment with its error, or the error of the whole request.
+pub type Assigned = Result<Vec<(Assignment, ErrorCode)>, ErrorCode>;
+
+impl AssignReplicasToDirs<'_> {
+    /// As Kafka's brokers: the controller writes the changes of one request as one batch.
+    pub const ASSIGNMENTS_MAX: usize = 2_250;
+}
+
+impl Call for AssignReplicasToDirs<'_> {
+    type Answer = Assigned;
+    const API: ApiRange = api(73, "AssignReplicasToDirs", 0, 0);
+
+    fn answer_bytes_max(&self) -> i32 {
+        FRAME_BYTES_MAX
+    }
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.i32(self.broker.0);
+        writer.i64(self.broker_epoch);
+        let mut sorted = self.assignments.to_vec();
+        sorted.sort_unstable_by_key(|it| (it.directory.0, it.topic, it.partition));
+        let topic = |writer: &mut Writer, run: &[Assignment]| {
+            writer.raw(&run[0].topic.0);
+            writer.list(run, |writer, it| writer.partition_id(it.partition));
+        };
+        let directory = |writer: &mut Writer, run: &[Assignment]| {
+            writer.raw(&run[0].directory.0);
+            writer.runs(run, |it| it.topic, topic);
+        };
+        writer.runs(&sorted, |it| it.directory, directory);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Assigned, WireError> {
+        let error = body.throttle_and_error()?;
+        let mut outcomes = Vec::new();
+        body.list(("directories", LIST_ELEMENTS_MAX), |body| {
+            let directory = DirectoryId(body.topic_id("directory id")?.0);
+            body.list(("topics", LIST_ELEMENTS_MAX), |body| {
+                let topic = body.topic_id("topic id")?;
+                body.list(("partitions", LIST_ELEMENTS_MAX), |body| {
+                    let partition = body.partition_id()?;
+                    outcomes.push((Assignment { directory, topic, partition }, body.error_code()?));
+                    check_limit("partitions", outcomes.len(), LIST_ELEMENTS_MAX)
+                })
+                .map(drop)
+            })
+            .map(drop)
+        })?;
+        body.skip_tags("tagged fields")?;
+        Ok(if error.is_none() { Ok(outcomes) } else { Err(error) })
+    }
+
+    fn is_misdirected(answer: &Assigned) -> bool {
+        *answer == Err(ErrorCode::NotController)
+    }
+}

@@ -1,0 +1,219 @@
+//! Envelope, which carries a client's request to the controller, and CreateTopics for the topics
+//! that a broker makes by itself.
+
+use std::net::IpAddr;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{Body, Call, api};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame::{FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES};
+use crate::wire::guard::REQUEST_ELEMENTS_MAX;
+use crate::wire::read::Reader;
+use crate::wire::versions::{ApiRange, api::CREATE_TOPICS};
+use crate::wire::write::Writer;
+
+/// The client whose rights the controller checks.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin<'a> {
+    /// `User`, as a rule.
+    pub principal_type: &'a str,
+    /// `ANONYMOUS` without authentication.
+    pub principal_name: &'a str,
+    /// Where it connects from.
+    pub address: IpAddr,
+}
+
+/// A client's request on its way to the controller.
+#[derive(Clone, Copy, Debug)]
+pub struct Envelope<'a> {
+    /// Header and body, without the size prefix.
+    pub request: &'a [u8],
+    /// Who sent it.
+    pub origin: Origin<'a>,
+}
+
+/// The answer's header and body without the size prefix, or the envelope's own error.
+pub type EnvelopeAnswer = Result<Bytes, ErrorCode>;
+
+impl Call for Envelope<'_> {
+    type Answer = EnvelopeAnswer;
+    const API: ApiRange = api(58, "Envelope", 0, 0);
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn answer_bytes_max(&self) -> i32 {
+        FRAME_BYTES_MAX
+    }
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.bytes(self.request);
+        writer.bytes(&self.origin.principal().into_bytes());
+        match self.origin.address.to_canonical() {
+            IpAddr::V4(address) => writer.bytes(&address.octets()),
+            IpAddr::V6(address) => writer.bytes(&address.octets()),
+        }
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<EnvelopeAnswer, WireError> {
+        let (answer, error) = (body.records("answer")?, body.error_code()?);
+        body.skip_tags("tagged fields")?;
+        if !error.is_none() {
+            return Ok(Err(error));
+        }
+        Reader::new(&answer[..], true).need(size_of::<i32>(), "correlation id")?;
+        Ok(Ok(answer.freeze()))
+    }
+
+    fn is_misdirected(answer: &EnvelopeAnswer) -> bool {
+        *answer == Err(ErrorCode::NotController)
+    }
+}
+
+impl Origin<'_> {
+    /// Kafka's `DefaultPrincipalData`, after its version.
+    fn principal(&self) -> Writer {
+        const HAS_DELEGATION_TOKEN: bool = false;
+        let mut writer = Writer::new(true, 64);
+        writer.i16(0);
+        writer.text(Some(self.principal_type));
+        writer.text(Some(self.principal_name));
+        writer.flag(HAS_DELEGATION_TOKEN);
+        writer.no_tags();
+        writer
+    }
+}
+
+/// Creates topics with the broker's own rights.
+#[derive(Clone, Copy, Debug)]
+pub struct CreateTopics<'a> {
+    /// The topics.
+    pub topics: &'a [WantedTopic],
+    /// How long the controller may take.
+    pub timeout_ms: i32,
+}
+
+/// A topic to be created.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WantedTopic {
+    /// Its name.
+    pub name: String,
+    /// How many partitions; -1 leaves it to the controller.
+    pub partitions: i32,
+    /// How many replicas; -1 leaves it to the controller.
+    pub replication_factor: i16,
+    /// Its configs.
+    pub configs: Vec<(String, String)>,
+}
+
+/// What became of a [`WantedTopic`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CreatedTopic {
+    /// Its name.
+    pub name: String,
+    /// Why it was not created.
+    pub error: ErrorCode,
+    /// The controller's words for that; may be empty.
+    pub message: String,
+}
+
+impl Call for CreateTopics<'_> {
+    type Answer = Vec<CreatedTopic>;
+    const API: ApiRange = api(CREATE_TOPICS, "CreateTopics", 7, 7);
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn answer_bytes_max(&self) -> i32 {
+        FRAME_BYTES_MAX
+    }
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        const ONLY_VALIDATES: bool = false;
+        writer.list(self.topics, |writer, topic| {
+            writer.text(Some(&topic.name));
+            writer.i32(topic.partitions);
+            writer.i16(topic.replication_factor);
+            // The controller assigns the replicas.
+            writer.array(Some(0));
+            writer.list(&topic.configs, |writer, (name, value)| {
+                writer.text(Some(name));
+                writer.text(Some(value));
+            });
+        });
+        writer.i32(self.timeout_ms);
+        writer.flag(ONLY_VALIDATES);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Vec<CreatedTopic>, WireError> {
+        body.i32("throttle time")?;
+        let topics = body.list(("topics", REQUEST_ELEMENTS_MAX), CreatedTopic::decode)?;
+        body.skip_tags("tagged fields")?;
+        Ok(topics)
+    }
+
+    fn is_misdirected(answer: &Vec<CreatedTopic>) -> bool {
+        answer.iter().any(|it| it.error == ErrorCode::NotController)
+    }
+}
+
+impl CreatedTopic {
+    fn decode(body: &mut Body) -> Result<CreatedTopic, WireError> {
+        let name = body.name("topic name")?;
+        body.topic_id("topic id")?;
+        let error = body.error_code()?;
+        let message = body.nullable_text("error message")?.unwrap_or_default();
+        body.skip(size_of::<i32>() + size_of::<i16>(), "partitions and replication factor")?;
+        body.list(("configs", REQUEST_ELEMENTS_MAX), |body| {
+            body.text("config name")?;
+            body.nullable_text("config value")?;
+            body.skip(3, "config flags")
+        })?;
+        Ok(CreatedTopic { name, error, message: message.replace(char::is_control, " ") })
+    }
+}
+
+/// Creates topics with a client's rights, in an [`Envelope`].
+#[derive(Clone, Copy, Debug)]
+pub struct OnBehalf<'a> {
+    /// The request.
+    pub request: CreateTopics<'a>,
+    /// The client.
+    pub origin: Origin<'a>,
+}
+
+impl Call for OnBehalf<'_> {
+    type Answer = Result<Vec<CreatedTopic>, ErrorCode>;
+    const API: ApiRange = Envelope::API;
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn answer_bytes_max(&self) -> i32 {
+        FRAME_BYTES_MAX
+    }
+
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        let api = CreateTopics::API;
+        let client_id = Some(env!("CARGO_PKG_NAME").into());
+        let header =
+            RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
+        let mut inner = header.start(&api, 0);
+        self.request.encode(&mut inner, api.max);
+        let request = &inner.into_bytes()[SIZE_BYTES..];
+        Envelope { request, origin: self.origin }.encode(writer, version);
+    }
+
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+        let mut inner = match Envelope::decode(body, version)? {
+            Ok(answer) => Reader::new(BytesMut::from(answer), true),
+            Err(error) => return Ok(Err(error)),
+        };
+        inner.i32("correlation id")?;
+        inner.skip_tags("header tags")?;
+        CreateTopics::decode(&mut inner, CreateTopics::API.max).map(Ok)
+    }
+
+    fn is_misdirected(answer: &Self::Answer) -> bool {
+        answer
+            .as_ref()
+            .map_or_else(|it| *it == ErrorCode::NotController, CreateTopics::is_misdirected)
+    }
+}

@@ -1,0 +1,83 @@
+//! ListOffsets as a follower, after OFFSET_OUT_OF_RANGE: where the leader's log starts or ends.
+
+use super::{Body, Call, api};
+use crate::units::{BrokerId, LeaderEpoch, Offset, PartitionId};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::versions::{ApiRange, api::LIST_OFFSETS};
+use crate::wire::write::Writer;
+
+const TIMEOUT_FROM: i16 = 10;
+/// Only a lookup in remote storage waits.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Either end of a log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogEdge {
+    /// The log start offset.
+    Start,
+    /// The log end offset, not the high watermark.
+    End,
+}
+
+/// Asks for one end of one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaListOffsets<'a> {
+    /// This broker.
+    pub replica: BrokerId,
+    /// The topic's name.
+    pub topic: &'a str,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The epoch of the leader that is asked.
+    pub leader_epoch: LeaderEpoch,
+    /// Which end.
+    pub edge: LogEdge,
+}
+
+/// The offset, or why there is none.
+pub type ListedOffset = Result<Offset, ErrorCode>;
+
+impl Call for ReplicaListOffsets<'_> {
+    type Answer = ListedOffset;
+    const API: ApiRange = api(LIST_OFFSETS, "ListOffsets", 6, 11);
+
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        const READ_UNCOMMITTED: i8 = 0;
+        writer.i32(self.replica.0);
+        writer.i8(READ_UNCOMMITTED);
+        writer.array(Some(1));
+        writer.text(Some(self.topic));
+        writer.array(Some(1));
+        writer.partition_id(self.partition);
+        writer.i32(self.leader_epoch.0);
+        writer.i64(match self.edge {
+            LogEdge::Start => -2,
+            LogEdge::End => -1,
+        });
+        writer.no_tags();
+        writer.no_tags();
+        if version >= TIMEOUT_FROM {
+            writer.i32(TIMEOUT_MS);
+        }
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<ListedOffset, WireError> {
+        body.i32("throttle time")?;
+        let topics = body.list(("topics", 1), |body| {
+            body.text("topic name")?;
+            body.list(("partitions", 1), decode_partition)
+        })?;
+        body.skip_tags("tagged fields")?;
+        Ok(topics.into_iter().flatten().next().unwrap_or(Err(ErrorCode::UnknownServerError)))
+    }
+}
+
+fn decode_partition(body: &mut Body) -> Result<ListedOffset, WireError> {
+    body.partition_id()?;
+    let error = body.error_code()?;
+    body.i64("timestamp")?;
+    let offset = body.offset("offset")?;
+    body.i32("leader epoch")?;
+    Ok(if error.is_none() { offset.ok_or(ErrorCode::OffsetNotAvailable) } else { Err(error) })
+}

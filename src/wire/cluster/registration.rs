@@ -1,0 +1,210 @@
+//! A broker's standing with the controller: registration, heartbeats and blocks of producer ids.
+
+use std::ops::Range;
+
+use super::{Body, Call, api};
+use crate::format::properties::DirectoryId;
+use crate::units::BrokerId;
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::versions::ApiRange;
+use crate::wire::write::Writer;
+
+const CORDONED_FROM: i16 = 2;
+
+/// Registers a broker, or amends the registration of the same incarnation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BrokerRegistration {
+    /// This broker.
+    pub broker: BrokerId,
+    /// The cluster that it means to join.
+    pub cluster_id: String,
+    /// Drawn at each start.
+    pub incarnation: [u8; 16],
+    /// The listeners for clients and brokers.
+    pub listeners: Vec<Listener>,
+    /// Every feature that it knows.
+    pub features: Vec<SupportedFeature>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// Its usable directories.
+    pub directories: Vec<DirectoryId>,
+    /// The epoch of a clean stop; -1 otherwise.
+    pub previous_broker_epoch: i64,
+}
+
+/// A listener as it is advertised.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listener {
+    /// Its name, in capitals.
+    pub name: String,
+    /// Host name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    pub security_protocol: i16,
+}
+
+/// The levels of a feature that a node can work with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SupportedFeature {
+    /// The feature.
+    pub name: String,
+    /// The lowest level.
+    pub min: i16,
+    /// The highest level.
+    pub max: i16,
+}
+
+/// The broker epoch, or why there is none.
+pub type Registered = Result<i64, ErrorCode>;
+
+impl Call for BrokerRegistration {
+    type Answer = Registered;
+    /// Before version 4 no feature may have 0 as its lowest level.
+    const API: ApiRange = api(62, "BrokerRegistration", 4, 4);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        const IS_MIGRATING_FROM_ZOOKEEPER: bool = false;
+        writer.i32(self.broker.0);
+        writer.text(Some(&self.cluster_id));
+        writer.raw(&self.incarnation);
+        writer.list(&self.listeners, |writer, listener| {
+            writer.text(Some(&listener.name));
+            writer.text(Some(&listener.host));
+            writer.i16(listener.port.cast_signed());
+            writer.i16(listener.security_protocol);
+        });
+        writer.list(&self.features, |writer, feature| {
+            writer.text(Some(&feature.name));
+            writer.i16(feature.min);
+            writer.i16(feature.max);
+        });
+        writer.text(self.rack.as_deref());
+        writer.flag(IS_MIGRATING_FROM_ZOOKEEPER);
+        writer.ids(&self.directories);
+        writer.i64(self.previous_broker_epoch);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Registered, WireError> {
+        let (error, epoch) = (body.throttle_and_error()?, body.i64("broker epoch")?);
+        body.skip_tags("tagged fields")?;
+        match error {
+            ErrorCode::None if epoch < 0 => {
+                Err(WireError::Length { what: "broker epoch", length: epoch })
+            }
+            ErrorCode::None => Ok(Ok(epoch)),
+            error => Ok(Err(error)),
+        }
+    }
+
+    fn is_misdirected(answer: &Registered) -> bool {
+        *answer == Err(ErrorCode::NotController)
+    }
+}
+
+/// Keeps a broker's session alive, and says what it wants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BrokerHeartbeat {
+    /// This broker.
+    pub broker: BrokerId,
+    /// From its registration.
+    pub broker_epoch: i64,
+    /// The last offset of the metadata log that it has applied; -1 for none.
+    pub metadata_offset: i64,
+    /// Whether it is not ready for clients.
+    pub wants_fence: bool,
+    /// Whether it is stopping.
+    pub wants_shutdown: bool,
+    /// Directories that have failed.
+    pub offline_directories: Vec<DirectoryId>,
+    /// Directories that are to get no new replicas. `None` leaves them as they are, and is all
+    /// that a controller before version 2 hears.
+    pub cordoned_directories: Option<Vec<DirectoryId>>,
+}
+
+/// What the controller makes of a heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeartbeatAnswer {
+    /// The broker has applied its own registration.
+    pub is_caught_up: bool,
+    /// The broker is fenced.
+    pub is_fenced: bool,
+    /// The broker may stop now.
+    pub should_shut_down: bool,
+}
+
+impl Call for BrokerHeartbeat {
+    type Answer = Result<HeartbeatAnswer, ErrorCode>;
+    const API: ApiRange = api(63, "BrokerHeartbeat", 1, 2);
+
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        writer.i32(self.broker.0);
+        writer.i64(self.broker_epoch);
+        writer.i64(self.metadata_offset);
+        writer.flag(self.wants_fence);
+        writer.flag(self.wants_shutdown);
+        let offline = Some(&self.offline_directories).filter(|it| !it.is_empty());
+        let cordoned = self.cordoned_directories.as_ref().filter(|_| version >= CORDONED_FROM);
+        writer.uvarint(u64::from(offline.is_some()) + u64::from(cordoned.is_some()));
+        for (tag, ids) in [(0, offline), (1, cordoned)] {
+            if let Some(ids) = ids {
+                writer.tagged(tag, |writer| writer.ids(ids));
+            }
+        }
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        let error = body.throttle_and_error()?;
+        let answer = HeartbeatAnswer {
+            is_caught_up: body.flag("is caught up")?,
+            is_fenced: body.flag("is fenced")?,
+            should_shut_down: body.flag("should shut down")?,
+        };
+        body.skip_tags("tagged fields")?;
+        Ok(if error.is_none() { Ok(answer) } else { Err(error) })
+    }
+
+    fn is_misdirected(answer: &Self::Answer) -> bool {
+        *answer == Err(ErrorCode::NotController)
+    }
+}
+
+/// Asks for producer ids that no other broker gets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AllocateProducerIds {
+    /// This broker.
+    pub broker: BrokerId,
+    /// From its registration.
+    pub broker_epoch: i64,
+}
+
+/// At least one id and no negative one, or why there are none.
+pub type ProducerIdBlock = Result<Range<i64>, ErrorCode>;
+
+impl Call for AllocateProducerIds {
+    type Answer = ProducerIdBlock;
+    const API: ApiRange = api(67, "AllocateProducerIds", 0, 0);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.i32(self.broker.0);
+        writer.i64(self.broker_epoch);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<ProducerIdBlock, WireError> {
+        let error = body.throttle_and_error()?;
+        let (start, length) = (body.i64("first id")?, i64::from(body.i32("number of ids")?));
+        body.skip_tags("tagged fields")?;
+        match start.checked_add(length) {
+            _ if !error.is_none() => Ok(Err(error)),
+            Some(end) if 0 <= start && start < end => Ok(Ok(start..end)),
+            _ => Err(WireError::Length { what: "block of producer ids", length }),
+        }
+    }
+
+    fn is_misdirected(answer: &ProducerIdBlock) -> bool {
+        *answer == Err(ErrorCode::NotController)
+    }
+}

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use tokio::sync::watch;
 
+use crate::client::Controllers;
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// Shared by the shards and the thread that talks to the controllers.
 pub struct Membership {
+    /// Where requests for the active controller go.
+    pub controllers: Arc<Controllers>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeSet<(TopicId, PartitionId)>>,
@@ -33,8 +36,9 @@ pub struct MemberStatus {
 
 impl Membership {
     /// Before the registration.
-    pub fn new() -> Membership {
+    pub fn new(controllers: Arc<Controllers>) -> Membership {
         Membership {
+            controllers,
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeSet::new()),
@@ -103,11 +107,5 @@ impl Membership {
     /// For monitoring. Do not hold it across a wait.
     pub fn status(&self) -> MutexGuard<'_, MemberStatus> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Default for Membership {
-    fn default() -> Membership {
-        Membership::new()
     }
 }

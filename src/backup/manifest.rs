@@ -14,7 +14,7 @@ use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{Offset, Timestamp};
 
-pub const FILE_NAME: &str = "uringlog-backup.json";
+pub const FILE_NAME: &str = crate::broker::files::member::BACKUP_MANIFEST_NAME;
 const VERSION: u64 = 1;
 
 #[derive(Serialize, Deserialize, Debug)]

@@ -6,3 +6,9 @@
 //! This module is not a stable interface.
 
 pub mod follower;
+
+pub mod admission;
+
+pub mod lifecycle;
+
+pub mod assignment;

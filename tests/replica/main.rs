@@ -1,1 +1,8 @@
 //! The replication layer against models of the controller, the leaders and the network.
+
+#[path = "../journal/random.rs"]
+mod random;
+
+mod admission;
+mod assignment;
+mod lifecycle;

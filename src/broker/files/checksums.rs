@@ -179,14 +179,17 @@ impl<'a> Known<'a> {
     /// # Errors
     /// The file can't be replaced.
     pub(super) fn mend_identity(&self, node: BrokerId) -> Result<Option<Mismatch>, DirectoryError> {
-        let mut bytes = self.read(properties::FILE_NAME);
-        let is_ours = |bytes: &[u8]| properties::parse(bytes).is_ok_and(|it| it.node_id == node);
-        if !self.correct_identity(&mut bytes) || !is_ours(&bytes) {
-            return Ok(None);
-        }
+        let Some(bytes) = self.mended_identity(node) else { return Ok(None) };
         replace(&self.root.join(properties::FILE_NAME), &bytes)?;
         let finding = "had a flipped bit, and is written anew".to_owned();
         Ok(Some(Mismatch { file: properties::FILE_NAME.to_owned(), finding }))
+    }
+
+    /// What [`Known::mend_identity`] would write.
+    pub(super) fn mended_identity(&self, node: BrokerId) -> Option<Vec<u8>> {
+        let mut bytes = self.read(properties::FILE_NAME);
+        let is_ours = |bytes: &[u8]| properties::parse(bytes).is_ok_and(|it| it.node_id == node);
+        (self.correct_identity(&mut bytes) && is_ours(&bytes)).then_some(bytes)
     }
 
     fn correct_identity(&self, bytes: &mut [u8]) -> bool {

@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::{Known, Replacement};
+use crate::broker::files::member;
 use crate::broker::files::offset_copies::OffsetCopies;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
@@ -75,6 +76,13 @@ pub enum DirectoryError {
         /// Who asks.
         own: BrokerId,
     },
+    /// A standalone server would take the cluster's partitions for its own.
+    #[error(
+        "{}: the directory belongs to a broker of a cluster; start it with --join. To serve it \
+         standalone and never join with it again, remove its file {}",
+        .0.display(), member::FILE_NAME
+    )]
+    Member(PathBuf),
 }
 
 impl From<LockError> for DirectoryError {
@@ -150,7 +158,8 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Takes the directory, making it when it isn't there. A new one gets `cluster_id`.
+    /// Takes the directory for a standalone server, making it when it isn't there. A new one gets
+    /// `cluster_id`.
     ///
     /// # Errors
     /// Which file, why, and what to do.
@@ -163,6 +172,19 @@ impl DataDirectory {
         create_directories(path)
             .map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
         let lock = DirectoryLock::acquire(path)?;
+        if member::is_member(path) {
+            return Err(DirectoryError::Member(path.to_owned()));
+        }
+        DataDirectory::open_locked((path, lock), node, cluster_id, now)
+    }
+
+    /// The same for a directory that exists, whoever has used it.
+    pub(crate) fn open_locked(
+        (path, lock): (&Path, DirectoryLock),
+        node: BrokerId,
+        cluster_id: Option<&str>,
+        now: Timestamp,
+    ) -> Result<Self, DirectoryError> {
         let mended = Known::load(path).mend_identity(node)?;
         let identity = identity(path, node, cluster_id, now)?;
         if let Some(wanted) = cluster_id.filter(|it| *it != identity.cluster_id) {
@@ -343,8 +365,16 @@ impl DataDirectory {
     /// # Errors
     /// When the marker can't be written.
     pub fn mark_clean(&self) -> Result<(), DirectoryError> {
+        self.mark_clean_at(self.broker_epoch)
+    }
+
+    /// The same for a member of a cluster, whose registration has this epoch.
+    ///
+    /// # Errors
+    /// When the marker can't be written.
+    pub fn mark_clean_at(&self, broker_epoch: i64) -> Result<(), DirectoryError> {
         let marker = self.path.join(clean_shutdown::FILE_NAME);
-        replace(&marker, clean_shutdown::print(self.broker_epoch).as_bytes())
+        replace(&marker, clean_shutdown::print(broker_epoch).as_bytes())
     }
 
     /// Names of the directories of deleted partitions that await their removal.
@@ -421,35 +451,40 @@ fn identity(
     now: Timestamp,
 ) -> Result<MetaProperties, DirectoryError> {
     let path = directory.join(properties::FILE_NAME);
-    let bytes = match fs::read(&path).map_err(|error| broken_link(&path).unwrap_or(error)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let random = new_identity(node);
-            let cluster_id = cluster_id.map_or(random.cluster_id, str::to_owned);
-            return write_identity(&path, MetaProperties { cluster_id, ..random }, now);
-        }
-        Err(error) => return Err(DirectoryError::File { path, error }),
+    let Some((identity, bytes)) = read_identity(directory)? else {
+        let random = new_identity(node);
+        let cluster_id = cluster_id.map_or(random.cluster_id, str::to_owned);
+        return write_identity(&path, MetaProperties { cluster_id, ..random }, now);
     };
-    let identity = properties::parse(&bytes).map_err(|error| DirectoryError::MetaProperties {
-        line: line_of(&bytes, key_of(&error)),
-        path: path.clone(),
-        error,
-    })?;
     if identity.node_id != node {
         let (line, found) = (line_of(&bytes, "node.id"), identity.node_id);
         return Err(DirectoryError::Foreign { path, line, found, own: node });
     }
-    match identity.directory_id {
-        Some(_) => Ok(identity),
-        None if has_garbled_directory_id(&bytes) => {
-            let (line, error) = (line_of(&bytes, ""), MetaPropertiesError::Missing("directory.id"));
-            Err(DirectoryError::MetaProperties { path, line, error })
-        }
-        None => {
-            let directory_id = new_identity(node).directory_id;
-            write_identity(&path, MetaProperties { directory_id, ..identity }, now)
-        }
+    if identity.directory_id.is_some() {
+        return Ok(identity);
     }
+    let directory_id = new_identity(node).directory_id;
+    write_identity(&path, MetaProperties { directory_id, ..identity }, now)
+}
+
+/// What `meta.properties` says, and its bytes; `None` if there is no such file.
+pub(super) fn read_identity(
+    directory: &Path,
+) -> Result<Option<(MetaProperties, Vec<u8>)>, DirectoryError> {
+    let path = directory.join(properties::FILE_NAME);
+    let bytes = match fs::read(&path).map_err(|error| broken_link(&path).unwrap_or(error)) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(DirectoryError::File { path, error }),
+    };
+    let error = match properties::parse(&bytes) {
+        Ok(it) if it.directory_id.is_none() && has_garbled_directory_id(&bytes) => {
+            MetaPropertiesError::Missing("directory.id")
+        }
+        Ok(identity) => return Ok(Some((identity, bytes))),
+        Err(error) => error,
+    };
+    Err(DirectoryError::MetaProperties { line: line_of(&bytes, key_of(&error)), path, error })
 }
 
 /// Whether a file that sets no `directory.id` did so before one of its bytes changed. A new id
@@ -472,7 +507,7 @@ fn new_identity(node_id: BrokerId) -> MetaProperties {
     }
 }
 
-fn write_identity(
+pub(super) fn write_identity(
     path: &Path,
     identity: MetaProperties,
     now: Timestamp,
@@ -561,7 +596,7 @@ pub fn warn_left_alone(strangers: &[String]) {
 
 /// Names of the directories in a directory, and of the links that may lead to one, sorted.
 /// A name that isn't UTF-8 is none of ours.
-fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
+pub(super) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
     let failed = |error| DirectoryError::File { path: path.to_owned(), error };
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {

@@ -1,0 +1,88 @@
+//! Each reason why a node may not join, as one change to a node that may.
+
+use uringlog::format::properties::{DirectoryId, MetaProperties};
+use uringlog::replica::admission::{
+    Applicant, BrokerFacts, ClusterFacts, DirectoryFacts, DirectoryKind,
+};
+use uringlog::units::BrokerId;
+
+struct Case {
+    applicant: Applicant<'static>,
+    directory: DirectoryFacts,
+    cluster: ClusterFacts,
+}
+
+fn broker(id: u8, epoch: i64) -> BrokerFacts {
+    let (directories, listeners) = (vec![DirectoryId([id; 16])], vec!["INTERNAL".to_owned()]);
+    BrokerFacts { id: BrokerId(id.into()), epoch, directories, listeners }
+}
+
+/// Node 4 comes back after a clean stop.
+fn sound() -> Case {
+    let (node, directory_id) = (BrokerId(4), Some(DirectoryId([4; 16])));
+    let identity = Some(MetaProperties { cluster_id: "ours".into(), node_id: node, directory_id });
+    Case {
+        applicant: Applicant {
+            node,
+            cluster_id: None,
+            inter_broker_listener: "INTERNAL",
+            handles_acls: false,
+            features: &[("metadata.version", 21, 33)],
+        },
+        directory: DirectoryFacts { identity, kind: DirectoryKind::Member, clean_epoch: Some(40) },
+        cluster: ClusterFacts {
+            id: "ours".into(),
+            controllers: vec![BrokerId(100)],
+            brokers: vec![broker(1, 90), broker(4, 40)],
+            features: vec![("metadata.version".into(), 30)],
+            has_acls: false,
+        },
+    }
+}
+
+fn verdict(change: fn(&mut Case)) -> Result<(), String> {
+    let mut case = sound();
+    change(&mut case);
+    case.applicant.check(&case.directory, &case.cluster).map_err(|it| it.to_string())
+}
+
+#[track_caller]
+fn refuses(change: fn(&mut Case), words: &str) {
+    let reason = verdict(change).expect_err(words);
+    assert!(reason.contains(words) && !reason.contains('\n'), "{reason}");
+}
+
+#[test]
+fn each_refusal_has_its_reason() {
+    refuses(|it| it.cluster.id = "theirs".into(), "belongs to cluster ours");
+    refuses(|it| it.applicant.cluster_id = Some("typo"), "the setting is typo");
+    refuses(|it| it.applicant.node = BrokerId(5), "belongs to node 4");
+    refuses(|it| it.cluster.controllers.push(BrokerId(4)), "taken by a controller");
+    refuses(|it| it.directory.kind = DirectoryKind::Standalone, "standalone");
+    refuses(|it| it.directory.kind = DirectoryKind::Backup, "backup");
+    refuses(|it| it.directory.identity = None, "no meta.properties");
+    refuses(|it| it.cluster.brokers[1].id = BrokerId(7), "a copy of broker 7's");
+    refuses(|it| it.directory.clean_epoch = Some(39), "restored");
+    refuses(|it| it.cluster.features[0].1 = 20, "too old: metadata.version is 20");
+    refuses(|it| it.cluster.features[0].1 = 34, "too new: metadata.version is 34");
+    refuses(|it| it.cluster.features.push(("next.version".into(), 1)), "too new: next.version");
+    refuses(|it| it.applicant.inter_broker_listener = "OTHER", "named OTHER, only INTERNAL");
+    refuses(|it| it.cluster.has_acls = true, "authorizer");
+}
+
+#[test]
+fn what_the_leaders_can_heal_is_admitted() {
+    assert_eq!(verdict(|_| {}), Ok(()));
+    assert_eq!(verdict(|it| it.directory.clean_epoch = None), Ok(()));
+    assert_eq!(verdict(|it| it.directory.clean_epoch = Some(-1)), Ok(()));
+    assert_eq!(verdict(|it| it.cluster.brokers.clear()), Ok(()));
+    assert_eq!(
+        verdict(|it| (it.cluster.has_acls, it.applicant.handles_acls) = (true, true)),
+        Ok(())
+    );
+    let new_disk = |it: &mut Case| {
+        it.directory =
+            DirectoryFacts { identity: None, kind: DirectoryKind::Unused, clean_epoch: None };
+    };
+    assert_eq!(verdict(new_disk), Ok(()));
+}

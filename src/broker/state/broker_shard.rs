@@ -26,6 +26,7 @@ use crate::broker::state::Shared;
 use crate::broker::state::commands::{ControllerCommand, Decide};
 use crate::broker::state::openings::Openings;
 use crate::broker::state::peers::{Message, Peers};
+use crate::broker::state::replication::Replication;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
 use crate::log::LogConfig;
@@ -65,6 +66,8 @@ pub struct BrokerShard {
     pub coordinators: Coordinators,
     /// The way to the other shards.
     pub peers: Peers,
+    /// How the shard's replicas follow their leaders.
+    pub replication: Replication,
     image: RefCell<Arc<Image>>,
     /// The settings with what was changed at run time.
     config: RefCell<Arc<ServerConfig>>,
@@ -111,6 +114,7 @@ impl BrokerShard {
                 bind(broker.clone(), on_effect),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
+            replication: Replication::default(),
             shard,
             config,
             shared,

@@ -8,6 +8,7 @@ use std::time::Instant;
 use tokio::sync::watch;
 
 use crate::client::Controllers;
+use crate::replica::follower::Throttle;
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// Shared by the shards and the thread that talks to the controllers.
@@ -19,6 +20,7 @@ pub struct Membership {
     failed: watch::Sender<BTreeSet<(TopicId, PartitionId)>>,
     has_loss: AtomicBool,
     status: Mutex<MemberStatus>,
+    throttle: Mutex<Throttle>,
 }
 
 /// For monitoring.
@@ -44,6 +46,7 @@ impl Membership {
             failed: watch::Sender::new(BTreeSet::new()),
             has_loss: AtomicBool::new(false),
             status: Mutex::default(),
+            throttle: Mutex::default(),
         }
     }
 
@@ -102,6 +105,11 @@ impl Membership {
     /// Whether there was a loss since the last call.
     pub fn take_loss(&self) -> bool {
         self.has_loss.swap(false, Ordering::AcqRel)
+    }
+
+    /// The throttle of the followers on all shards. Do not hold it across a wait.
+    pub fn throttle(&self) -> MutexGuard<'_, Throttle> {
+        self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For monitoring. Do not hold it across a wait.

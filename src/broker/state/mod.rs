@@ -10,6 +10,8 @@ pub mod progress;
 
 pub mod membership;
 
+pub mod replication;
+
 mod shared;
 
 mod broker_shard;

@@ -91,7 +91,7 @@ pub fn select(
         if base < at {
             selected.restart_at = Some(base);
         }
-        least = batch.header().leader_epoch;
+        least = least.max(batch.header().leader_epoch);
         selected.next = next;
         selected.bytes += batch.size();
         selected.batches.push(batch);
@@ -118,7 +118,8 @@ fn split_batch(
         Err(error) => return Err(BadBatch::Unreadable { at, error }),
     };
     let epoch = header.leader_epoch;
-    if !(least..=most).contains(&epoch) {
+    // Batches from before there were leader epochs have none.
+    if epoch != LeaderEpoch::NONE && !(least..=most).contains(&epoch) {
         return Err(BadBatch::Epoch { at, epoch, least, most });
     }
     let bytes = records.split_to(usize_of(header.size.0));

@@ -4,21 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::messages::{
-    Action, Answer, Ask, Bound, Ends, Fetch, Key, Listed, Logs, Lookup, Next, RequestId, Row, Task,
-    Ticket, code,
+    Action, Answer, Ask, Ends, Fetch, Key, Logs, Lookup, Next, RequestId, Row, Task, Ticket, code,
 };
 use super::reason::Reason;
 use super::replica::{Facts, Phase, Replica, Status, delay_ms};
 use super::session::{Increment, Session};
+use super::tasks::{STORE_WAIT_MS_MAX, Tasks};
 use super::verdict::{self, Asked, Verdict};
 use super::{Context, Moment, Settings};
-use crate::units::{BrokerId, LeaderEpoch, Timestamp};
+use crate::units::{BrokerId, Offset, Timestamp};
 
-/// How long the next request waits for the tasks of an answer. After that it leaves without their
-/// partitions, so that a slow one does not hold up the others.
-pub const STORE_WAIT_MS_MAX: i64 = 100;
-/// Answers of one leader that are in flight or have tasks under way.
-pub const ANSWERS_HELD_MAX: usize = 4;
+/// After so many lookups in a row there is a fetch, so that the other replicas stay in sync.
+const LOOKUPS_IN_A_ROW_MAX: u32 = 64;
 
 #[derive(Debug)]
 pub(super) struct Fetcher {
@@ -29,18 +26,17 @@ pub(super) struct Fetcher {
     changed: BTreeSet<Key>,
     /// When delays end. An entry counts only while its replica's phase agrees.
     delays: BTreeSet<(Timestamp, Key)>,
-    /// The partitions that may need a lookup, with what the one in flight has asked.
-    listing: BTreeMap<Key, Option<Ask>>,
+    /// The partitions that may need a lookup.
+    listing: BTreeSet<Key>,
+    /// Where the log stood at the last lookup.
+    listed: Option<(Key, Ask)>,
+    lookups_in_a_row: u32,
     /// The partitions that the throttle lists.
     throttled: BTreeSet<Key>,
     /// Whether the throttle was exceeded at the last request.
     is_throttling: bool,
     in_flight: Option<RequestId>,
-    /// The tasks of the last answer.
-    awaited: BTreeSet<Key>,
-    awaited_until: Timestamp,
-    /// The tasks that took longer, for each answer that has some.
-    late: Vec<BTreeSet<Key>>,
+    tasks: Tasks,
     /// Whole requests that failed in a row.
     failures: u32,
     not_before: Option<Timestamp>,
@@ -54,13 +50,13 @@ impl Fetcher {
             session: Session::default(),
             changed: BTreeSet::new(),
             delays: BTreeSet::new(),
-            listing: BTreeMap::new(),
+            listing: BTreeSet::new(),
+            listed: None,
+            lookups_in_a_row: 0,
             throttled: BTreeSet::new(),
             is_throttling: false,
             in_flight: None,
-            awaited: BTreeSet::new(),
-            awaited_until: Timestamp(0),
-            late: Vec::new(),
+            tasks: Tasks::default(),
             failures: 0,
             not_before: None,
         }
@@ -76,6 +72,7 @@ impl Fetcher {
 
     pub fn add(&mut self, key: Key, replica: Replica) {
         let facts = replica.facts;
+        replica.task.into_iter().for_each(|ticket| self.tasks.adopt(ticket));
         self.replicas.insert(key, replica);
         // A broker that has just been elected is alive.
         self.not_before = None;
@@ -86,7 +83,7 @@ impl Fetcher {
     pub fn update(&mut self, key: Key, facts: Facts) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
         if replica.facts.leader_epoch != facts.leader_epoch {
-            replica.begin_anew(facts);
+            *replica = Replica::new(facts, replica.task);
             self.not_before = None;
         }
         replica.facts = facts;
@@ -100,7 +97,7 @@ impl Fetcher {
     pub fn take(&mut self, key: Key) -> Option<Replica> {
         self.changed.insert(key);
         self.throttled.remove(&key);
-        self.stop_awaiting(key);
+        self.tasks.end(key);
         self.replicas.remove(&key)
     }
 
@@ -111,18 +108,14 @@ impl Fetcher {
     }
 
     pub fn next(&mut self, moment: Moment, logs: &impl Logs, context: &mut Context) -> Next {
-        if let Some(wait) = self.must_wait(moment.now) {
-            return wait;
+        let not_before = self.not_before.filter(|it| moment.now < *it);
+        if self.in_flight.is_some() || not_before.is_some() {
+            return Next::Wait(not_before);
         }
-        if !self.awaited.is_empty() {
-            self.late.push(mem::take(&mut self.awaited));
-        }
-        self.end_delays(moment.now);
         let id = RequestId { leader: self.leader, serial: context.next_serial() };
-        let partitions = self.lookups(logs);
-        let next = match partitions.is_empty() {
-            true => self.fetch((id, moment), logs, context),
-            false => Next::Lookup(Lookup { id, partitions }),
+        let next = match self.lookup(id, logs) {
+            Some(lookup) => Next::Lookup(lookup),
+            None => self.fetch((id, moment), logs, context),
         };
         self.in_flight = (!matches!(next, Next::Wait(_))).then_some(id);
         next
@@ -140,7 +133,7 @@ impl Fetcher {
         let was_full = self.session.is_full();
         self.session.answered(answer.error, answer.session_id);
         if answer.error != code::NONE && was_full {
-            return self.lost(answer.request, now, &context.settings);
+            return self.lost(now, &context.settings);
         }
         self.begin_answer(now);
         let mut is_first = true;
@@ -163,44 +156,36 @@ impl Fetcher {
 
     pub fn listed(
         &mut self,
-        (id, rows): (RequestId, &[Listed]),
+        (id, listed): (RequestId, Result<Offset, i16>),
         (now, logs): (Timestamp, &impl Logs),
         context: &mut Context,
     ) {
-        if self.in_flight != Some(id) {
-            return;
-        }
+        let Some((key, asked)) = self.listed.filter(|_| self.in_flight == Some(id)) else { return };
         self.begin_answer(now);
-        let rows = BTreeMap::from_iter(rows.iter().map(|row| (row.key, *row)));
-        for (key, asked) in self.listing.clone() {
-            if let Some(ends) = self.current(key, asked, logs)
-                && let Phase::Listing(bound) = self.replicas[&key].phase
-            {
-                self.obey((key, verdict::of_lookup(rows.get(&key), bound, ends)), now, context);
-            }
+        if let Some(ends) = self.current(key, Some(asked), logs)
+            && let Phase::Listing(bound) = self.replicas[&key].phase
+        {
+            self.obey((key, verdict::of_lookup(listed, bound, ends)), now, context);
         }
     }
 
-    pub fn lost(&mut self, id: RequestId, now: Timestamp, settings: &Settings) {
-        if self.in_flight.take_if(|it| *it == id).is_some() {
-            self.session.restart();
-            self.not_before = Some(after(now, delay_ms(self.failures, settings.backoff_ms)));
-            self.failures = self.failures.saturating_add(1);
-        }
+    pub fn lost(&mut self, now: Timestamp, settings: &Settings) {
+        self.in_flight = None;
+        self.session.restart();
+        self.not_before = Some(after(now, delay_ms(self.failures, settings.backoff_ms)));
+        self.failures = self.failures.saturating_add(1);
     }
 
     /// Says whether the next request may have become possible.
     pub fn done(&mut self, ticket: Ticket) -> bool {
-        let was_late = !self.late.is_empty();
-        if self.replicas.get_mut(&ticket.key).is_some_and(|it| it.finish(ticket)) {
-            self.changed.insert(ticket.key);
-            self.stop_awaiting(ticket.key);
-        }
-        self.awaited.is_empty() || was_late
+        let is_ours = self.replicas.get_mut(&ticket.key).is_some_and(|it| it.finish(ticket));
+        self.changed.insert(ticket.key);
+        is_ours && self.tasks.end(ticket.key)
     }
 
     pub fn delay(&mut self, (key, why): (Key, Reason), now: Timestamp, context: &mut Context) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
+        context.refused_answers += u64::from(why.is_bad_answer());
         let is_final = why.needs_new_epoch();
         let (delay_ms, report) = replica.fail(why, context.settings.backoff_ms);
         context.reports.extend(report.map(|reason| (key, reason)));
@@ -208,16 +193,6 @@ impl Fetcher {
         replica.phase = if is_final { Phase::Suspended } else { Phase::Delayed(until) };
         self.delays.insert((until, key));
         self.changed.insert(key);
-    }
-
-    fn must_wait(&self, now: Timestamp) -> Option<Next> {
-        let is_awaiting = !self.awaited.is_empty();
-        let held = self.late.len() + usize::from(is_awaiting);
-        if self.in_flight.is_some() || ANSWERS_HELD_MAX <= held {
-            return Some(Next::Wait(None));
-        }
-        let until = self.not_before.max(is_awaiting.then_some(self.awaited_until))?;
-        (now < until).then_some(Next::Wait(Some(until)))
     }
 
     fn end_delays(&mut self, now: Timestamp) {
@@ -231,22 +206,23 @@ impl Fetcher {
         }
     }
 
-    fn lookups(&mut self, logs: &impl Logs) -> Vec<(Key, LeaderEpoch, Bound)> {
-        let mut lookups = Vec::new();
-        self.listing.retain(|key, asked| {
-            let Some(replica) = self.replicas.get_mut(key) else { return false };
-            let Phase::Listing(bound) = replica.phase else { return false };
-            *asked = logs.ends(*key).and_then(|ends| replica.ask(ends));
-            match asked {
-                Some(ask) => lookups.push((*key, ask.leader_epoch, bound)),
-                None => {
-                    replica.phase = Phase::Fetching;
-                    self.changed.insert(*key);
+    fn lookup(&mut self, id: RequestId, logs: &impl Logs) -> Option<Lookup> {
+        while self.lookups_in_a_row < LOOKUPS_IN_A_ROW_MAX {
+            let key = *self.listing.first()?;
+            if let Some(replica) = self.replicas.get_mut(&key)
+                && let Phase::Listing(bound) = replica.phase
+            {
+                if let Some(ask) = logs.ends(key).and_then(|ends| replica.ask(ends)) {
+                    self.listed = Some((key, ask));
+                    self.lookups_in_a_row += 1;
+                    return Some(Lookup { id, key, leader_epoch: ask.leader_epoch, bound });
                 }
+                replica.phase = Phase::Fetching;
+                self.changed.insert(key);
             }
-            asked.is_some()
-        });
-        lookups
+            self.listing.pop_first();
+        }
+        None
     }
 
     fn fetch(
@@ -255,16 +231,20 @@ impl Fetcher {
         logs: &impl Logs,
         context: &mut Context,
     ) -> Next {
+        if let Err(until) = self.tasks.make_way(moment.now) {
+            return Next::Wait(until);
+        }
+        self.lookups_in_a_row = 0;
+        self.end_delays(moment.now);
         let Increment { partitions, forgotten } = self.increment(moment, logs, context);
-        let throttled_until = moment.throttled_until.filter(|_| !self.throttled.is_empty());
-        let due = self.delays.first().map(|it| it.0).into_iter().chain(throttled_until).min();
+        let due = self.next_due(moment);
         if self.session.is_empty() {
             self.session.restart();
             return Next::Wait(due);
         }
         // A partition that is left out can come back only when the leader has answered.
-        let has_tasks = !self.late.is_empty() || !self.awaited.is_empty();
-        let limits = [due.map(|it| it.0 - moment.now.0), has_tasks.then_some(STORE_WAIT_MS_MAX)];
+        let for_tasks = (!self.tasks.is_empty()).then_some(STORE_WAIT_MS_MAX);
+        let limits = [due.map(|it| it.0 - moment.now.0), for_tasks];
         Next::Fetch(Fetch {
             id,
             broker_epoch: moment.broker_epoch,
@@ -275,6 +255,14 @@ impl Fetcher {
             partitions,
             forgotten,
         })
+    }
+
+    /// When a partition that is left out may be asked for again.
+    fn next_due(&self, moment: Moment) -> Option<Timestamp> {
+        let delay = self.delays.first().map(|(until, _)| *until);
+        let throttle = moment.throttled_until.filter(|_| !self.throttled.is_empty());
+        let lookup = (!self.listing.is_empty()).then_some(moment.now);
+        [delay, throttle, lookup].into_iter().flatten().min()
     }
 
     fn increment(&mut self, moment: Moment, logs: &impl Logs, context: &mut Context) -> Increment {
@@ -326,7 +314,7 @@ impl Fetcher {
     fn begin_answer(&mut self, now: Timestamp) {
         self.in_flight = None;
         (self.failures, self.not_before) = (0, None);
-        self.awaited_until = after(now, STORE_WAIT_MS_MAX);
+        self.tasks.await_until(after(now, STORE_WAIT_MS_MAX));
     }
 
     /// Where a log stands, if an answer to `asked` is still an answer to what it would ask now. An
@@ -353,7 +341,7 @@ impl Fetcher {
             }
             Verdict::List(bound) => {
                 replica.phase = Phase::Listing(bound);
-                self.listing.insert(key, None);
+                self.listing.insert(key);
                 self.changed.insert(key);
             }
             Verdict::Fail(reason) => self.delay((key, reason), now, context),
@@ -361,19 +349,12 @@ impl Fetcher {
     }
 
     fn start(&mut self, key: Key, action: Action, context: &mut Context) {
-        let ticket = Ticket { key, serial: context.next_serial() };
+        let holds_answer = matches!(&action, Action::Append(it) if !it.batches.is_empty());
+        let ticket = Ticket { key, serial: context.next_serial(), holds_answer };
         self.replicas.get_mut(&key).expect("a task is for a followed replica").task = Some(ticket);
-        self.awaited.insert(key);
+        self.tasks.begin(ticket);
         self.changed.insert(key);
         context.tasks.push_back(Task { ticket, action });
-    }
-
-    fn stop_awaiting(&mut self, key: Key) {
-        self.awaited.remove(&key);
-        self.late.retain_mut(|tasks| {
-            tasks.remove(&key);
-            !tasks.is_empty()
-        });
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use crate::format::batch::RecordBatch;
+use crate::log::{Cursors, LogState, PartitionLog};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 /// Kafka's error codes that a follower tells apart.
@@ -44,6 +45,20 @@ pub struct Ends {
     pub next: Offset,
     /// The newest entry of the epoch cache, or [`LeaderEpoch::NONE`].
     pub last_epoch: LeaderEpoch,
+}
+
+impl Ends {
+    /// Those of a log, if it takes appends.
+    pub fn of(log: &PartitionLog) -> Option<Ends> {
+        let Cursors { log_start, high_watermark, next, .. } = log.cursors();
+        (log.state() == LogState::Serving).then(|| Ends {
+            log_start,
+            high_watermark,
+            stored_end: log.stored_end(),
+            next,
+            last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE),
+        })
+    }
 }
 
 /// What to do for one leader.
@@ -151,8 +166,12 @@ pub struct EpochEnd {
 pub struct Lookup {
     /// To be given back with the outcome.
     pub id: RequestId,
-    /// The partitions, each with its current leader epoch.
-    pub partitions: Vec<(Key, LeaderEpoch, Bound)>,
+    /// The partition.
+    pub key: Key,
+    /// As in [`Ask`].
+    pub leader_epoch: LeaderEpoch,
+    /// What is asked for.
+    pub bound: Bound,
 }
 
 /// An end of the leader's log.
@@ -162,17 +181,6 @@ pub enum Bound {
     Latest,
     /// Its log start offset: timestamp -2.
     Earliest,
-}
-
-/// One partition of the answer to a [`Lookup`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Listed {
-    /// The partition.
-    pub key: Key,
-    /// Kafka's code.
-    pub error: i16,
-    /// `None` if negative.
-    pub offset: Option<Offset>,
 }
 
 /// A change of a log. A partition has one at a time, and is not asked for meanwhile.
@@ -190,6 +198,8 @@ pub struct Ticket {
     /// The partition.
     pub key: Key,
     pub(super) serial: u64,
+    /// Whether the task has batches, which keep the whole answer in memory.
+    pub(super) holds_answer: bool,
 }
 
 /// What a task does.

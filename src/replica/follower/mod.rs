@@ -20,6 +20,8 @@ mod fetcher;
 
 mod session;
 
+mod tasks;
+
 mod verdict;
 
 mod batches;
@@ -31,16 +33,16 @@ mod throttle;
 use std::collections::{BTreeMap, VecDeque};
 
 pub use batches::{BadBatch, Selected, select};
-pub use fetcher::{ANSWERS_HELD_MAX, STORE_WAIT_MS_MAX};
 pub use messages::{
-    Action, Answer, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, Listed, Logs, Lookup, Next,
-    RequestId, Row, Task, Ticket, code,
+    Action, Answer, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, Logs, Lookup, Next, RequestId,
+    Row, Task, Ticket, code,
 };
 pub use reason::Reason;
 pub use replica::{Facts, Status};
+pub use tasks::{ANSWERS_HELD_MAX, STORE_WAIT_MS_MAX};
 pub use throttle::Throttle;
 
-use crate::units::{BrokerId, ByteCount, Timestamp, u64_of};
+use crate::units::{BrokerId, ByteCount, Offset, Timestamp, u64_of};
 use fetcher::Fetcher;
 use replica::Replica;
 
@@ -93,6 +95,7 @@ struct Context {
     serial: u64,
     tasks: VecDeque<Task>,
     reports: VecDeque<(Key, Reason)>,
+    refused_answers: u64,
 }
 
 impl Follower {
@@ -104,6 +107,7 @@ impl Follower {
             serial: 0,
             tasks: VecDeque::new(),
             reports: VecDeque::new(),
+            refused_answers: 0,
         };
         let (fetchers, leaders, unfollowed) = Default::default();
         Follower { fetchers, leaders, unfollowed, context }
@@ -113,23 +117,35 @@ impl Follower {
     /// log was changed by anything but a task: the leader goes on counting the old offset until a
     /// request names the partition.
     pub fn update(&mut self, key: Key, facts: Facts) {
-        let leader = facts.leader_to_follow(self.context.settings.broker).ok();
-        if let Some(fetcher) = self.fetcher_of(key).filter(|it| Some(it.leader()) == leader) {
+        let broker = self.context.settings.broker;
+        let leader = facts.leader_to_follow(broker);
+        if let Some(fetcher) = self.fetcher_of(key).filter(|it| Ok(it.leader()) == leader) {
             return fetcher.update(key, facts);
         }
-        let mut replica = self.take(key).unwrap_or_else(|| Replica::new(facts));
-        replica.begin_anew(facts);
-        let Some(leader) = leader else {
-            self.unfollowed.insert(key, replica);
-            return;
+        let known = self.take(key);
+        let is_news = known.as_ref().is_none_or(|it| it.facts.leader_to_follow(broker) != leader);
+        let replica = Replica::new(facts, known.and_then(|it| it.task));
+        let leader = match leader {
+            Ok(leader) => leader,
+            Err(reason) => {
+                // The others are the controller's doing, or are told where they arise.
+                if is_news && matches!(reason, Reason::NoAddress(_)) {
+                    self.context.reports.push_back((key, reason));
+                }
+                self.unfollowed.insert(key, replica);
+                return;
+            }
         };
         self.leaders.insert(key, leader);
         self.fetchers.entry(leader).or_insert_with(|| Fetcher::new(leader)).add(key, replica);
     }
 
-    /// The replica is deleted, or assigned to another broker.
-    pub fn remove(&mut self, key: Key) {
-        self.take(key);
+    /// Forgets the replicas that are deleted, or assigned to other brokers.
+    pub fn retain(&mut self, is_held: impl Fn(Key) -> bool) {
+        let keys = self.leaders.keys().chain(self.unfollowed.keys()).copied();
+        for key in Vec::from_iter(keys.filter(|key| !is_held(*key))) {
+            self.take(key);
+        }
     }
 
     /// The brokers that lead a followed partition.
@@ -161,17 +177,22 @@ impl Follower {
         }
     }
 
-    /// Takes the answer to a [`Lookup`].
-    pub fn listed(&mut self, (id, rows): (RequestId, &[Listed]), now: Timestamp, logs: &impl Logs) {
+    /// Takes the answer to a [`Lookup`]: an offset or an error code.
+    pub fn listed(
+        &mut self,
+        (id, listed): (RequestId, Result<Offset, i16>),
+        now: Timestamp,
+        logs: &impl Logs,
+    ) {
         if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
-            fetcher.listed((id, rows), (now, logs), &mut self.context);
+            fetcher.listed((id, listed), (now, logs), &mut self.context);
         }
     }
 
-    /// A request will not be answered: the connection failed, or the time is over.
-    pub fn lost(&mut self, id: RequestId, now: Timestamp) {
-        if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
-            fetcher.lost(id, now, &self.context.settings);
+    /// The connection to `leader` has failed or is given up, and its request with it.
+    pub fn lost(&mut self, leader: BrokerId, now: Timestamp) {
+        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+            fetcher.lost(now, &self.context.settings);
         }
     }
 
@@ -211,6 +232,11 @@ impl Follower {
             Some(leader) => self.fetchers.get(leader)?.status(key),
             None => Some(self.unfollowed.get(&key)?.status(self.context.settings.broker)),
         }
+    }
+
+    /// How often a leader's answer for a partition was damaged or impossible.
+    pub fn refused_answers(&self) -> u64 {
+        self.context.refused_answers
     }
 
     fn fetcher_of(&mut self, key: Key) -> Option<&mut Fetcher> {

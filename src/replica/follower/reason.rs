@@ -93,6 +93,10 @@ impl Reason {
         )
     }
 
+    pub(super) fn is_bad_answer(&self) -> bool {
+        matches!(self, Reason::NoDivergence { .. } | Reason::Refused(_))
+    }
+
     /// Whether asking again in the same leader epoch is in vain.
     pub(super) fn needs_new_epoch(&self) -> bool {
         matches!(self, Reason::Fenced | Reason::TieredStorage)

@@ -83,11 +83,12 @@ impl Facts {
 }
 
 impl Replica {
-    pub fn new(facts: Facts) -> Replica {
+    /// Nothing that an earlier leadership has said is kept.
+    pub fn new(facts: Facts, task: Option<Ticket>) -> Replica {
         Replica {
             facts,
             phase: Phase::Fetching,
-            task: None,
+            task,
             has_asked: false,
             served: 0,
             lag: None,
@@ -95,11 +96,6 @@ impl Replica {
             reason: None,
             is_reported: false,
         }
-    }
-
-    /// Forgets what an earlier leadership has said.
-    pub fn begin_anew(&mut self, facts: Facts) {
-        *self = Replica { task: self.task, ..Replica::new(facts) };
     }
 
     /// Says whether that was the task under way.

@@ -1,7 +1,7 @@
 //! What an answer means for one partition whose request is still the current one.
 
 use super::batches::{self, BadBatch, Selected};
-use super::messages::{Action, Append, Bound, Ends, EpochEnd, Listed, Logs, Row, code};
+use super::messages::{Action, Append, Bound, Ends, EpochEnd, Logs, Row, code};
 use super::reason::Reason;
 use super::replica::Facts;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
@@ -43,17 +43,17 @@ pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Verdict {
 }
 
 /// After OFFSET_OUT_OF_RANGE: the leader's log ends before ours, or starts after our end.
-pub(super) fn of_lookup(row: Option<&Listed>, bound: Bound, ends: Ends) -> Verdict {
-    if let Some(row) = row.filter(|it| it.error != code::NONE) {
-        return of_error(row.error);
-    }
-    match (bound, row.and_then(|it| it.offset)) {
-        (Bound::Latest, Some(end)) if end < ends.next => cut(end, ends),
-        (Bound::Latest, Some(_)) => Verdict::List(Bound::Earliest),
-        (Bound::Earliest, Some(start)) if ends.next < start && start < Offset::MAX => {
+pub(super) fn of_lookup(listed: Result<Offset, i16>, bound: Bound, ends: Ends) -> Verdict {
+    match (bound, listed) {
+        (_, Err(error)) => of_error(error),
+        (Bound::Latest, Ok(end)) if end < ends.next => cut(end, ends),
+        (Bound::Latest, Ok(_)) => Verdict::List(Bound::Earliest),
+        (Bound::Earliest, Ok(start)) if ends.next < start && start < Offset::MAX => {
             Verdict::Cut(Action::Restart(start))
         }
-        _ => Verdict::Fail(Reason::OutOfRange { offset: ends.next, epoch: ends.last_epoch }),
+        (Bound::Earliest, Ok(_)) => {
+            Verdict::Fail(Reason::OutOfRange { offset: ends.next, epoch: ends.last_epoch })
+        }
     }
 }
 

@@ -113,7 +113,8 @@ impl PartitionLog {
     /// round is in flight.
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
         let is_wanted = self.state == LogState::Serving && self.config.cleanup_policy.compact;
-        if !is_wanted || self.cleaning.is_in_flight() || self.has_corrupt_ranges() {
+        let is_busy = self.cleaning.is_in_flight() || self.is_paused();
+        if !is_wanted || is_busy || self.has_corrupt_ranges() {
             return None;
         }
         let segments: Vec<_> = self.segments().collect();
@@ -178,9 +179,10 @@ impl PartitionLog {
         self.cleaning.swap_rest.is_some()
     }
 
-    /// Whether a plan is giving this segment another's place.
+    /// Whether a plan or a truncation may be giving this segment's names to other files.
     pub(super) fn is_swapping(&self, segment: Offset) -> bool {
-        self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
+        self.is_paused()
+            || self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
     }
 
     /// The next plan of the round, unless it has to wait.

@@ -48,6 +48,9 @@ pub enum ReplicateError {
         /// Its whole size.
         size: ByteCount,
     },
+    /// The log's end is about to change.
+    #[error("the log is being truncated")]
+    Truncating,
     /// The log is read-only, offline or closed.
     #[error(transparent)]
     NotServing(#[from] AppendError),
@@ -91,6 +94,9 @@ impl PartitionLog {
     fn check_replicated(&self, batches: &[RecordBatch]) -> Result<Offset, ReplicateError> {
         assert!(self.is_replica(), "only a replica follows");
         self.check_serving()?;
+        if self.is_truncating() {
+            return Err(ReplicateError::Truncating);
+        }
         let mut expected = self.cursors.next;
         let before = expected.0.checked_sub(1).and_then(|it| self.epochs.epoch_of(Offset(it)));
         let mut last = before.unwrap_or(LeaderEpoch::NONE);

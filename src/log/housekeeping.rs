@@ -210,7 +210,7 @@ impl PartitionLog {
         now: Timestamp,
         rule: fn(RetentionView<'_>, &LogConfig, Timestamp) -> Expired,
     ) -> Retained {
-        if matches!(self.state, LogState::Offline(_)) {
+        if matches!(self.state, LogState::Offline(_)) || self.is_paused() {
             return Retained::default();
         }
         self.producers.expire(now, self.config.producer_expiration_ms);
@@ -298,7 +298,7 @@ impl PartitionLog {
 
     /// The next plan of the lane; `None` while one is in flight and while nothing is due.
     pub fn housekeeping(&mut self, now: Timestamp) -> Option<Plan> {
-        if self.housekeeping.is_in_flight() {
+        if self.housekeeping.is_in_flight() || self.is_being_cut() {
             return None;
         }
         let (job, steps) = match self.state {
@@ -367,6 +367,9 @@ impl PartitionLog {
         }
         if let Some(job) = self.segment_job(now) {
             return Some(job);
+        }
+        if self.is_paused() {
+            return self.cleaning.take_swap_rest().map(|steps| (Job::Clean(Slice::Swap), steps));
         }
         if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());

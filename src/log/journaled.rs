@@ -158,6 +158,18 @@ impl PartitionLog {
         self.journaled.above = Some(above);
     }
 
+    /// Before a truncation, when the files have everything on the device. An abort entry cancels
+    /// only whole entries, and one may reach across the cut, so all are cancelled.
+    pub(super) fn abort_all_entries(&mut self) {
+        assert!(self.cursors.next <= self.on_file_end(), "nothing depends on the journal");
+        self.journaled.above = Some(Offset(0)).filter(|_| self.journaled.is_live());
+    }
+
+    /// What the journal and the file of durable points call the log.
+    pub fn name(&self) -> Option<PartitionName> {
+        self.journaled.name
+    }
+
     /// Says which record is the first that a replay would look at.
     pub fn note_journal_tail(&mut self, tail: u64) {
         self.journaled.tail = tail;

@@ -254,6 +254,7 @@ impl PartitionLog {
             end,
             readable: end,
             replication: None,
+            truncation: None,
             synced: end,
             last_sync: parts.now,
             has_unsynced_name: false,

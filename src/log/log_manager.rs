@@ -17,6 +17,7 @@ mod aborts;
 mod members;
 mod sync_scheduler;
 mod throttle;
+mod truncation;
 mod write_behind;
 
 use std::collections::BTreeMap;

@@ -72,6 +72,8 @@ mod lifecycle;
 
 mod room;
 
+pub mod truncation;
+
 pub mod recovery;
 
 pub mod log_manager;
@@ -91,6 +93,7 @@ pub use log_manager::{CacheStats, Logs, SyncPolicy};
 pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
-pub use recovery::{OpenError, Opening, RecoveryReport};
+pub use recovery::{OpenError, Opening, RecoveryReport, ReplicaOpening};
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
+pub use truncation::Truncation;

@@ -24,6 +24,7 @@ use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
+use super::truncation::Stage;
 use super::txn_indexes::TxnIndexes;
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Plan, Step};
@@ -166,6 +167,7 @@ pub struct PartitionLog {
     pub(super) readable: Target,
     /// `None` in a standalone log, where all that is stored is committed.
     pub(super) replication: Option<Box<Replication>>,
+    pub(super) truncation: Option<Stage>,
     /// The newest end that a plan has synced.
     pub(super) synced: Target,
     pub(super) last_sync: Timestamp,
@@ -334,7 +336,7 @@ impl PartitionLog {
     /// Whether an append plan is in flight. While one is, the log may not be closed, retired or
     /// resumed.
     pub fn is_in_flight(&self) -> bool {
-        self.in_flight.is_some() || self.housekeeping.is_in_flight()
+        self.in_flight.is_some() || self.housekeeping.is_in_flight() || self.is_being_cut()
     }
 
     /// Whether a plan of the append lane is with the disk, or waits for its record.

@@ -69,7 +69,8 @@ impl PartitionLog {
     pub fn roll_if_unreadable(&mut self, now: Timestamp) {
         let Cursors { log_start, next, .. } = self.cursors;
         let is_unreadable = log_start == next && self.active.base < next;
-        if is_unreadable && self.state == LogState::Serving && !self.is_cleaning() {
+        let is_busy = self.is_cleaning() || self.is_paused();
+        if is_unreadable && self.state == LogState::Serving && !is_busy {
             self.roll(now);
         }
     }

@@ -131,6 +131,7 @@ impl PartitionLog {
         self.aborted.splice(..sealed, known);
         self.txn_indexes = before.txn_indexes.clone();
         self.txn_indexes.own_from = self.txn_indexes.own_from.min(active);
+        self.txn_indexes.confirmed.retain(|base, _| *base < active);
     }
 
     /// The sealed segments from `base` on that the log was opened with.

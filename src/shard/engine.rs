@@ -38,6 +38,7 @@ use crate::shard::runtime;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
+use crate::shard::truncation::Truncations;
 use crate::shard::turn;
 use crate::shard::write_behind::{self, WriteBehind};
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
@@ -158,6 +159,7 @@ pub(crate) struct Core {
     pub is_journal_frozen: Cell<bool>,
     pub background: crate::shard::background_tasks::BackgroundTasks,
     pub cleaner: Cleaner,
+    pub truncations: Truncations,
     /// The threads that confirm transaction indexes.
     pub(super) confirmers: Workers,
     #[cfg(feature = "server")]
@@ -214,6 +216,7 @@ impl Engine {
             is_journal_frozen: Cell::new(false),
             background: crate::shard::background_tasks::BackgroundTasks::default(),
             cleaner: Cleaner::default(),
+            truncations: Truncations::default(),
             confirmers: Workers::new("txn-indexes", super::txn_indexes::CONFIRMATIONS_MAX),
             // Two more for the files of the root.
             #[cfg(feature = "server")]

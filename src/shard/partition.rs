@@ -27,6 +27,7 @@ use crate::shard::reader::Trust;
 use crate::shard::runtime;
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
+use crate::shard::truncation::Cuts;
 use crate::shard::waiting::Waiting;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, TopicId};
 
@@ -73,6 +74,7 @@ pub(crate) struct PartitionCell {
     pub loaded: Notify,
     /// Held while a transaction index is being confirmed.
     pub confirming: Arc<Mutex<()>>,
+    pub(super) cuts: Cuts,
     /// The time of serving that is not over yet.
     term: RefCell<Term>,
     /// Told when no plan of the append lane is in flight and nothing is staged.
@@ -103,6 +105,7 @@ impl PartitionCell {
             trust: RefCell::default(),
             loaded: Notify::new(),
             confirming: Arc::default(),
+            cuts: Cuts::default(),
             term: RefCell::default(),
             idle: Notify::new(),
             pins: RefCell::default(),

@@ -274,6 +274,14 @@ impl Core {
         files.into_iter().for_each(|file| self.unpin(&cell, file));
     }
 
+    /// Closes a file that its log no longer has, or leaves that to its last pin.
+    pub(super) fn close_after_readers(&self, cell: &PartitionCell, file: FileId) {
+        match cell.give_up(file) {
+            true => self.unpin(cell, file),
+            false => self.submit(self.reader_plan(Step::Close { file })),
+        }
+    }
+
     fn unpin(&self, cell: &PartitionCell, file: FileId) {
         let mut pins = cell.pins.borrow_mut();
         let pinned = pins.get_mut(&file).expect("it was pinned before");

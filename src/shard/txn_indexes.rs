@@ -109,11 +109,12 @@ impl Partition {
     }
 
     async fn confirm_one(&self, segment: Offset) -> Result<(), ReadError> {
+        let cuts = self.cell.between_cuts().await;
         let Some(check) = self.cell.log().txn_index_check(segment) else {
             return Ok(self.cell.log().check_readable()?);
         };
-        let found = self.run_index_check(&check).await;
-        if self.is_outdated(&check) {
+        let found = self.run_index_check(&check, cuts).await;
+        if self.is_outdated(&check, cuts) {
             return Ok(());
         }
         let found = found?;
@@ -127,13 +128,18 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether retention or the cleaner has been at the segment since a check began.
-    fn is_outdated(&self, check: &TxnIndexCheck) -> bool {
-        self.cell.log().txn_index_check(check.segment).is_none_or(|it| it.end != check.end)
+    /// Whether retention, the cleaner or a truncation has been at the segment since a check began.
+    fn is_outdated(&self, check: &TxnIndexCheck, cuts: u64) -> bool {
+        cuts != self.cell.cuts_begun()
+            || self.cell.log().txn_index_check(check.segment).is_none_or(|it| it.end != check.end)
     }
 
     /// Does the work on another thread, and reports the transactions that it finds in doubt.
-    async fn run_index_check(&self, check: &TxnIndexCheck) -> Result<Confirmation, ReadError> {
+    async fn run_index_check(
+        &self,
+        check: &TxnIndexCheck,
+        cuts: u64,
+    ) -> Result<Confirmation, ReadError> {
         let work = check.clone();
         let found = match on(&self.core.confirmers, move || run(&work)).await {
             Ok(found) => found,
@@ -142,7 +148,7 @@ impl Partition {
         };
         let doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
         // A file that was swapped during the check looks damaged.
-        if !found.lost.is_empty() && !self.is_outdated(check) {
+        if !found.lost.is_empty() && !self.is_outdated(check, cuts) {
             // The cleaner would remove records that a restored segment may yet show as committed,
             // and take a transaction without its marker and the next one for the same.
             self.cell.is_uncleanable.set(true);

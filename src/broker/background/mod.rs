@@ -5,6 +5,8 @@ pub mod syncs;
 
 pub mod checkpoint_files;
 
+pub mod truncations;
+
 mod scrubber;
 
 pub mod threads;

@@ -49,10 +49,18 @@ impl RecoveryCheckpoints {
     /// The points could not be voided.
     pub fn opened(&self, name: PartitionName, is_short: bool) -> Result<(), OpenError> {
         if is_short {
-            lock(&self.file).write(&mut disk(), vec![(name, None)])?;
+            self.void(name)?;
         }
         lock(&self.found).remove(&name);
         Ok(())
+    }
+
+    /// Takes back all points of a partition, durably.
+    ///
+    /// # Errors
+    /// The file could not be written.
+    pub fn void(&self, name: PartitionName) -> Result<(), OpenError> {
+        lock(&self.file).write(&mut disk(), vec![(name, None)])
     }
 
     /// Forgets the points of topics that the image lacks.

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
-use crate::broker::background::syncs;
+use crate::broker::background::{syncs, truncations};
 use crate::broker::config::ServerConfig;
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
@@ -50,6 +50,8 @@ struct ShardStart {
     arrivals: Arrivals,
     inbox: Inbox<ShardCommand>,
     controller: Mailbox<ControllerCommand>,
+    /// All shards in a cluster, where logs are truncated.
+    cluster_shards: Option<Vec<Mailbox<ShardCommand>>>,
     /// Shard 0 only.
     control: Option<Control>,
     /// Passed when no shard has a connection any more.
@@ -96,6 +98,7 @@ impl Shards {
                 arrivals,
                 inbox,
                 controller: controller.clone(),
+                cluster_shards: shared.cluster.is_some().then(|| shards.mailboxes.clone()),
                 control: control.take(),
                 deserted: deserted.clone(),
             };
@@ -165,6 +168,9 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     let options = network_options(&start.shared.config);
     let links = Links { controller: start.controller, channel, on_effect: transactions::on_effect };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
+    if let Some(shards) = start.cluster_shards {
+        truncations::record(&broker, shards);
+    }
     let stop = Rc::new(Notify::new());
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
     runtime::spawn(opener::run(broker.clone()));

@@ -95,6 +95,12 @@ impl<D: Disk> Reopening<D> {
         self.table.release(file);
     }
 
+    /// Another disk may give the file's name to another file. So it is not parked any more, and if
+    /// it is parked, its steps fail. `false` while it is being parked or opened again.
+    pub fn forget_name(&mut self, file: FileId) -> bool {
+        self.table.forget_name(file)
+    }
+
     /// Takes a plan as far as it can go now; gives it back when it has to wait for room.
     fn advance(&mut self, mut job: Job) -> Option<Job> {
         while let Some(step) = job.rest.front() {

@@ -174,6 +174,14 @@ impl Table {
         self.clock.remove(&file.turn);
     }
 
+    pub fn forget_name(&mut self, id: FileId) -> bool {
+        let state = self.files.get(&id).map(|it| it.state);
+        if state.is_some_and(|it| it != State::Moving) {
+            self.name(id, None);
+        }
+        state != Some(State::Moving)
+    }
+
     /// Chooses a file that makes room for `step`, and says how; `None` when all are in use.
     pub fn park(&mut self, step: &Step) -> Option<(FileId, Steps)> {
         let needed = self.needs(step);

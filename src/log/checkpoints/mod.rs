@@ -27,6 +27,8 @@ const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
 pub(super) struct CheckpointState {
     /// The newest one that was reached, or proven at the start.
     pub last: Option<Arc<RecoveryCheckpoint>>,
+    /// In a replica: an older one below the high watermark, which a truncation seldom crosses.
+    pub committed: Option<Arc<RecoveryCheckpoint>>,
     /// The log when it was last noted.
     seen: Option<Seen>,
     noted: Option<Box<Noted>>,
@@ -93,6 +95,11 @@ impl PartitionLog {
         self.checkpoints.last = Some(point);
     }
 
+    /// A truncation voids the log's points, so the next one is due even if nothing is appended.
+    pub(super) fn drop_noted_checkpoint(&mut self) {
+        (self.checkpoints.noted, self.checkpoints.seen) = (None, None);
+    }
+
     /// Recovery has left what lies behind this place in the page cache, names included.
     pub(super) fn has_only_synced(&mut self, place: Target) {
         // Else the segment was repaired, which syncs.
@@ -106,7 +113,7 @@ impl PartitionLog {
     /// `None` while there is nothing to note.
     pub(super) fn lag(&self) -> Option<Lag> {
         let is_free = self.state == LogState::Serving && self.checkpoints.noted.is_none();
-        if !is_free || self.active.last_batch.is_none() {
+        if !is_free || self.is_truncating() || self.active.last_batch.is_none() {
             return None;
         }
         let seen = self.checkpoints.seen;
@@ -264,6 +271,10 @@ impl PartitionLog {
 
     fn reached(&mut self, point: RecoveryCheckpoint) -> Option<Frame> {
         let sealed = self.sealed_crc(point.segment);
+        let shown = self.is_replica().then_some(self.cursors.high_watermark);
+        if let Some(last) = self.checkpoints.last.take_if(|it| Some(it.next) <= shown) {
+            self.checkpoints.committed = Some(last);
+        }
         self.checkpoints.last = Some(Arc::new(RecoveryCheckpoint { sealed, ..point }));
         Some((self.journaled.name?, self.checkpoints.last.clone()))
     }

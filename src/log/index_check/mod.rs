@@ -118,6 +118,7 @@ impl PartitionLog {
     /// What the active segment's index files begin with. `None` while a plan may be writing them.
     pub fn written_indexes(&self) -> Option<(Offset, [Vec<u8>; 2])> {
         let is_at_rest = self.append_refusal().is_none()
+            && !self.is_paused()
             && !self.has_steps_in_flight()
             && !self.housekeeping.is_writing_out();
         is_at_rest.then(|| (self.active.base, self.active.written_entries().map(<[u8]>::to_vec)))

@@ -10,7 +10,7 @@ impl Logs {
     pub fn may_resume(&mut self, number: u32) -> bool {
         self.list_abort(number);
         let log = self.log(number);
-        let is_busy = log.is_in_flight() || log.is_swap_interrupted();
+        let is_busy = log.is_in_flight() || log.is_swap_interrupted() || log.is_truncating();
         matches!(log.state(), LogState::ReadOnly(_)) && !log.awaits_abort() && !is_busy
     }
 

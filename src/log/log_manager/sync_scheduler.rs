@@ -15,6 +15,7 @@ use std::mem::take;
 use super::{Entry, Logs};
 use crate::disk::writeback::WritebackPriority;
 use crate::format::durable_points::Frame;
+use crate::format::journal::PartitionName;
 use crate::log::LogState;
 use crate::log::checkpoints::CheckpointProgress;
 use crate::units::{ByteCount, Timestamp};
@@ -289,6 +290,11 @@ impl Entry {
 }
 
 impl SyncScheduler {
+    /// Forgets points that nobody has taken yet.
+    pub(super) fn drop_reached(&mut self, is_void: impl Fn(PartitionName) -> bool) {
+        self.reached.retain(|(name, _)| !is_void(*name));
+    }
+
     /// `ration` is in thousandths of syncs.
     fn enqueue(&mut self, mut due: Vec<Due>, ration: u64) {
         due.sort_unstable();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use super::cut::Cut;
 use super::report::OpenError;
 use super::transactions::{CoordinatorLog, ReportDoubts};
 use crate::disk::errors::is_failed_sync;
@@ -28,6 +29,8 @@ pub(in crate::log) struct Files<'a> {
     pub coordinator: Option<&'a CoordinatorLog>,
     /// Who is told of transactions in doubt before their markers are written.
     pub report_doubts: Option<ReportDoubts>,
+    /// The damage at which the recovery of a replica has failed.
+    pub damage: Option<Cut>,
     /// How many plans of [`Files::start`] are in flight, and those that are over.
     started: (usize, Vec<Finished>),
 }
@@ -45,6 +48,7 @@ impl<'a> Files<'a> {
             has_failed_sync: false,
             coordinator: None,
             report_doubts: None,
+            damage: None,
             started: (0, Vec::new()),
         }
     }

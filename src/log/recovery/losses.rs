@@ -50,10 +50,12 @@ impl RecoveryReport {
     /// What is gone at the log's end. Bytes cut off an earlier segment held none of its offsets.
     fn of_tail(&self, evidence: Evidence, reached: Option<Offset>) -> Option<Loss> {
         let cut = self.truncated.last().filter(|it| it.segment == self.active);
+        let cut = self.cut_at_damage.as_ref().or(cut);
         let extent = cut.map(|&Truncated { segment, at, bytes }| Extent { segment, at, bytes });
         let from = Some(self.log_end);
         let kept_in = self.kept.last().filter(|it| first_offset(it) == from).cloned();
         let is_torn = evidence.tears_unacknowledged && reached.is_none() && kept_in.is_none();
+        let is_torn = is_torn && self.cut_at_damage.is_none();
         let kind = if is_torn { LossKind::Torn } else { LossKind::Truncated };
         let loss = Loss { kind, from, to: reached, extent, kept_in, segment_bytes: None };
         (cut.is_some() || reached.is_some()).then_some(loss)

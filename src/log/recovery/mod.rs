@@ -61,11 +61,18 @@ mod transactions;
 
 mod uncommitted;
 
+mod cut;
+
+mod replica;
+
+mod truncation;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use losses::Evidence;
 pub(crate) use repair::QUARANTINE_SUFFIX;
+pub use replica::ReplicaOpening;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
@@ -73,6 +80,8 @@ pub use transactions::{
     Basis, Confirmation, CoordinatorLog, Decision, EndLoss, LostMarker, OpenTransactions, Question,
     ReportDoubts, Tracker, TxnIndexCheck,
 };
+pub(super) use truncation::KeptPart;
+pub use truncation::{CutError, TruncatedLog, TruncationJob};
 
 use super::config::Durability;
 use super::cursors::Cursors;
@@ -83,7 +92,7 @@ use super::mismatches::Mismatch;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
-use crate::disk::{Disk, DiskError, Listed, Step};
+use crate::disk::{Disk, DiskError, Listed, Step, errors};
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
@@ -132,8 +141,8 @@ struct Start {
     synced: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
     is_id_damaged: bool,
-    /// Of a replica: what is known to be committed. `None` for a standalone log.
-    high_watermark: Option<Offset>,
+    /// `None` for a standalone log.
+    replica: Option<ReplicaOpening>,
 }
 
 impl Start {
@@ -144,7 +153,7 @@ impl Start {
         may_defer: false,
         synced: Offset(0),
         is_id_damaged: false,
-        high_watermark: None,
+        replica: None,
     };
 }
 
@@ -214,8 +223,7 @@ impl PartitionLog {
         Recovery { spec, how, now, start: Start::PLAIN, points }.run_deferring(&mut files)
     }
 
-    /// [`PartitionLog::open_at`] for a replica whose checkpoint has this high watermark. It gets
-    /// that one, but none before its log start or beyond its end.
+    /// [`PartitionLog::recover_replica`] with [`ReplicaOpening::new`] of this high watermark.
     ///
     /// # Errors
     /// As [`PartitionLog::open`].
@@ -225,9 +233,8 @@ impl PartitionLog {
         (how, points, high_watermark): (Opening, &[Arc<RecoveryCheckpoint>], Offset),
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        let start = Start { high_watermark: Some(high_watermark), ..Start::PLAIN };
-        Recovery { spec, how, now, start, points }.run_deferring(&mut files)
+        let replica = ReplicaOpening::new(high_watermark);
+        PartitionLog::recover_replica(disk, spec, (how, points, replica), now)
     }
 
     /// Brings a read-only log back into service, once there may be room again: everything behind
@@ -262,7 +269,7 @@ impl PartitionLog {
             files: self.files,
             limit: cursors.log_end,
             synced: cursors.log_end,
-            high_watermark: self.is_replica().then_some(cursors.high_watermark),
+            replica: self.is_replica().then(|| ReplicaOpening::in_service(cursors.high_watermark)),
             ..Start::PLAIN
         };
         let points = self.checkpoints.last.as_slice();
@@ -274,6 +281,10 @@ impl PartitionLog {
                 if let (OpenError::Disk { error, .. }, true) = (&error, files.has_failed_sync) {
                     let (file, error) = (FileName::Other, *error);
                     self.state = LogState::Offline(Cause::Sync { file, error });
+                } else if let Some(cut) = files.damage {
+                    // A replica is cut at its damage only when it is opened anew.
+                    let (file, error) = (FileName::Segment(cut.segment), errors::input_output());
+                    self.state = LogState::Offline(Cause::Write { file, error });
                 }
                 return Err(error);
             }
@@ -344,7 +355,7 @@ impl Recovery<'_> {
 
     fn run(self, files: &mut Files<'_>) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         files.count = self.start.files;
-        let high_watermark = self.start.high_watermark;
+        let high_watermark = self.start.replica.map(|it| it.high_watermark);
         let opened = self.recover(files).and_then(|(mut log, report)| {
             high_watermark.map_or(Ok(()), |offset| log.replicate_from(files, offset))?;
             Ok((log, report))
@@ -528,6 +539,7 @@ impl Recovery<'_> {
             log_start,
             first_offset: first_base.map_or(log_start, |it| log_start.max(*it)),
             limit: self.start.limit,
+            replica: self.start.replica,
             quarantines,
             walks_all,
             now: self.now,

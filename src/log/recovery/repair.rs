@@ -211,7 +211,7 @@ impl Examination<'_, '_> {
     /// Cuts off what no batch of the segment follows, and keeps a copy unless it is proven a torn
     /// tail: it holds no whole batch, and it is what a crash found unsynced, a batch that the file
     /// ends in, or zeros.
-    fn cut_tail(
+    pub(super) fn cut_tail(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
@@ -249,7 +249,7 @@ impl Examination<'_, '_> {
         Ok(name)
     }
 
-    fn cut(
+    pub(super) fn cut(
         &mut self,
         segment: Offset,
         at: Position,
@@ -268,7 +268,7 @@ impl Examination<'_, '_> {
 
     /// In the device tier, what was acknowledged was synced, and a sync leaves no hole: behind one
     /// stands only what nobody was told of.
-    fn is_unsynced(
+    pub(super) fn is_unsynced(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,

@@ -105,6 +105,8 @@ pub struct RecoveryReport {
     pub checked: ByteCount,
     /// Torn tails.
     pub truncated: Vec<Truncated>,
+    /// Where a replica was cut because of damage or a hole; its bytes include later segments.
+    pub cut_at_damage: Option<Truncated>,
     /// Files that have those of them which could not be proven to be torn.
     pub kept: Vec<String>,
     /// Files that earlier recoveries have set aside.
@@ -142,6 +144,7 @@ impl RecoveryReport {
     /// Whether anything that was once written can't be read any more.
     pub fn is_lossy(&self) -> bool {
         !(self.truncated.is_empty() && self.damages.is_empty() && self.gaps.is_empty())
+            || self.cut_at_damage.is_some()
             || self.lost_markers.iter().any(|it| it.loss().is_some())
     }
 
@@ -161,6 +164,10 @@ impl fmt::Display for RecoveryReport {
         write!(f, "{batches} batch headers read, {checked} bytes checked")?;
         for Truncated { segment, at, bytes } in &self.truncated {
             write!(f, "; segment {segment}: torn tail of {bytes} bytes at {at} cut off")?;
+        }
+        if let Some(Truncated { segment, at, bytes }) = self.cut_at_damage {
+            write!(f, "; segment {segment} is damaged or lacks records at {at}: ")?;
+            write!(f, "the {bytes} bytes from there on are cut off, to be fetched again")?;
         }
         for kept in &self.kept {
             write!(f, "; what was cut off may be records and is kept in {kept}")?;

@@ -8,6 +8,7 @@ use super::directory::Seen;
 use super::files::Files;
 use super::indexes::has_whole_entries;
 use super::repair::{Broken, Left, quarantine_name};
+use super::replica::ReplicaOpening;
 use super::report::{Gap, OpenError, RecoveryReport};
 use super::walk::{Rebuilt, Walk, are_zeros};
 use crate::disk::Step;
@@ -44,6 +45,8 @@ pub(super) struct Examination<'a, 'b> {
     pub first_offset: Offset,
     /// Nothing at or behind it is kept.
     pub limit: Offset,
+    /// `None` for a standalone log.
+    pub replica: Option<ReplicaOpening>,
     /// Names of the files that former recoveries have set aside.
     pub quarantines: Vec<String>,
     /// Whether the headers of every segment are wanted.
@@ -71,6 +74,9 @@ impl Examination<'_, '_> {
             let (base, segment) = last.remove_entry();
             self.remove_segment(base, segment)?;
         }
+        if self.replica.is_some() {
+            self.remove_unreadable(&mut seen)?;
+        }
         let mut last_times = self.last_times(&seen);
         while let Some((base, segment)) = seen.pop_first() {
             if segment.log_bytes.0 > SEGMENT_BYTES_MAX {
@@ -87,6 +93,7 @@ impl Examination<'_, '_> {
             let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
             if let Some(next_base) = trusted
                 && self.are_indexes_sound(base, next_base, segment)?
+                && (self.replica.is_none() || self.is_continued((base, next_base), segment)?)
                 && let Some(sealed) =
                     self.trust((base, next_base), segment, last_times.remove(&base))?
             {
@@ -313,7 +320,10 @@ impl Examination<'_, '_> {
         self.report.batches += walked.batches;
         self.report.checked += walked.checked;
         let broken = Broken { base, next_base, limit, segment, walked: &walked };
-        let left = self.repair(&broken, &mut window, seen)?;
+        let left = match self.replica {
+            Some(replica) => self.repair_replica(&broken, &mut window, replica)?,
+            None => self.repair(&broken, &mut window, seen)?,
+        };
         if walked.end < window.length && !seen.is_empty() {
             // A cut must not make a sealed segment young: Kafka's retention would stop at it.
             self.files.date(&name, segment.modified_ms)?;
@@ -383,7 +393,7 @@ impl Examination<'_, '_> {
         self.remove_segment(base, segment)
     }
 
-    fn remove_segment(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
+    pub(super) fn remove_segment(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
         for name in names(base, segment) {
             self.files.remove(&name)?;
             self.report.removed.push(name);

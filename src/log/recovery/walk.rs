@@ -181,7 +181,8 @@ impl Window {
         Ok(true)
     }
 
-    fn header_at(
+    /// The header at a position, if its batch ends within the file.
+    pub(super) fn header_at(
         &mut self,
         files: &mut Files<'_>,
         at: Position,

@@ -72,13 +72,16 @@ impl Partition {
     }
 
     /// Runs a read. If it meets damage in bytes that were trusted, they are checked for a second.
+    /// It is also repeated if a truncation has begun meanwhile.
     pub(in crate::shard) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn() -> F,
     ) -> Result<T, ReadError> {
         let mut is_first = true;
         loop {
+            let cuts = self.cell.between_cuts().await;
             match read().await {
+                _ if cuts != self.cell.cuts_begun() => {}
                 Err(error) if error.shows_damage() && std::mem::take(&mut is_first) => {
                     self.distrust();
                 }

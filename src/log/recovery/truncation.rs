@@ -1,0 +1,183 @@
+//! The blocking part of a [truncation](crate::log::truncation): it cuts the files, and recovers a
+//! log from them.
+
+use std::sync::Arc;
+
+use super::cut::{self, Cut};
+use super::files::Files;
+use super::replica::ReplicaOpening;
+use super::report::OpenError;
+use super::walk::{WINDOW_BYTES, Window};
+use super::{Opening, Recovery, Start};
+use crate::disk::{Disk, errors};
+use crate::format::durable_points::RecoveryCheckpoint;
+use crate::format::names::{FileKind, SegmentFile};
+use crate::log::corrupt_ranges::Boundary;
+use crate::log::cursors::Cursors;
+use crate::log::epochs::LeaderEpochs;
+use crate::log::housekeeping::EPOCHS_NAME;
+use crate::log::partition::{Cause, FileName, LogSpec, PartitionLog};
+use crate::units::{ByteCount, Offset, Position, Timestamp};
+
+/// The work on the files. It needs nothing of the log, so any thread can do it.
+#[derive(Debug)]
+pub struct TruncationJob {
+    pub(in crate::log) spec: LogSpec,
+    /// How many file numbers the log has given.
+    pub(in crate::log) files: u32,
+    /// Of the new log.
+    pub(in crate::log) log_start: Offset,
+    /// `None` if the new log is empty.
+    pub(in crate::log) kept: Option<KeptPart>,
+}
+
+/// What a truncation keeps of a log, and what was known of that log.
+#[derive(Debug)]
+pub(in crate::log) struct KeptPart {
+    /// The batches stay that end before it.
+    pub limit: Offset,
+    /// Base and size of the last segment that stays.
+    pub segment: Offset,
+    pub size: ByteCount,
+    /// Where the search for the cut may begin in it.
+    pub search_from: Position,
+    pub cursors: Cursors,
+    pub epochs: LeaderEpochs,
+    /// Newest first.
+    pub points: Vec<Arc<RecoveryCheckpoint>>,
+}
+
+/// A log after its cut, for [`Logs::replace_truncated`](crate::log::Logs::replace_truncated).
+#[derive(Debug)]
+pub struct TruncatedLog {
+    /// Its files are open on the disk that the job was run on.
+    pub log: PartitionLog,
+    pub(in crate::log) first_file: u32,
+    pub(in crate::log) keeps_records: bool,
+}
+
+/// Why a cut has failed. Recovery finds the old log, or a part of it.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct CutError {
+    /// For [`PartitionLog::fail_truncation`].
+    pub cause: Cause,
+    error: OpenError,
+}
+
+impl TruncationJob {
+    /// Blocks for several syncs. Without a durable point before the cut it reads the batch headers
+    /// of that segment, and for a cut below the high watermark it copies what stays of it.
+    ///
+    /// # Errors
+    /// The disk has failed, or the log is damaged before the cut, so that more is lost.
+    pub fn run(self, disk: &mut dyn Disk, now: Timestamp) -> Result<TruncatedLog, CutError> {
+        let mut files = Files::new(disk, self.spec.directory.clone(), self.spec.number);
+        files.count = self.files;
+        let recovered = match &self.kept {
+            Some(kept) => kept.cut(&mut files),
+            None => empty(&mut files, self.log_start),
+        };
+        match recovered.and_then(|end| self.recover(&mut files, end, now)) {
+            Ok(log) => {
+                Ok(TruncatedLog { log, first_file: self.files, keeps_records: self.kept.is_some() })
+            }
+            Err(error) => {
+                files.abandon();
+                Err(CutError::new(error, files.has_failed_sync))
+            }
+        }
+    }
+
+    fn recover(
+        &self,
+        files: &mut Files<'_>,
+        end: Offset,
+        now: Timestamp,
+    ) -> Result<PartitionLog, OpenError> {
+        let cursors = self.kept.as_ref().map(|it| it.cursors);
+        let recovery_point = Some(cursors.map_or(end, |it| it.recovery_point.min(end)));
+        let how = Opening { recovery_point, log_start: Some(self.log_start), ..Opening::UNKNOWN };
+        let points = self.kept.iter().flat_map(|it| &it.points).filter(|it| it.next <= end);
+        let points = Vec::from_iter(points.cloned());
+        let replica = ReplicaOpening::in_service(cursors.map_or(end, |it| it.high_watermark));
+        let start =
+            Start { files: files.count, synced: end, replica: Some(replica), ..Start::PLAIN };
+        let recovery = Recovery { spec: self.spec.clone(), how, now, start, points: &points };
+        recovery.run(files).map(|(log, _)| log)
+    }
+}
+
+impl KeptPart {
+    /// Returns the offset after the last batch that stays.
+    fn cut(&self, files: &mut Files<'_>) -> Result<Offset, OpenError> {
+        let name = SegmentFile::new(self.segment, FileKind::Log).to_string();
+        let length = files.disk.length(&files.directory, &name);
+        let length =
+            length.map_err(|error| OpenError::Disk { what: format!("find {name}"), error });
+        let length = length?.min(self.size);
+        let mut window = Window::new(files.open(&name)?, length);
+        let (mut end, mut is_sound) = self.search(files, &mut window, self.search_from)?;
+        if end.at == self.search_from {
+            // The indexed batch is damaged, so nothing says which offset it begins at.
+            (end, is_sound) = self.search(files, &mut window, Position(0))?;
+        }
+        files.close(window.file)?;
+        let was_readable = end.offset < self.cursors.high_watermark;
+        Cut { segment: self.segment, end }.apply(files, was_readable)?;
+        // After the batches: a crash must not leave one whose epoch the file lacks.
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(end.offset);
+        files.replace(EPOCHS_NAME, epochs.to_text().into_bytes())?;
+        let why = "was damaged before the place of a cut, and now ends at the damage";
+        if is_sound { Ok(end.offset) } else { Err(OpenError::Unusable { name, why }) }
+    }
+
+    /// The end of the last batch that stays, and `false` if damage has ended the search there.
+    fn search(
+        &self,
+        files: &mut Files<'_>,
+        window: &mut Window,
+        from: Position,
+    ) -> Result<(Boundary, bool), OpenError> {
+        let mut end = Boundary { at: from, offset: self.segment };
+        while end.offset < self.limit && end.at.0 < self.size.0 {
+            let header = match end.at < window.length {
+                true => window.header_at(files, end.at, WINDOW_BYTES)?,
+                false => None,
+            };
+            let follows = header.filter(|it| Some(end.offset) <= it.base());
+            let Some((last, size)) = follows.and_then(|it| Some((it.last_offset()?, it.size)))
+            else {
+                return Ok((end, false));
+            };
+            if self.limit <= last {
+                break;
+            }
+            end = Boundary { at: end.at + size, offset: last + 1 };
+        }
+        Ok((end, true))
+    }
+}
+
+/// Leaves a directory without segments and epochs; recovery then makes one at the log start. That
+/// comes last, or a crash could leave it after the old segments, as if the log had reached it.
+fn empty(files: &mut Files<'_>, log_start: Offset) -> Result<Offset, OpenError> {
+    cut::remove_all(files)?;
+    files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;
+    Ok(log_start)
+}
+
+impl CutError {
+    fn new(error: OpenError, has_failed_sync: bool) -> CutError {
+        let of_disk = match &error {
+            OpenError::Disk { error, .. } => *error,
+            _ => errors::input_output(),
+        };
+        let cause = match has_failed_sync {
+            true => Cause::Sync { file: FileName::Other, error: of_disk },
+            false => Cause::Write { file: FileName::Other, error: of_disk },
+        };
+        CutError { cause, error }
+    }
+}

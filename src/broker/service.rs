@@ -33,6 +33,10 @@ impl Service for BrokerShard {
         if !login::passes(&frame, connection) {
             return login::answer(self, frame, connection);
         }
+        if self.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
+            let (broker, connection) = (self.clone(), connection.clone());
+            return Reply::Later(Box::pin(api::forwarded::answer(broker, connection, frame)));
+        }
         let bytes = u64_of(frame.len());
         let (header, body) = match frame::split(frame) {
             Ok(split) => split,
@@ -177,8 +181,7 @@ async fn answer(
     }
     sent(match request {
         Request::ApiVersions(request) => {
-            let image = broker.image();
-            control::encode(&header, api::api_versions::answer(&image, &request, version))
+            control::encode(&header, api::api_versions::answer(broker, &request, version))
         }
         Request::Metadata(request) => {
             control::encode(&header, api::metadata::answer(broker, caller, request, version).await)
@@ -202,10 +205,9 @@ async fn answer(
             let answer = api::describe_configs::answer(broker, caller, request).await;
             answer.and_then(|answer| control::encode(&header, answer))
         }
-        Request::DescribeCluster(request) => control::encode(
-            &header,
-            api::describe_cluster::answer(&broker.shared, caller, &request),
-        ),
+        Request::DescribeCluster(request) => {
+            control::encode(&header, api::describe_cluster::answer(broker, caller, &request))
+        }
         Request::FindCoordinator(request) => control::encode(
             &header,
             api::find_coordinator::answer(broker, caller, request, version).await,

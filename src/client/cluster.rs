@@ -427,7 +427,7 @@ impl From<&MetadataResponse> for Cluster {
 }
 
 /// Host and port as one text; an IPv6 address is put into brackets.
-pub(super) fn join_address(host: &str, port: i32) -> String {
+pub(crate) fn join_address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

@@ -57,6 +57,7 @@ mod controllers;
 
 pub(crate) use aborted::Aborted;
 pub(crate) use batches::Batches;
+pub(crate) use cluster::join_address;
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;

@@ -223,13 +223,14 @@ impl Answer for DescribeLogDirsResponse {
     }
 }
 
-/// Encodes the answer to DescribeLogDirs, whose one directory is never cordoned.
+/// Encodes the answer to DescribeLogDirs, with whether its one directory is cordoned.
 ///
 /// # Errors
 /// As [`control::encode`].
 pub fn encode_log_dirs(
     header: &RequestHeader,
     answer: DescribeLogDirsResponse,
+    is_cordoned: bool,
 ) -> Result<Bytes, WireError> {
     if header.version < CORDONED_FROM {
         return control::encode(header, answer);
@@ -241,13 +242,13 @@ pub fn encode_log_dirs(
     writer.i16(answer.error_code);
     writer.array(Some(answer.results.len()));
     for directory in &answer.results {
-        put_log_dir(&mut writer, directory);
+        put_log_dir(&mut writer, directory, is_cordoned);
     }
     writer.no_tags();
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
-fn put_log_dir(writer: &mut Writer, directory: &DescribeLogDirsResult) {
+fn put_log_dir(writer: &mut Writer, directory: &DescribeLogDirsResult, is_cordoned: bool) {
     writer.i16(directory.error_code);
     writer.text(Some(&directory.log_dir));
     writer.array(Some(directory.topics.len()));
@@ -265,6 +266,6 @@ fn put_log_dir(writer: &mut Writer, directory: &DescribeLogDirsResult) {
     }
     writer.i64(directory.total_bytes);
     writer.i64(directory.usable_bytes);
-    writer.i8(i8::from(false));
+    writer.i8(i8::from(is_cordoned));
     writer.no_tags();
 }

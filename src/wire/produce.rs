@@ -261,7 +261,7 @@ impl ProduceAnswer<'_> {
         FRAME
             + self.topics.iter().map(topic).sum::<usize>()
             + self.partitions.iter().map(PartitionAnswer::bytes_max).sum::<usize>()
-            + self.nodes.iter().map(|node| NODE + node.host.len()).sum::<usize>()
+            + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
     }
 }
 
@@ -314,7 +314,8 @@ mod tests {
             leader: Some(CurrentLeader { id: Default::default(), epoch: Default::default() }),
             ..PartitionAnswer::refused(0, ErrorCode::InvalidRecord)
         }];
-        let nodes = [NodeEndpoint { id: Default::default(), host: "h".repeat(300), port: 1 }];
+        let nodes =
+            [NodeEndpoint { id: Default::default(), host: "h".repeat(300), port: 1, rack: None }];
         let answer = ProduceAnswer {
             version: 13,
             correlation_id: 0,

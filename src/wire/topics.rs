@@ -52,6 +52,14 @@ pub struct NodeEndpoint {
     pub host: String,
     /// TCP port.
     pub port: u16,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+}
+
+impl NodeEndpoint {
+    pub(super) fn text_bytes(&self) -> usize {
+        self.host.len() + self.rack.as_ref().map_or(0, String::len)
+    }
 }
 
 impl Reader<bytes::BytesMut> {
@@ -87,10 +95,11 @@ impl Writer {
         if nodes.is_empty() {
             return self.no_tags();
         }
+        let text = |text: &str| varint::length(u64_of(text.len()) + 1) + text.len();
         let each = |node: &NodeEndpoint| {
-            let host = node.host.len();
-            // Id, host, port, null rack, no tagged fields.
-            size_of::<i32>() + varint::length(u64_of(host) + 1) + host + size_of::<i32>() + 2
+            // Id, host, port, rack, no tagged fields.
+            let rack = node.rack.as_deref().map_or(1, text);
+            size_of::<i32>() + text(&node.host) + size_of::<i32>() + rack + 1
         };
         let size = varint::length(u64_of(nodes.len()) + 1) + nodes.iter().map(each).sum::<usize>();
         self.uvarint(1);
@@ -100,7 +109,7 @@ impl Writer {
             self.i32(node.id.0);
             self.text(Some(&node.host));
             self.i32(i32::from(node.port));
-            self.text(None);
+            self.text(node.rack.as_deref());
             self.no_tags();
         }
     }

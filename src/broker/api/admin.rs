@@ -36,7 +36,8 @@ pub async fn answer(
     }
     match request {
         Admin::DescribeLogDirs(request) => {
-            admin::encode_log_dirs(header, describe_log_dirs::answer(broker, request).await)
+            let answer = describe_log_dirs::answer(broker, request).await;
+            admin::encode_log_dirs(header, answer, describe_log_dirs::is_cordoned(broker))
         }
         Admin::DeleteRecords(request) => by!(delete_records, caller, request),
         Admin::AlterConfigs(request) => by!(alter_configs, caller, request),

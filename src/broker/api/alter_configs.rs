@@ -3,6 +3,8 @@
 //!
 //! - Changes go through the controller into the metadata log and take effect on every shard before
 //!   the answer leaves.
+//! - In a cluster they are forwarded, and take effect a moment after the answer. As in Kafka only
+//!   the configs of brokers are validated here, and loggers stay this process's.
 //! - A resource that the request names twice is refused both times.
 
 use std::collections::HashSet;
@@ -15,7 +17,8 @@ use kafka_protocol::messages::alter_configs_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
-use crate::broker::api::text;
+use crate::broker::api::{incremental_alter_configs, text};
+use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::config::ServerConfig;
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
@@ -25,6 +28,7 @@ use crate::broker::state::commands::Decide;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
+use crate::wire::cluster::AlteredResource;
 use crate::wire::error::ErrorCode;
 
 /// Answers a request.
@@ -92,7 +96,6 @@ pub(super) async fn alter(
     let mut decided = Vec::with_capacity(names.len());
     let mut seen = HashSet::new();
     let twice: HashSet<_> = names.iter().filter(|name| !seen.insert(*name)).collect();
-    let current = Current { settings: broker.image().settings().clone(), config: broker.config() };
     for (name, wanted) in names.iter().zip(wanted) {
         let found = if twice.contains(name) {
             let message = "Each resource must appear at most once.";
@@ -110,20 +113,51 @@ pub(super) async fn alter(
             other => other,
         };
         decided.push(found.map(|change| {
-            let change = change.map(|(resource, alteration)| {
-                decide((broker.shared.clone(), current.clone()), resource, alteration)
-            });
             let is_open = change.is_some();
-            changes.extend(change);
+            changes.extend(change.map(|it| (name, it)));
             is_open
         }));
     }
-    let mut outcomes = broker.change(changes, is_trial).await.into_iter();
+    let mut outcomes = match broker.shared.cluster {
+        Some(_) => forward(broker, caller, changes, is_trial).await.into_iter(),
+        None => change(broker, changes, is_trial).await.into_iter(),
+    };
     let outcome = |decided: Result<bool, Refusal>| match decided? {
         true => outcomes.next().expect("every change is answered"),
         false => Ok(()),
     };
     names.into_iter().zip(decided.into_iter().map(outcome)).collect()
+}
+
+/// A resource as the request names it, and its change.
+type Change<'a> = (&'a (i8, String), (ConfigResource, Alteration));
+
+async fn change(
+    broker: &BrokerShard,
+    changes: Vec<Change<'_>>,
+    is_trial: bool,
+) -> Vec<Result<(), Refusal>> {
+    let current = Current { settings: broker.image().settings().clone(), config: broker.config() };
+    let changes = changes.into_iter().map(|(_, (resource, alteration))| {
+        decide((broker.shared.clone(), current.clone()), resource, alteration)
+    });
+    broker.change(changes.collect(), is_trial).await
+}
+
+async fn forward(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    changes: Vec<Change<'_>>,
+    is_trial: bool,
+) -> Vec<Result<(), Refusal>> {
+    let Some((_, (_, first))) = changes.first() else { return Vec::new() };
+    let is_incremental = matches!(first, Alteration::Some(_));
+    let resources = Vec::from_iter(changes.into_iter().map(|((kind, name), (_, alteration))| {
+        let changes = incremental_alter_configs::on_the_wire(alteration);
+        AlteredResource { kind: *kind, name: name.clone(), changes }
+    }));
+    let requester = Requester::of(caller.connection);
+    forwarding::alter_configs(broker, &requester, &resources, (is_incremental, is_trial)).await
 }
 
 /// What is to be changed in the metadata log. Levels of loggers are changed here and now, since

@@ -27,11 +27,12 @@ pub async fn answer(
         for topic in wanted.topics {
             let found = broker.topic(&TopicKey::Name(topic.name.0.clone()));
             let partitions = topic.partitions.iter().map(|index| {
-                let error = match is_own {
-                    true => {
-                        broker.location(found.as_deref(), *index).err().unwrap_or(ErrorCode::None)
-                    }
-                    false => ErrorCode::LogDirNotFound,
+                let error = match broker.replica_location(found.as_deref(), *index) {
+                    _ if !is_own => ErrorCode::LogDirNotFound,
+                    Ok(_) => ErrorCode::None,
+                    // Tools try again after this one, while a reassignment brings the replica.
+                    Err(ErrorCode::NotLeaderOrFollower) => ErrorCode::ReplicaNotAvailable,
+                    Err(code) => code,
                 };
                 AlterReplicaLogDirPartitionResult::default()
                     .with_partition_index(*index)

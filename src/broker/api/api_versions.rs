@@ -5,18 +5,20 @@
 //! - The features are those that this broker knows of Kafka's. `transaction.version` 2 makes Java
 //!   clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients use
 //!   the consumer protocol.
+//! - In a cluster the features are those of its registration, and a forwarded API has only the
+//!   versions that the controller has too.
 
 use kafka_protocol::messages::api_versions_request::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::{
     ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::broker::api::text;
+use crate::broker::api::{forwarded, text};
 use crate::broker::metadata::features::{
-    GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
+    self, GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
     TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
 };
-use crate::broker::metadata::image::Image;
+use crate::broker::state::BrokerShard;
 use crate::wire::control;
 use crate::wire::error::ErrorCode;
 
@@ -34,29 +36,42 @@ const SUPPORTED: [(&str, i16, i16); 3] = [
 ];
 
 /// Answers a request.
-pub fn answer(image: &Image, request: &ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
+pub fn answer(
+    broker: &BrokerShard,
+    request: &ApiVersionsRequest,
+    version: i16,
+) -> ApiVersionsResponse {
     let software = [&request.client_software_name, &request.client_software_version];
     let is_named = software.iter().all(|name| control::is_software_name(name.as_str()));
     if version >= SOFTWARE_FROM && !is_named {
         let error = ErrorCode::InvalidRequest.to_wire();
         return ApiVersionsResponse::default().with_error_code(error);
     }
-    let supported = SUPPORTED.map(|(name, min, max)| {
+    let (image, mut answer) = (broker.image(), control::api_versions());
+    let (mut known, mut epoch) = (&SUPPORTED[..], image.version);
+    if let Some(cluster) = &broker.shared.cluster {
+        // Kafka's epoch is the offset of the last record.
+        (known, epoch) = (&features::SUPPORTED[..], image.version.saturating_sub(1));
+        if let Some(apis) = cluster.controllers.apis() {
+            forwarded::narrow(&mut answer.api_keys, &apis);
+        }
+    }
+    let supported = known.iter().copied().map(|(name, min, max)| {
         SupportedFeatureKey::default()
             .with_name(text(name))
             .with_min_version(min)
             .with_max_version(max)
     });
     let level = |(name, _, _)| Some((name, image.feature(name).filter(|level| *level > 0)?));
-    let finalized = SUPPORTED.into_iter().filter_map(level).map(|(name, level)| {
+    let finalized = known.iter().copied().filter_map(level).map(|(name, level)| {
         FinalizedFeatureKey::default()
             .with_name(text(name))
             .with_min_version_level(level)
             .with_max_version_level(level)
     });
-    control::api_versions()
-        .with_supported_features(supported.to_vec())
-        .with_finalized_features_epoch(i64::try_from(image.version).unwrap_or(i64::MAX))
+    answer
+        .with_supported_features(supported.collect())
+        .with_finalized_features_epoch(i64::try_from(epoch).unwrap_or(i64::MAX))
         .with_finalized_features(finalized.collect())
 }
 

@@ -10,7 +10,7 @@ use kafka_protocol::messages::*;
 use crate::broker::api::add_partitions_to_txn::MANY_FROM;
 use crate::broker::api::{create_acls, delete_acls};
 use crate::wire::control::encode;
-use crate::wire::error::WireError;
+use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::RequestHeader;
 use crate::wire::{StrBytes, admin, txn_markers};
 
@@ -21,58 +21,116 @@ pub(super) trait Deny {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame;
 }
 
-/// Only refusals for a right on the cluster have words.
-const MESSAGE: &str = "Cluster authorization failed.";
+/// Only refusals for a right on the cluster have words, and those of forwarded requests.
+fn words(code: i16) -> &'static str {
+    match ErrorCode::from_wire(code) {
+        Some(ErrorCode::RequestTimedOut) => "The controller has not answered in time.",
+        Some(ErrorCode::UnknownServerError) => {
+            "The request was not forwarded; see the broker's log."
+        }
+        _ => "Cluster authorization failed.",
+    }
+}
 
-fn message() -> Option<StrBytes> {
-    Some(StrBytes::from_static_str(MESSAGE))
+fn message(code: i16) -> Option<StrBytes> {
+    Some(StrBytes::from_static_str(words(code)))
 }
 
 /// Answers that have one error and repeat nothing of the request.
 macro_rules! with_one_error {
-    ($($request:ident => $answer:expr,)*) => {
+    ($code:ident; $($request:ident => $answer:expr,)*) => {
         $(impl Deny for $request {
-            fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-                encode(header, $answer.with_error_code(code))
+            fn deny(&self, header: &RequestHeader, $code: i16) -> Frame {
+                encode(header, $answer.with_error_code($code))
             }
         })*
     };
 }
 
 with_one_error! {
+    code;
     AddOffsetsToTxnRequest => AddOffsetsToTxnResponse::default(),
     ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse::default(),
-    DescribeAclsRequest => DescribeAclsResponse::default().with_error_message(message()),
-    DescribeClientQuotasRequest =>
-        DescribeClientQuotasResponse::default().with_error_message(message()).with_entries(None),
-    DescribeQuorumRequest => DescribeQuorumResponse::default().with_error_message(message()),
+    CreateDelegationTokenRequest => CreateDelegationTokenResponse::default(),
+    DescribeAclsRequest => DescribeAclsResponse::default().with_error_message(message(code)),
+    DescribeClientQuotasRequest => DescribeClientQuotasResponse::default()
+        .with_error_message(message(code))
+        .with_entries(None),
+    DescribeQuorumRequest => DescribeQuorumResponse::default().with_error_message(message(code)),
     EndTxnRequest => EndTxnResponse::default(),
+    ExpireDelegationTokenRequest => ExpireDelegationTokenResponse::default(),
     HeartbeatRequest => HeartbeatResponse::default(),
     InitProducerIdRequest => InitProducerIdResponse::default().with_producer_epoch(-1),
     JoinGroupRequest => JoinGroupResponse::default().with_protocol_name(None),
     LeaveGroupRequest => LeaveGroupResponse::default(),
     ListConfigResourcesRequest => ListConfigResourcesResponse::default(),
     OffsetDeleteRequest => OffsetDeleteResponse::default(),
+    RenewDelegationTokenRequest => RenewDelegationTokenResponse::default(),
     SyncGroupRequest => SyncGroupResponse::default(),
-    UnregisterBrokerRequest => UnregisterBrokerResponse::default().with_error_message(message()),
-    UpdateFeaturesRequest => UpdateFeaturesResponse::default().with_error_message(message()),
+    UnregisterBrokerRequest =>
+        UnregisterBrokerResponse::default().with_error_message(message(code)),
+    UpdateFeaturesRequest => UpdateFeaturesResponse::default().with_error_message(message(code)),
+}
+
+impl Deny for CreateTopicsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        let topics = self.topics.iter().map(|it| {
+            create_topics_response::CreatableTopicResult::default()
+                .with_name(it.name.clone())
+                .with_error_code(code)
+                .with_error_message(message(code))
+        });
+        encode(header, CreateTopicsResponse::default().with_topics(topics.collect()))
+    }
+}
+
+impl Deny for DeleteTopicsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        let refused =
+            || delete_topics_response::DeletableTopicResult::default().with_error_code(code);
+        let by_name = self.topic_names.iter().map(|it| refused().with_name(Some(it.clone())));
+        let by_either = self
+            .topics
+            .iter()
+            .map(|it| refused().with_name(it.name.clone()).with_topic_id(it.topic_id));
+        encode(
+            header,
+            DeleteTopicsResponse::default().with_responses(by_name.chain(by_either).collect()),
+        )
+    }
+}
+
+impl Deny for CreatePartitionsRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
+        let topics = self.topics.iter().map(|it| {
+            create_partitions_response::CreatePartitionsTopicResult::default()
+                .with_name(it.name.clone())
+                .with_error_code(code)
+                .with_error_message(message(code))
+        });
+        encode(header, CreatePartitionsResponse::default().with_results(topics.collect()))
+    }
 }
 
 impl Deny for CreateAclsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        encode(header, create_acls::refuse(self, code, MESSAGE))
+        encode(header, create_acls::refuse(self, code, words(code)))
     }
 }
 
 impl Deny for DeleteAclsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        encode(header, delete_acls::refuse(self, code, MESSAGE))
+        encode(header, delete_acls::refuse(self, code, words(code)))
     }
 }
 
 impl Deny for DescribeLogDirsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        admin::encode_log_dirs(header, DescribeLogDirsResponse::default().with_error_code(code))
+        admin::encode_log_dirs(
+            header,
+            DescribeLogDirsResponse::default().with_error_code(code),
+            false,
+        )
     }
 }
 
@@ -179,7 +237,7 @@ impl Deny for ElectLeadersRequest {
                 PartitionResult::default()
                     .with_partition_id(*it)
                     .with_error_code(code)
-                    .with_error_message(message())
+                    .with_error_message(message(code))
             });
             ReplicaElectionResult::default()
                 .with_topic(topic.topic.clone())
@@ -198,7 +256,7 @@ impl Deny for AlterPartitionReassignmentsRequest {
                 ReassignablePartitionResponse::default()
                     .with_partition_index(it.partition_index)
                     .with_error_code(code)
-                    .with_error_message(message())
+                    .with_error_message(message(code))
             });
             ReassignableTopicResponse::default()
                 .with_name(topic.name.clone())
@@ -206,7 +264,7 @@ impl Deny for AlterPartitionReassignmentsRequest {
         });
         let answer =
             AlterPartitionReassignmentsResponse::default().with_responses(topics.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message()))
+        encode(header, answer.with_error_code(code).with_error_message(message(code)))
     }
 }
 
@@ -223,7 +281,7 @@ impl Deny for ListPartitionReassignmentsRequest {
                 .with_partitions(partitions.collect())
         });
         let answer = ListPartitionReassignmentsResponse::default().with_topics(topics.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message()))
+        encode(header, answer.with_error_code(code).with_error_message(message(code)))
     }
 }
 
@@ -239,7 +297,7 @@ impl Deny for AlterClientQuotasRequest {
             EntryData::default()
                 .with_entity(parts.collect())
                 .with_error_code(code)
-                .with_error_message(message())
+                .with_error_message(message(code))
         });
         encode(header, AlterClientQuotasResponse::default().with_entries(entries.collect()))
     }
@@ -251,11 +309,11 @@ impl Deny for DescribeUserScramCredentialsRequest {
         let results = self.users.iter().flatten().map(|_| {
             DescribeUserScramCredentialsResult::default()
                 .with_error_code(code)
-                .with_error_message(message())
+                .with_error_message(message(code))
         });
         let answer =
             DescribeUserScramCredentialsResponse::default().with_results(results.collect());
-        encode(header, answer.with_error_code(code).with_error_message(message()))
+        encode(header, answer.with_error_code(code).with_error_message(message(code)))
     }
 }
 
@@ -268,7 +326,7 @@ impl Deny for AlterUserScramCredentialsRequest {
             AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())
                 .with_error_code(code)
-                .with_error_message(message())
+                .with_error_message(message(code))
         });
         encode(header, AlterUserScramCredentialsResponse::default().with_results(results.collect()))
     }

@@ -1,4 +1,4 @@
-//! DescribeCluster (60), versions 0 to 2: this broker, which is the controller, too.
+//! DescribeCluster (60), versions 0 to 2: the brokers, from version 2 on fenced ones on demand.
 //!
 //! Version 1 asks for brokers or controllers; the listener for controllers is not this one.
 
@@ -8,9 +8,10 @@ use kafka_protocol::messages::describe_cluster_response::{
 };
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::topology::Topology;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
 use crate::broker::authorization::Resource;
-use crate::broker::state::Shared;
+use crate::broker::state::BrokerShard;
 use crate::wire::error::ErrorCode;
 
 const BROKERS: i8 = 1;
@@ -18,7 +19,7 @@ const CONTROLLERS: i8 = 2;
 
 /// Answers a request.
 pub fn answer(
-    shared: &Shared,
+    broker: &BrokerShard,
     caller: Caller<'_>,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
@@ -33,16 +34,23 @@ pub fn answer(
             return refuse(ErrorCode::UnsupportedEndpointType, message);
         }
     }
-    let endpoint = shared.endpoint(caller.connection);
-    let broker = DescribeClusterBroker::default()
-        .with_broker_id(broker_id(shared.node))
-        .with_host(text(&endpoint.host))
-        .with_port(i32::from(endpoint.port));
+    let (shared, image) = (&broker.shared, broker.image());
+    let topology = Topology::of(shared, &image, caller.connection.policy().number);
+    let listed = topology.brokers().into_iter();
+    let listed = listed.filter(|(_, is_fenced)| !is_fenced || request.include_fenced_brokers);
+    let brokers = listed.map(|(it, is_fenced)| {
+        DescribeClusterBroker::default()
+            .with_broker_id(broker_id(it.id))
+            .with_host(text(&it.host))
+            .with_port(i32::from(it.port))
+            .with_rack(it.rack.as_deref().map(text))
+            .with_is_fenced(is_fenced)
+    });
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)
         .with_cluster_id(text(&shared.cluster_id))
-        .with_controller_id(broker_id(shared.node))
-        .with_brokers(vec![broker])
+        .with_controller_id(broker_id(topology.controller_id()))
+        .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(
             caller.operations(request.include_cluster_authorized_operations, Resource::Cluster),
         )

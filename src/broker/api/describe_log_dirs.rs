@@ -1,8 +1,8 @@
 //! DescribeLogDirs (35), versions 1 to 5: sizes of partitions and of the file system.
 //!
 //! - Null asks for all partitions.
-//! - Sizes of the file system from version 4 on, whether the directory is cordoned from 5 on (it
-//!   never is).
+//! - Sizes of the file system from version 4 on, whether the directory is cordoned from 5 on.
+//! - In a cluster only this broker's replicas are listed.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -50,12 +50,17 @@ pub async fn answer(
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
+/// Whether the controllers place no new replicas here.
+pub fn is_cordoned(broker: &BrokerShard) -> bool {
+    broker.image().broker(broker.shared.node).is_some_and(|it| it.is_cordoned())
+}
+
 /// Partitions that aren't open, or whose shard is unresponsive, are left out.
 async fn describe(broker: &BrokerShard, wanted: &Wanted) -> Vec<DescribeLogDirsTopic> {
     let image = broker.image();
     let asked: Vec<_> = image.topics().map(|topic| (&**topic, numbers(topic, wanted))).collect();
     let locations = asked.iter().flat_map(|(topic, numbers)| {
-        numbers.iter().map(|number| (broker.location(Ok(topic), *number), ()))
+        numbers.iter().map(|number| (broker.replica_location(Ok(topic), *number), ()))
     });
     let mut sizes = broker.visit(locations, async |_, partition, ()| Ok(partition.size())).await;
     let topics = asked.into_iter().map(|(topic, numbers)| {

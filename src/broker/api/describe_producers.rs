@@ -1,5 +1,5 @@
 //! DescribeProducers (61), version 0: what partitions know of producers, each
-//! once however often it is named.
+//! once however often it is named. Followers answer too.
 
 use std::collections::{HashMap, HashSet};
 
@@ -34,7 +34,10 @@ pub async fn answer(
         let name = TopicName::new(&wanted.name).map_err(|_| ErrorCode::InvalidTopicException);
         let topic = name
             .and_then(|_| caller.topic(Operation::Read, &TopicKey::Name(wanted.name.0.clone())));
-        wanted.partition_indexes.iter().map(move |it| (broker.location(topic.as_deref(), *it), ()))
+        wanted
+            .partition_indexes
+            .iter()
+            .map(move |it| (broker.replica_location(topic.as_deref(), *it), ()))
     });
     let mut found = broker.visit(wanted, async |_, partition, ()| Ok(partition.producers())).await;
     let topics = request.topics.into_iter().map(|wanted| {

@@ -15,13 +15,14 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
+use crate::broker::api::topology::Topology;
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, broker_ids, text};
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
-use crate::units::{PartitionId, u64_of, usize_of};
+use crate::units::{BrokerId, PartitionId, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 
 /// Most partitions of one answer.
@@ -62,8 +63,9 @@ pub async fn answer(
         .filter(|name| start <= name.as_str())
         .partition(|name| caller.check(Operation::Describe, Resource::Topic(name)).is_ok());
     let page = page(&image, (&wanted, wants_all), cursor, limit);
+    let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
     let topics = page.topics.iter().map(|(name, found)| {
-        describe(broker, name, found.as_ref())
+        describe(topology, name, found.as_ref())
             .with_topic_authorized_operations(caller.operations(true, Resource::Topic(name)))
     });
     let topics = topics.chain(refuse(&denied, ErrorCode::TopicAuthorizationFailed)).collect();
@@ -130,7 +132,7 @@ fn page(
 }
 
 fn describe(
-    broker: &BrokerShard,
+    topology: Topology<'_>,
     name: &str,
     found: Option<&(std::sync::Arc<Topic>, std::ops::Range<u32>)>,
 ) -> DescribeTopicPartitionsResponseTopic {
@@ -145,17 +147,18 @@ fn describe(
     };
     let mut partitions = Vec::with_capacity(usize_of(u64_of(range.len())));
     for number in range.clone() {
-        let leader = broker_id(broker.shared.node);
-        let epoch = topic.leader_epoch(PartitionId(number)).expect("a partition of the topic");
+        let partition = topic.registration(PartitionId(number)).expect("a partition of the topic");
+        let replicas = topology.replicas(partition);
         partitions.push(
             DescribeTopicPartitionsResponsePartition::default()
                 .with_partition_index(i32::try_from(number).expect("31 bits"))
-                .with_leader_id(leader)
-                .with_leader_epoch(epoch.0)
-                .with_replica_nodes(vec![leader])
-                .with_isr_nodes(vec![leader])
-                .with_eligible_leader_replicas(Some(Vec::new()))
-                .with_last_known_elr(Some(Vec::new())),
+                .with_leader_id(broker_id(replicas.leader.unwrap_or(BrokerId(-1))))
+                .with_leader_epoch(partition.leader_epoch.0)
+                .with_replica_nodes(broker_ids(replicas.all))
+                .with_isr_nodes(broker_ids(replicas.isr))
+                .with_offline_replicas(broker_ids(&replicas.offline))
+                .with_eligible_leader_replicas(Some(broker_ids(replicas.eligible)))
+                .with_last_known_elr(Some(broker_ids(replicas.last_known_eligible))),
         );
     }
     answer

@@ -15,6 +15,9 @@
 //!   log departs from ours from version 12.
 //! - A read that fails on our side is error 56, and error 6 for the versions below 6 that don't
 //!   know it. CORRUPT_MESSAGE would end the consumer.
+//! - In a cluster only `follower` lets anybody read.
+
+mod follower;
 
 mod gap;
 
@@ -32,9 +35,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 pub(super) use self::share::check_epoch;
 use self::share::{Limits, Reading, RemoteRead, Share, Wanted};
 use crate::broker::api::caller::Caller;
+use crate::broker::api::leader_hints::Hints;
 use crate::broker::api::throttle;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::clients::sessions::{Context, NONE};
@@ -83,7 +88,7 @@ pub async fn answer(
 
     let caller = Caller::new(&broker, &connection, header.api_key);
     let acls_version = broker.acls().version();
-    let mut round = Round::of(&broker, caller, &request);
+    let mut round = Round::of(&broker, caller, &request, header.version);
     connection.wants(round.shares.iter().map(|share| share.shard));
     round.read(patience_ms == 0).await;
     let waits = patience_ms != 0 && !round.is_due();
@@ -109,15 +114,21 @@ struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    fn of(broker: &'a BrokerShard, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
+    fn of(
+        broker: &'a BrokerShard,
+        caller: Caller<'_>,
+        request: &FetchRequest,
+        version: i16,
+    ) -> Round<'a> {
         let limits = Limits::new(request, broker.shared.config.fetch_bytes_max);
         let is_committed = request.isolation_level == READ_COMMITTED;
+        let may_follow = follower::may_ask(request, version);
         let mut by_shard = vec![Vec::new(); broker.shared.shards];
         let mut readings = Vec::with_capacity(request.partitions.len());
         for group in &request.topics {
             let topic = rights::topic(broker, caller, request, &group.key);
             for asked in request.partitions[readings.len()..][..group.partitions].iter().copied() {
-                let location = broker.location(topic.as_deref(), asked.index);
+                let location = broker.replica_location(topic.as_deref(), asked.index);
                 if let Ok(location) = location {
                     by_shard[location.shard].push(Wanted {
                         place: readings.len(),
@@ -130,7 +141,8 @@ impl<'a> Round<'a> {
             }
         }
         let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
-        let share = |(shard, wanted)| Arc::new(Share { shard, wanted, limits, is_committed });
+        let share =
+            |(shard, wanted)| Arc::new(Share { shard, wanted, limits, is_committed, may_follow });
         Round { broker, limits, shares: shares.map(share).collect(), readings }
     }
 
@@ -313,7 +325,10 @@ impl Asker<'_> {
             chosen_topics(request, &chosen)
         });
         let topics = topics.as_ref().unwrap_or(&request.topics);
-        join(&FetchAnswer { session_id, topics, partitions: &answers, ..self.empty() }, records)
+        let hints = Hints::of(self.broker, self.connection);
+        let nodes = &hints.for_fetch(self.broker, (topics, self.header.version), &mut answers);
+        let partitions = &answers;
+        join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
     }
 
     /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.

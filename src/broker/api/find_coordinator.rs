@@ -1,24 +1,32 @@
 //! FindCoordinator (10), versions 0 to 6.
 //!
-//! - A key belongs to a partition of an internal topic; this broker coordinates all of them.
-//!   The topic is made when somebody first asks. Kafka's answer is COORDINATOR_NOT_AVAILABLE until
-//!   it has leaders; ours names the coordinator already.
+//! - A key belongs to a partition of an internal topic, whose leader coordinates it. The topic is
+//!   made when somebody first asks. In a cluster the answer is COORDINATOR_NOT_AVAILABLE until it
+//!   has leaders, as Kafka's is; a standalone broker names itself at once.
 //! - A key may be empty, as in Kafka.
-//! - Any other kind (share groups) is INVALID_REQUEST.
+//! - Keys of share partitions are looked up only in a cluster, from version 6 on, and for brokers.
+//!   Any other kind is INVALID_REQUEST.
 //!
 //! From version 4 on a request has many keys, each with an answer of its own.
+
+use std::rc::Rc;
 
 use kafka_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::topology::Topology;
 use crate::broker::api::{broker_id, text};
 use crate::broker::authorization::Resource;
+use crate::broker::cluster::automatic_topics::{self, SHARE_GROUP_STATE};
 use crate::broker::coordinator_routing::ensure_internal_topic;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
+use crate::coordinator::partition_for;
 use crate::format::acl::Operation;
+use crate::format::id;
+use crate::format::names::TopicName;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -28,27 +36,36 @@ const KEYS_FROM: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+
+/// First version with keys of share partitions.
+const SHARE_FROM: i16 = 6;
 
 /// Answers a request.
 pub async fn answer(
-    broker: &BrokerShard,
+    broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     request: FindCoordinatorRequest,
     version: i16,
 ) -> FindCoordinatorResponse {
     broker.served().await;
-    let kind = kind(request.key_type);
+    let asked = (request.key_type, version);
     if version >= KEYS_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            coordinators.push(coordinator(broker, caller, &kind, key).await);
+            coordinators.push(coordinator(broker, caller, asked, key).await);
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, caller, &kind, request.key).await;
+    let found = coordinator(broker, caller, asked, request.key).await;
     // Before there were several keys Kafka named the lack of an error, too.
     let message = match found.error_code {
         0 => Some(text("NONE")),
+        code if code == ErrorCode::CoordinatorNotAvailable.to_wire()
+            && broker.shared.cluster.is_some() =>
+        {
+            Some(text("The coordinator is not available."))
+        }
         _ if found.error_message.as_deref() == Some("") => Some(text("Authorization failed.")),
         _ => found.error_message,
     };
@@ -72,37 +89,68 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
 }
 
 async fn coordinator(
-    broker: &BrokerShard,
+    broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
-    kind: &Result<Kind, Refusal>,
+    (key_type, version): (i8, i16),
     key: StrBytes,
 ) -> Coordinator {
-    let right = match kind {
-        Ok(Kind::Groups) => caller.check(Operation::Describe, Resource::Group(&key)),
-        Ok(Kind::Transactions) => {
-            caller.check(Operation::Describe, Resource::TransactionalId(&key))
-        }
-        Err(_) => Ok(()),
+    let is_member = broker.shared.cluster.is_some();
+    let is_share = key_type == SHARE && SHARE_FROM <= version && is_member;
+    let right = match key_type {
+        GROUP => caller.check(Operation::Describe, Resource::Group(&key)),
+        TRANSACTION => caller.check(Operation::Describe, Resource::TransactionalId(&key)),
+        _ if is_share => caller
+            .check(Operation::ClusterAction, Resource::Cluster)
+            .and(is_share_key(&key).then_some(()).ok_or(ErrorCode::InvalidRequest)),
+        _ => Ok(()),
     };
     if let Err(code) = right {
         return nobody(key, &Refusal::new(code, ""));
     }
-    let found = match kind {
-        Ok(kind) => endpoint(broker, caller, *kind).await,
-        Err(refusal) => Err(refusal.clone()),
+    let found = match kind(key_type) {
+        Ok(kind) if is_member => Ok(leader(broker, caller, kind.topic_name(), &key)),
+        Ok(kind) => endpoint(broker, caller, kind).await.map(Some),
+        Err(_) if is_share => Ok(leader(broker, caller, SHARE_GROUP_STATE, &key)),
+        Err(refusal) => Err(refusal),
     };
     match found {
-        Ok(NodeEndpoint { id, host, port }) => Coordinator::default()
+        Ok(Some(NodeEndpoint { id, host, port, .. })) => Coordinator::default()
             .with_key(key)
             .with_node_id(broker_id(id))
             .with_host(text(&host))
             .with_port(i32::from(port))
             .with_error_message(Some(text(""))),
+        Ok(None) => nobody(key, &Refusal::new(ErrorCode::CoordinatorNotAvailable, "")),
         Err(refused) => {
             broker.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
             nobody(key, &refused)
         }
     }
+}
+
+/// `GROUP:TOPIC_ID:PARTITION`, where the group may have colons too.
+fn is_share_key(key: &str) -> bool {
+    let mut parts = key.rsplitn(3, ':');
+    parts.next().is_some_and(|number| number.parse::<i32>().is_ok())
+        && parts.next().is_some_and(|topic| id::decode(topic).is_ok())
+        && parts.next().is_some_and(|group| !group.trim().is_empty())
+}
+
+/// The other broker that leads the key's partition of an internal topic.
+fn leader(
+    broker: &Rc<BrokerShard>,
+    caller: Caller<'_>,
+    topic: &str,
+    key: &str,
+) -> Option<NodeEndpoint> {
+    let image = broker.image();
+    let Some(found) = image.topic(topic).filter(|it| 0 < it.partition_count()) else {
+        automatic_topics::create_internal(broker, TopicName::new(topic).expect("a legal name"));
+        return None;
+    };
+    let leader = found.registration(partition_for(key, found.partition_count()))?.leader;
+    let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
+    topology.alive(leader).filter(|_| leader != broker.shared.node)
 }
 
 fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {

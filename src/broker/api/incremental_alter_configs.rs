@@ -14,6 +14,7 @@ use crate::broker::api::text;
 use crate::broker::metadata::alterations::{self, Alteration, Operation};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
+use crate::wire::cluster::ConfigChange;
 use crate::wire::error::ErrorCode;
 
 const SET: i8 = 0;
@@ -72,6 +73,20 @@ fn operation(config: &AlterableConfig) -> Result<(String, Operation), Refusal> {
         }
     };
     Ok((config.name.to_string(), operation))
+}
+
+/// The changes as a request has them.
+pub(super) fn on_the_wire(alteration: Alteration) -> Vec<ConfigChange> {
+    let change = |(name, operation)| match operation {
+        Operation::Set(value) => (name, SET, Some(value)),
+        Operation::Delete => (name, DELETE, None),
+        Operation::Append(value) => (name, APPEND, Some(value)),
+        Operation::Subtract(value) => (name, SUBTRACT, Some(value)),
+    };
+    match alteration {
+        Alteration::Some(changes) => changes.into_iter().map(change).collect(),
+        Alteration::All(all) => all.into_iter().map(|(name, it)| (name, SET, Some(it))).collect(),
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! - The leader epoch that the client believes in is checked from version 4 on.
 //! - A special time that the request's version doesn't have yet is error 35, a partition that is
 //!   asked for twice is error 42.
+//! - A follower answers only the replica id of debugging tools.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +18,7 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::fetch::check_epoch;
+use crate::broker::api::fetch::{DEBUGGING_REPLICA, check_epoch, check_sound};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
@@ -68,6 +69,7 @@ pub async fn answer(
     broker.served().await;
     let twice = repeated(&request);
     let is_committed = request.isolation_level == READ_COMMITTED;
+    let may_follow = request.replica_id.0 == DEBUGGING_REPLICA.0;
     let wanted = request.topics.iter().flat_map(|wanted| {
         let topic = caller.topic(Operation::Describe, &TopicKey::Name(wanted.name.0.clone()));
         let is_denied = matches!(topic, Err(ErrorCode::TopicAuthorizationFailed));
@@ -75,14 +77,21 @@ pub async fn answer(
         wanted.partitions.iter().map(move |it| {
             let location = match twice.contains(&it.partition_index) && !is_denied {
                 true => Err(ErrorCode::InvalidRequest),
-                false => broker.location(topic.as_deref(), it.partition_index),
+                false => broker.replica_location(topic.as_deref(), it.partition_index),
             };
-            (location, (Target::of(it.timestamp, version), LeaderEpoch(it.current_leader_epoch)))
+            let believed = LeaderEpoch(it.current_leader_epoch);
+            (location, (location, Target::of(it.timestamp, version), believed))
         })
     });
     let mut found = broker
-        .visit(wanted, async move |broker, it, wanted| {
-            look(broker, (&it, is_committed), wanted).await
+        .visit(wanted, async move |broker, it, (location, target, believed)| {
+            let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
+            check_epoch(believed, it.leader_epoch())?;
+            if it.is_replica() && !may_follow {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+            check_sound(broker, location?, &it)?;
+            look(broker, (&it, is_committed), target).await
         })
         .await;
     let topics = request.topics.into_iter().map(|wanted| {
@@ -127,11 +136,9 @@ fn describe(
 async fn look(
     broker: &BrokerShard,
     (partition, is_committed): (&Partition, bool),
-    (target, believed): (Option<Target>, LeaderEpoch),
+    target: Target,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
-    let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
     let epoch = partition.leader_epoch();
-    check_epoch(believed, epoch)?;
     let cursors = partition.cursors();
     let found = match target {
         Target::Latest => Ok(Some((Timestamp::NONE, end_of(partition, is_committed), epoch))),

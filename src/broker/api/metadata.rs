@@ -2,13 +2,13 @@
 //!
 //! - Topics: null means all; an empty list means all in version 0 and none later. By id from
 //!   version 10 in the answer and 12 in the request, where the name is then null.
-//! - There is one broker, however many shards: the leader and only replica of every partition.
+//! - Brokers and replicas are as `topology` has them for the request's listener.
 //! - A topic asked for by name that isn't there is made, when the broker allows it and the request
-//!   doesn't forbid it (version 4 on). Unlike Kafka's, the answer already shows it. None is made
-//!   of those that would have more than 10,000 partitions together.
-//! - It is the controller, too: without one admin clients wait until they time out.
+//!   doesn't forbid it (version 4 on). A standalone broker's answer already shows it, unlike
+//!   Kafka's. None is made of those that would have more than 10,000 partitions together.
 
 use std::collections::HashSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -18,20 +18,27 @@ use kafka_protocol::messages::metadata_response::{
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text, topic_name};
+use crate::broker::api::topology::Topology;
+use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, broker_ids, text, topic_name};
 use crate::broker::authorization::Resource;
+use crate::broker::cluster::automatic_topics;
+use crate::broker::cluster::forwarding::Requester;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics;
+use crate::broker::metadata::registration::Registration;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
-use crate::units::{PartitionId, TopicId, u64_of};
+use crate::units::{BrokerId, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
 
+/// First version whose clients know LISTENER_NOT_FOUND.
+const LISTENER_NOT_FOUND_FROM: i16 = 6;
+
 /// Answers a request.
 pub async fn answer(
-    broker: &BrokerShard,
+    broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
     request: MetadataRequest,
     version: i16,
@@ -46,18 +53,20 @@ pub async fn answer(
         let image = broker.image();
         denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
         if creates {
-            create_missing(broker, listed).await;
+            create_missing(broker, caller, listed).await;
         }
     }
     let image = broker.image();
+    let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
+    let view = (topology, version);
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
         Wanted::All => {
-            image.topics().filter(is_visible).map(|topic| describe(broker, topic)).collect()
+            image.topics().filter(is_visible).map(|topic| describe(view, topic)).collect()
         }
         Wanted::Listed(listed) => {
-            listed.into_iter().map(|topic| find(broker, &image, topic)).collect()
+            listed.into_iter().map(|topic| find(view, &image, topic)).collect()
         }
     };
     for topic in &mut topics {
@@ -65,13 +74,17 @@ pub async fn answer(
         topic.topic_authorized_operations = caller.operations(of_topics, Resource::Topic(name));
     }
     topics.extend(denied.into_iter().map(deny));
+    let alive = topology.brokers().into_iter().filter(|(_, is_fenced)| !is_fenced);
     MetadataResponse::default()
-        .with_brokers(vec![describe_broker(broker.shared.endpoint(caller.connection))])
+        .with_brokers(alive.map(|(it, _)| describe_broker(&it)).collect())
         .with_cluster_id(Some(text(&broker.shared.cluster_id)))
-        .with_controller_id(broker_id(broker.shared.node))
+        .with_controller_id(broker_id(topology.controller_id()))
         .with_topics(topics)
         .with_cluster_authorized_operations(caller.operations(of_cluster, Resource::Cluster))
 }
+
+/// What the client sees of the brokers, and the version of its request.
+type View<'a> = (Topology<'a>, i16);
 
 /// Which topics a request wants to see.
 enum Wanted {
@@ -121,15 +134,23 @@ fn deny(wanted: MetadataRequestTopic) -> MetadataResponseTopic {
 
 /// Makes the topics that were asked for by name and aren't there. Whatever fails is told by the
 /// answer, which looks again.
-async fn create_missing(broker: &BrokerShard, listed: &[MetadataRequestTopic]) {
+async fn create_missing(
+    broker: &Rc<BrokerShard>,
+    caller: Caller<'_>,
+    listed: &[MetadataRequestTopic],
+) {
     let image = broker.image();
     let missing = listed.iter().filter_map(|topic| topic.name.as_ref()).filter_map(|name| {
         let is_missing = image.topic(name.as_str()).is_none();
         is_missing.then(|| TopicName::new(name.as_str()).ok()).flatten()
     });
-    let mut wanted: Vec<TopicName> = missing.filter(|name| !name.is_internal()).collect();
+    let (internal, mut wanted): (Vec<_>, Vec<_>) = missing.partition(TopicName::is_internal);
     wanted.sort();
     wanted.dedup();
+    if broker.shared.cluster.is_some() {
+        internal.into_iter().for_each(|name| automatic_topics::create_internal(broker, name));
+        return automatic_topics::create(broker, Requester::of(caller.connection), wanted);
+    }
     if wanted.is_empty() {
         return;
     }
@@ -148,18 +169,14 @@ async fn create_missing(broker: &BrokerShard, listed: &[MetadataRequestTopic]) {
     }
 }
 
-fn find(
-    broker: &BrokerShard,
-    image: &Image,
-    wanted: MetadataRequestTopic,
-) -> MetadataResponseTopic {
+fn find(view: View<'_>, image: &Image, wanted: MetadataRequestTopic) -> MetadataResponseTopic {
     match wanted.name {
         Some(name) => match image.topic(name.as_str()) {
-            Some(topic) => describe(broker, topic),
+            Some(topic) => describe(view, topic),
             None => missing(unknown_name(name.as_str())).with_name(Some(name)),
         },
         None => match image.topic_by_id(TopicId(wanted.topic_id.into_bytes())) {
-            Some(topic) => describe(broker, topic),
+            Some(topic) => describe(view, topic),
             None => {
                 missing(ErrorCode::UnknownTopicId).with_name(None).with_topic_id(wanted.topic_id)
             }
@@ -180,9 +197,10 @@ fn missing(error: ErrorCode) -> MetadataResponseTopic {
         .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
 }
 
-fn describe(broker: &BrokerShard, topic: &Arc<Topic>) -> MetadataResponseTopic {
+fn describe(view: View<'_>, topic: &Arc<Topic>) -> MetadataResponseTopic {
+    let partitions = topic.registrations.iter().zip(0..);
     let partitions =
-        topic.partitions().map(|partition| describe_partition(broker, topic, partition));
+        partitions.map(|(it, index)| describe_partition(view, it).with_partition_index(index));
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(Uuid::from_bytes(topic.id.0))
@@ -191,26 +209,38 @@ fn describe(broker: &BrokerShard, topic: &Arc<Topic>) -> MetadataResponseTopic {
         .with_topic_authorized_operations(AUTHORIZED_OPERATIONS_NONE)
 }
 
-fn describe_partition(
-    broker: &BrokerShard,
-    topic: &Topic,
-    partition: PartitionId,
+fn describe_partition<'a>(
+    (topology, version): View<'a>,
+    partition: &'a Registration,
 ) -> MetadataResponsePartition {
-    let leader = broker_id(broker.shared.node);
-    let epoch = topic.leader_epoch(partition).expect("a partition of the topic");
+    let replicas = topology.replicas(partition);
+    let (mut all, mut isr) = (broker_ids(replicas.all), broker_ids(replicas.isr));
+    // Clients of version 0 expect every replica among the brokers.
+    if version == 0 {
+        all.retain(|it| topology.alive(BrokerId(it.0)).is_some());
+        isr.retain(|it| all.contains(it));
+    }
+    let error = match replicas.leader {
+        Err(code) if LISTENER_NOT_FOUND_FROM <= version => code,
+        Err(_) => ErrorCode::LeaderNotAvailable,
+        Ok(_) if all.len() < replicas.all.len() => ErrorCode::ReplicaNotAvailable,
+        Ok(_) => ErrorCode::None,
+    };
     MetadataResponsePartition::default()
-        .with_partition_index(i32::try_from(partition.0).expect("31 bits"))
-        .with_leader_id(leader)
-        .with_leader_epoch(epoch.0)
-        .with_replica_nodes(vec![leader])
-        .with_isr_nodes(vec![leader])
+        .with_error_code(error.to_wire())
+        .with_leader_id(broker_id(replicas.leader.unwrap_or(BrokerId(-1))))
+        .with_leader_epoch(partition.leader_epoch.0)
+        .with_replica_nodes(all)
+        .with_isr_nodes(isr)
+        .with_offline_replicas(broker_ids(&replicas.offline))
 }
 
-fn describe_broker(NodeEndpoint { id, host, port }: &NodeEndpoint) -> MetadataResponseBroker {
+fn describe_broker(NodeEndpoint { id, host, port, rack }: &NodeEndpoint) -> MetadataResponseBroker {
     MetadataResponseBroker::default()
         .with_node_id(broker_id(*id))
         .with_host(text(host))
         .with_port(i32::from(*port))
+        .with_rack(rack.as_deref().map(text))
 }
 
 #[cfg(test)]

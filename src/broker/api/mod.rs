@@ -8,6 +8,12 @@ pub(super) mod throttle;
 
 mod denied;
 
+mod topology;
+
+mod leader_hints;
+
+pub(super) mod forwarded;
+
 pub mod api_versions;
 
 pub mod metadata;
@@ -161,4 +167,8 @@ fn topic_name(name: &TopicName) -> messages::TopicName {
 
 fn broker_id(id: BrokerId) -> messages::BrokerId {
     messages::BrokerId(id.0)
+}
+
+fn broker_ids(ids: &[BrokerId]) -> Vec<messages::BrokerId> {
+    ids.iter().copied().map(broker_id).collect()
 }

@@ -1,5 +1,6 @@
 //! OffsetForLeaderEpoch (23), versions 2 to 4: where a leader epoch ends in our log, so that a
-//! client finds out whether records that it has read were lost.
+//! client finds out whether records that it has read were lost. As in Kafka only the leader
+//! answers: a follower that lags would have its client take records for lost.
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
@@ -35,7 +36,7 @@ pub async fn answer(
         wanted
             .partitions
             .iter()
-            .map(move |it| (broker.location(topic.as_deref(), it.partition), it.clone()))
+            .map(move |it| (broker.replica_location(topic.as_deref(), it.partition), it.clone()))
     });
     let mut ends =
         broker.visit(wanted, async |_, partition, wanted| look(&partition, &wanted)).await;
@@ -52,6 +53,9 @@ fn look(
     wanted: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Option<Offset>), ErrorCode> {
     check_epoch(LeaderEpoch(wanted.current_leader_epoch), partition.leader_epoch())?;
+    if partition.is_replica() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     Ok(partition.end_offset_for_epoch(LeaderEpoch(wanted.leader_epoch)))
 }
 

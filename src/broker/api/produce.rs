@@ -32,6 +32,7 @@ use self::append::{PartitionAppend, Pending};
 use self::gaps::Sequenced;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
+use crate::broker::api::leader_hints::Hints;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -76,7 +77,8 @@ pub fn answer(
     };
     let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let (acks, deadline) = (frame.acks, Instant::now() + patience);
-    let request = Request { broker: broker.clone(), header, throttle_ms, acks, deadline };
+    let hints = Hints::of(broker, connection);
+    let request = Request { broker: broker.clone(), header, throttle_ms, acks, deadline, hints };
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
@@ -102,6 +104,7 @@ struct Request {
     acks: i16,
     /// Counts from its arrival: the answers before it may have waited for the same shard.
     deadline: Instant,
+    hints: Hints,
 }
 
 impl Request {
@@ -213,13 +216,14 @@ impl Request {
     }
 
     fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Answer {
-        let partitions: SmallVec<[_; 2]> = pendings.iter().map(Pending::answer).collect();
+        let mut partitions: SmallVec<[_; 2]> = pendings.iter().map(Pending::answer).collect();
+        let nodes = self.hints.for_produce(&self.broker, topics, &mut partitions);
         let answer = ProduceAnswer {
             version: self.header.version,
             correlation_id: self.header.correlation_id,
             topics,
             partitions: &partitions,
-            nodes: &[],
+            nodes: &nodes,
             throttle_ms: self.throttle_ms,
         };
         match answer.encode_sharing(&mut self.broker.spare.borrow_mut()) {

@@ -1,2 +1,6 @@
 //! The broker as a member of an Apache Kafka cluster: the connections and tasks that carry out
 //! what [`crate::replica`] decides.
+
+pub(super) mod forwarding;
+
+pub(super) mod automatic_topics;

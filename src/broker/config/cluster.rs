@@ -103,10 +103,10 @@ pub struct NewTopicsConfig {
     pub partitions: Option<i32>,
     /// `default.replication.factor`; `None` leaves it to the controller.
     pub replication_factor: Option<i16>,
-    /// `offsets.topic.replication.factor`.
-    pub offsets_replication_factor: i16,
-    /// `transaction.state.log.replication.factor`.
-    pub transactions_replication_factor: i16,
+    /// `offsets.topic.replication.factor`; `None` leaves the topic to another broker.
+    pub offsets_replication_factor: Option<i16>,
+    /// `transaction.state.log.replication.factor`; `None` leaves the topic to another broker.
+    pub transactions_replication_factor: Option<i16>,
     /// `transaction.state.log.min.isr`.
     pub transactions_min_isr: i32,
 }
@@ -186,13 +186,12 @@ impl ReplicaFetchConfig {
 
 impl NewTopicsConfig {
     fn read(config: &ServerConfig) -> NewTopicsConfig {
-        let (partitions, factor) = ("num.partitions", "default.replication.factor");
         NewTopicsConfig {
-            partitions: config.given.contains_key(partitions).then(|| config.parsed(partitions)),
-            replication_factor: config.given.contains_key(factor).then(|| config.parsed(factor)),
-            offsets_replication_factor: config.parsed("offsets.topic.replication.factor"),
+            partitions: config.if_given("num.partitions"),
+            replication_factor: config.if_given("default.replication.factor"),
+            offsets_replication_factor: config.if_given("offsets.topic.replication.factor"),
             transactions_replication_factor: config
-                .parsed("transaction.state.log.replication.factor"),
+                .if_given("transaction.state.log.replication.factor"),
             transactions_min_isr: config.parsed("transaction.state.log.min.isr"),
         }
     }
@@ -228,6 +227,10 @@ impl ServerConfig {
 
     pub(super) fn non_empty(&self, name: &str) -> Option<&str> {
         self.value(name).filter(|it| !it.is_empty())
+    }
+
+    fn if_given<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.given.contains_key(name).then(|| self.parsed(name))
     }
 
     fn parsed<T: FromStr>(&self, name: &str) -> T {

@@ -99,7 +99,7 @@ impl Login {
         }
         let name = match decode(&header, body)? {
             Request::ApiVersions(request) => {
-                let answer = api_versions::answer(&visit.broker.image(), &request, version);
+                let answer = api_versions::answer(visit.broker, &request, version);
                 self.stage = if answer.error_code == 0 { Stage::Greeted } else { Stage::Start };
                 return Ok(encode(&header, answer)?);
             }

@@ -157,7 +157,7 @@ impl Ports {
             Some(told) => told,
             None => (own_host(first), first.port()),
         };
-        self.endpoints.push(NodeEndpoint { id, host, port });
+        self.endpoints.push(NodeEndpoint { id, host, port, rack: None });
         Ok(first)
     }
 

@@ -22,8 +22,10 @@ use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::{Complaints, Refusal};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics::NewTopic;
+use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
-use crate::broker::state::commands::{ControllerCommand, Decide};
+use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
+use crate::broker::state::controller_calls::{ControllerCalls, PRODUCER_ID_WAIT_MAX};
 use crate::broker::state::openings::Openings;
 use crate::broker::state::peers::{Message, Peers};
 use crate::broker::state::replication::Replication;
@@ -73,6 +75,8 @@ pub struct BrokerShard {
     config: RefCell<Arc<ServerConfig>>,
     partitions: RefCell<FxHashMap<TopicId, Own>>,
     controller: Mailbox<ControllerCommand>,
+    /// The way to a cluster's controllers.
+    pub(crate) controller_calls: ControllerCalls,
     serving: Cell<bool>,
     told_serving: Notify,
     /// Held while this shard asks for more producer ids.
@@ -122,6 +126,7 @@ impl BrokerShard {
             image: RefCell::default(),
             partitions: RefCell::default(),
             controller,
+            controller_calls: ControllerCalls::default(),
             serving: Cell::new(false),
             told_serving: Notify::new(),
             asking_for_ids: Mutex::default(),
@@ -146,6 +151,11 @@ impl BrokerShard {
     /// Its ACLs, without a write to the reference count that all shards share.
     pub(crate) fn acls(&self) -> Ref<'_, Acls> {
         Ref::map(self.image.borrow(), |image| image.acls())
+    }
+
+    /// What this broker is for a partition, without such a write either.
+    pub(crate) fn role(&self, topic: &Topic, partition: PartitionId) -> Role {
+        self.image.borrow().role(topic, partition, self.shared.node)
     }
 
     /// The settings as they are now.
@@ -177,7 +187,7 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let open = |topic, number| self.open_partition(topic, number);
+        let open = |topic, number| self.open_partition(topic, number).filter(|_| self.can_lead());
         self.coordinators.follow(&self.shared.config, &self.image(), open);
     }
 
@@ -306,6 +316,7 @@ impl BrokerShard {
     /// # Errors
     /// When the controller can't reserve more.
     pub async fn new_producer_id(&self) -> Result<ProducerId, Refusal> {
+        let deadline = tokio::time::Instant::now() + PRODUCER_ID_WAIT_MAX;
         let _alone = self.asking_for_ids.lock().await;
         let at_hand = || self.shared.producer_ids.lock().expect("nobody panics with it");
         let mut block = loop {
@@ -313,12 +324,24 @@ impl BrokerShard {
                 break block;
             }
             // Of two shards that ask at once, the later one's block stays.
-            let fresh = self.ask(|answer| ControllerCommand::ProducerIds { answer }).await??;
+            let fresh = self.more_producer_ids(deadline).await?;
             *at_hand() = fresh;
         };
         let id = block.next;
         block.next += 1;
         Ok(ProducerId(id))
+    }
+
+    async fn more_producer_ids(
+        &self,
+        deadline: tokio::time::Instant,
+    ) -> Result<ProducerIdBlock, Refusal> {
+        let Some(cluster) = self.shared.cluster.as_deref() else {
+            return self.ask(|answer| ControllerCommand::ProducerIds { answer }).await?;
+        };
+        // Boxed, since the state of a call is large and every request's future would carry it.
+        let member = (cluster, self.shared.node);
+        Box::pin(self.controller_calls.allocate_producer_ids(member, deadline)).await
     }
 
     /// Writes a line about a client's fault, within the limit.

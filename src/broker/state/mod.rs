@@ -14,6 +14,8 @@ pub mod replication;
 
 mod shared;
 
+pub mod controller_calls;
+
 mod broker_shard;
 
 pub mod peers;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::broker::metadata::image::Topic;
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::shard::Partition;
 use crate::units::{PartitionId, TopicId};
@@ -25,22 +26,45 @@ pub struct Location {
 }
 
 impl BrokerShard {
-    /// Where a partition lives, from what [`BrokerShard::topic`] said and its number on the wire.
+    /// Where a partition lives that this broker leads, from what [`BrokerShard::topic`] said and
+    /// its number on the wire.
     ///
     /// # Errors
-    /// The topic's, or UNKNOWN_TOPIC_OR_PARTITION when it has no such partition.
+    /// As [`BrokerShard::replica_location`]; NOT_LEADER_OR_FOLLOWER also for a follower.
     pub fn location(
+        &self,
+        topic: Result<&Topic, &ErrorCode>,
+        number: i32,
+    ) -> Result<Location, ErrorCode> {
+        let location = self.replica_location(topic, number)?;
+        if self.can_lead() { Ok(location) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
+    /// The same for a partition that this broker has a replica of, as leader or follower.
+    ///
+    /// # Errors
+    /// The topic's, UNKNOWN_TOPIC_OR_PARTITION when it has no such partition,
+    /// NOT_LEADER_OR_FOLLOWER when only other brokers have it.
+    pub fn replica_location(
         &self,
         topic: Result<&Topic, &ErrorCode>,
         number: i32,
     ) -> Result<Location, ErrorCode> {
         let topic = topic.map_err(|code| *code)?;
         let number = u32::try_from(number).ok().filter(|_| topic.has(number));
-        Ok(self
-            .location_of(topic.id, PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?)))
+        let partition = PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?);
+        match self.role(topic, partition) {
+            Role::Leader | Role::Follower => Ok(self.location_of(topic.id, partition)),
+            Role::None => Err(ErrorCode::NotLeaderOrFollower),
+        }
     }
 
-    /// The same for one that is known to exist.
+    /// Whether this broker acts as the leader that an image makes it. In a cluster it never does.
+    pub fn can_lead(&self) -> bool {
+        self.shared.cluster.is_none()
+    }
+
+    /// Where a partition would live, whatever this broker's role.
     pub fn location_of(&self, topic: TopicId, partition: PartitionId) -> Location {
         Location { topic, partition, shard: shard_of(topic, partition, self.shared.shards) }
     }
@@ -49,12 +73,16 @@ impl BrokerShard {
     ///
     /// # Errors
     /// KAFKA_STORAGE_ERROR when it could not be opened, UNKNOWN_TOPIC_OR_PARTITION when its topic
-    /// was deleted meanwhile, NOT_LEADER_OR_FOLLOWER while it is being opened.
+    /// was deleted meanwhile, NOT_LEADER_OR_FOLLOWER while it is being opened and when its replica
+    /// has been moved away.
     pub fn partition(&self, location: Location) -> Result<Partition, ErrorCode> {
         assert_eq!(location.shard, self.shard, "a partition is reached from its own shard only");
         self.open_partition(location.topic, location.partition).ok_or_else(|| {
             match self.image().topic_by_id(location.topic) {
                 Some(_) if self.prioritize(location).is_some() => ErrorCode::NotLeaderOrFollower,
+                Some(topic) if self.role(topic, location.partition) == Role::None => {
+                    ErrorCode::NotLeaderOrFollower
+                }
                 Some(_) => ErrorCode::KafkaStorageError,
                 None => ErrorCode::UnknownTopicOrPartition,
             }

@@ -106,10 +106,9 @@ pub async fn write(
 ) -> Vec<Marked> {
     let image = broker.image();
     let ask = |it: &TopicPartition| {
-        let topic = image.topic(it.topic.as_str())?;
-        topic.leader_epoch(it.partition)?;
-        let location = broker.location_of(topic.id, it.partition);
-        Some(match it.topic.as_str() == Kind::Groups.topic_name() {
+        let topic = image.topic(it.topic.as_str()).ok_or(&ErrorCode::UnknownTopicOrPartition);
+        let location = broker.location(topic.map(|it| &**it), it.partition.0.cast_signed())?;
+        Ok(match it.topic.as_str() == Kind::Groups.topic_name() {
             true => broker
                 .peers
                 .ask(location.shard, move |broker| tell_groups(broker, marker, location.partition)),
@@ -118,13 +117,13 @@ pub async fn write(
                 .ask(location.shard, move |broker| append_when_open(&broker, marker, location)),
         })
     };
-    let in_flight: Vec<_> = partitions.iter().map(ask).collect();
+    let in_flight: Vec<Result<_, ErrorCode>> = partitions.iter().map(ask).collect();
     let mut marked = Vec::with_capacity(partitions.len());
     for (partition, asked) in partitions.into_iter().zip(in_flight) {
         let outcome = match asked {
             // A second try comes behind the first, and a partition takes a marker twice.
-            Some(asked) => asked.await.unwrap_or(Err(UNRESPONSIVE)),
-            None => Err(ErrorCode::UnknownTopicOrPartition),
+            Ok(asked) => asked.await.unwrap_or(Err(UNRESPONSIVE)),
+            Err(code) => Err(code),
         };
         marked.push((partition, outcome));
     }

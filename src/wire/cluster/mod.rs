@@ -3,6 +3,8 @@
 //! All of it is handwritten and in flexible versions. [`Reader`] checks every length against the
 //! bytes left before anything is allocated, and no list grows ahead of its elements.
 
+mod configs;
+mod coordinators;
 mod directories;
 mod discovery;
 mod fetch;
@@ -13,6 +15,8 @@ mod snapshot;
 
 use bytes::{Bytes, BytesMut};
 
+pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
+pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
 pub use discovery::{ClusterFacts, DescribeControllers, DescribeFeatures, Features};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
@@ -184,7 +188,7 @@ impl Body {
         let port = self.i32("port")?;
         let wrong = WireError::Length { what: "port", length: port.into() };
         self.nullable_text("rack")?;
-        Ok(NodeEndpoint { id, host, port: u16::try_from(port).map_err(|_| wrong)? })
+        Ok(NodeEndpoint { id, host, port: u16::try_from(port).map_err(|_| wrong)?, rack: None })
     }
 
     /// A text that may be kept, and shown in one line of a message.

@@ -275,7 +275,7 @@ impl FetchAnswer<'_> {
         FRAME
             + self.topics.iter().map(topic).sum::<usize>()
             + self.partitions.iter().map(PartitionAnswer::bytes_max).sum::<usize>()
-            + self.nodes.iter().map(|node| NODE + node.host.len()).sum::<usize>()
+            + self.nodes.iter().map(|node| NODE + node.text_bytes()).sum::<usize>()
     }
 }
 

@@ -334,6 +334,7 @@ proptest! {
         let endpoints: Vec<_> = nodes
             .iter()
             .map(|(id, host, port)| NodeEndpoint {
+ rack: None,
                 id: BrokerId(*id),
                 host: host.clone(),
                 port: *port,

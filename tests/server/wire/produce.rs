@@ -169,7 +169,7 @@ fn group(topic: &Topic, version: i16) -> TopicGroup {
 }
 
 fn endpoint((id, host, port): &(i32, String, u16)) -> NodeEndpoint {
-    NodeEndpoint { id: BrokerId(*id), host: host.clone(), port: *port }
+    NodeEndpoint { id: BrokerId(*id), host: host.clone(), port: *port, rack: None }
 }
 
 fn their_nodes(nodes: &[(i32, String, u16)], version: i16) -> Vec<TheirEndpoint> {

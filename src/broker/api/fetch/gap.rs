@@ -12,12 +12,13 @@ use crate::units::{
 };
 use crate::wire::fetch::Records;
 
-/// Whether no batch is served from `offset` to `end`, the reader's.
+/// Whether no batch is served from `offset` to `end`, the reader's. Never on a replica: it gets
+/// what it lacks from its leader, and serves nothing that the leader's log doesn't have.
 pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool {
     // An active segment has no gaps but its corrupt ranges.
     let may_lack =
         |log: &PartitionLog| log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges();
-    let may_be_lost = offset < end && may_lack(&partition.cell.log());
+    let may_be_lost = offset < end && !partition.is_replica() && may_lack(&partition.cell.log());
     may_be_lost
         && matches!(partition.locate_stable((offset, end), ByteCount(0), true).await, Ok(None))
 }

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 
-use super::gap;
+use super::{follower, gap};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
@@ -27,6 +27,8 @@ pub struct Share {
     /// Those of the whole request: no share knows what the others find.
     pub limits: Limits,
     pub is_committed: bool,
+    /// Whether a follower may serve the request.
+    pub may_follow: bool,
 }
 
 /// A partition of a request.
@@ -116,6 +118,11 @@ impl Share {
         (bytes_max, at_least_one): (ByteCount, bool),
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;
+        if partition.is_replica() && !self.may_follow {
+            check_epoch(asked.leader_epoch, partition.leader_epoch())?;
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        follower::check_sound(broker, *location, &partition)?;
         let (cursors, stable) = (partition.cursors(), partition.last_stable());
         let diverging = diverging(asked, &partition);
         // Who has read beyond the log's end hears where the logs part, as from Kafka.
@@ -130,6 +137,8 @@ impl Share {
             partition.locate(offset, bytes_max, at_least_one).await
         };
         let slice = located.map_err(|error| unreadable(broker, *location, error))?;
+        // The search may have found damage, and passed over it.
+        follower::check_sound(broker, *location, &partition)?;
         let aborted = slice.iter().flat_map(|slice| partition.aborted_in(offset, slice));
         let answer = PartitionAnswer {
             index: asked.index,

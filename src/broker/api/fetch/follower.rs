@@ -1,0 +1,44 @@
+//! Reads from a follower (KIP-392): who may make them, and when its log is fit for them.
+
+use crate::broker::metadata::registration::Role;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
+use crate::shard::Partition;
+use crate::units::BrokerId;
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::FetchRequest;
+
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`.
+pub const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+
+/// First version whose consumers know that followers may serve them.
+const FOLLOWERS_FROM: i16 = 11;
+
+/// Other followers, and old consumers, need the leader.
+pub fn may_ask(request: &FetchRequest, version: i16) -> bool {
+    request.replica == DEBUGGING_REPLICA || (request.replica.0 < 0 && FOLLOWERS_FROM <= version)
+}
+
+/// Refuses to show a replica that may lack records: its readers would pass over them.
+///
+/// # Errors
+/// KAFKA_STORAGE_ERROR, after which consumers go back to the leader; NOT_LEADER_OR_FOLLOWER while
+/// this broker is elected, since it doesn't act as the leader that clients take it for.
+pub fn check_sound(
+    broker: &BrokerShard,
+    location: Location,
+    partition: &Partition,
+) -> Result<(), ErrorCode> {
+    let Some(cluster) = &broker.shared.cluster else { return Ok(()) };
+    let image = broker.image();
+    let topic = image.topic_by_id(location.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if broker.role(topic, location.partition) != Role::Follower {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    // A reader finds damage before the replica is marked as failed.
+    let is_damaged = partition.cell.log().has_corrupt_ranges();
+    if is_damaged || cluster.is_failed((location.topic, location.partition)) {
+        return Err(ErrorCode::KafkaStorageError);
+    }
+    Ok(())
+}

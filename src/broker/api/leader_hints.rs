@@ -1,0 +1,78 @@
+//! In a cluster, answers to Produce and Fetch tell a client that has come to the wrong broker
+//! which one leads, and where that is (KIP-951).
+
+use super::topology::Topology;
+use crate::broker::state::BrokerShard;
+use crate::net::ConnectionInfo;
+use crate::units::PartitionId;
+use crate::wire::error::ErrorCode;
+use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup};
+use crate::wire::{fetch, produce};
+
+/// First version of Fetch that gets hints.
+const FETCH_FROM: i16 = 16;
+
+/// The listener whose addresses a client is told; `None` where there is no other broker.
+#[derive(Clone, Copy)]
+pub struct Hints(Option<usize>);
+
+/// A partition's number and the place for its leader, if it is to be told.
+type Misdirected<'a> = Option<(i32, &'a mut Option<CurrentLeader>)>;
+
+impl Hints {
+    pub fn of(broker: &BrokerShard, connection: &ConnectionInfo) -> Hints {
+        Hints(broker.shared.cluster.as_ref().map(|_| connection.policy().number))
+    }
+
+    /// Names leaders in the answers, and gives their addresses.
+    pub fn for_produce(
+        self,
+        broker: &BrokerShard,
+        topics: &[TopicGroup],
+        answers: &mut [produce::PartitionAnswer],
+    ) -> Vec<NodeEndpoint> {
+        let answers = answers.iter_mut().map(|it| {
+            (it.error == ErrorCode::NotLeaderOrFollower).then_some((it.index, &mut it.leader))
+        });
+        self.add(broker, topics, answers)
+    }
+
+    /// The same for a Fetch of this version.
+    pub fn for_fetch(
+        self,
+        broker: &BrokerShard,
+        (topics, version): (&[TopicGroup], i16),
+        answers: &mut [fetch::PartitionAnswer],
+    ) -> Vec<NodeEndpoint> {
+        let answers = answers.iter_mut().map(|it| {
+            let is_misdirected =
+                matches!(it.error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
+            (is_misdirected && FETCH_FROM <= version).then_some((it.index, &mut it.leader))
+        });
+        self.add(broker, topics, answers)
+    }
+
+    fn add<'a>(
+        self,
+        broker: &BrokerShard,
+        topics: &[TopicGroup],
+        answers: impl Iterator<Item = Misdirected<'a>>,
+    ) -> Vec<NodeEndpoint> {
+        let Hints(Some(listener)) = self else { return Vec::new() };
+        let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
+        let mut leaders = std::collections::BTreeSet::new();
+        for (key, (index, hint)) in keys.zip(answers).filter_map(|(key, it)| Some((key, it?))) {
+            let Ok(topic) = broker.topic(key) else { continue };
+            let partition = topic.registration(PartitionId(index.cast_unsigned()));
+            // A client that is sent back to this broker would come at once, and be refused again.
+            let Some(partition) = partition.filter(|it| it.leader != broker.shared.node) else {
+                continue;
+            };
+            *hint = Some(CurrentLeader { id: partition.leader, epoch: partition.leader_epoch });
+            leaders.insert(partition.leader);
+        }
+        let image = broker.image();
+        let topology = Topology::of(&broker.shared, &image, listener);
+        leaders.into_iter().filter_map(|it| topology.alive(it)).collect()
+    }
+}

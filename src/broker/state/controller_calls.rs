@@ -1,0 +1,92 @@
+//! A shard's requests to the cluster's active controller, on behalf of its clients.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::state::commands::ProducerIdBlock;
+use crate::broker::state::membership::Membership;
+use crate::client::ControllerClient;
+use crate::format::names::TopicName;
+use crate::units::BrokerId;
+use crate::wire::cluster::{AllocateProducerIds, Call};
+use crate::wire::error::ErrorCode;
+
+/// Requests that one shard has forwarded and that are not answered yet. Others wait for their turn.
+pub const FORWARDED_MAX: usize = 4;
+
+/// How long a producer waits for an id before it is told to ask again.
+pub const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Unused in standalone mode.
+pub struct ControllerCalls {
+    /// For the requests of administrators, and for topics that are created automatically.
+    pub forwarded: Connections,
+    /// The topics that are being created automatically.
+    pub creating: RefCell<HashSet<TopicName>>,
+    /// Apart, so that no slow administrative request holds up producers.
+    producer_ids: Connections,
+}
+
+/// Connections to the active controller, made when they are first needed.
+pub struct Connections {
+    idle: RefCell<Vec<ControllerClient>>,
+    turns: Semaphore,
+}
+
+impl Default for ControllerCalls {
+    fn default() -> ControllerCalls {
+        let of = |count| Connections { idle: RefCell::default(), turns: Semaphore::new(count) };
+        let (forwarded, producer_ids) = (of(FORWARDED_MAX), of(1));
+        ControllerCalls { forwarded, creating: RefCell::default(), producer_ids }
+    }
+}
+
+impl ControllerCalls {
+    /// A block of ids that no other broker has.
+    ///
+    /// # Errors
+    /// COORDINATOR_LOAD_IN_PROGRESS, after which producers ask again, as in Kafka.
+    pub async fn allocate_producer_ids(
+        &self,
+        (cluster, broker): (&Membership, BrokerId),
+        deadline: Instant,
+    ) -> Result<ProducerIdBlock, Refusal> {
+        let request = AllocateProducerIds { broker, broker_epoch: cluster.broker_epoch() };
+        let why = match self.producer_ids.call(cluster, &request, deadline).await {
+            Ok(Ok(ids)) => return Ok(ProducerIdBlock { next: ids.start, end: ids.end }),
+            Ok(Err(code)) => format!("the controller answers {code}"),
+            Err(refusal) => refusal.message,
+        };
+        Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, format!("no producer ids: {why}")))
+    }
+}
+
+impl Connections {
+    /// Sends a request to the active controller. Nothing is sent after the deadline.
+    ///
+    /// # Errors
+    /// REQUEST_TIMED_OUT with the reason. The request may have taken effect all the same.
+    pub async fn call<C: Call>(
+        &self,
+        cluster: &Membership,
+        request: &C,
+        deadline: Instant,
+    ) -> Result<C::Answer, Refusal> {
+        let late = |why: String| Refusal::new(ErrorCode::RequestTimedOut, why);
+        let turn = timeout_at(deadline, self.turns.acquire()).await;
+        let left = deadline.saturating_duration_since(Instant::now());
+        if turn.is_err() || left.is_zero() {
+            return Err(late("the controller has not answered earlier requests".to_owned()));
+        }
+        let idle = self.idle.borrow_mut().pop();
+        let mut client = idle.unwrap_or_else(|| ControllerClient::new(cluster.controllers.clone()));
+        let answer = client.call(request, left).await;
+        self.idle.borrow_mut().push(client);
+        answer.map_err(|error| late(error.to_string()))
+    }
+}

@@ -1,0 +1,110 @@
+//! The part of a client's AlterConfigs or IncrementalAlterConfigs that is the controller's.
+
+use super::{Body, Call, Envelope, Origin, api};
+use crate::wire::StrBytes;
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame::{FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES};
+use crate::wire::guard::REQUEST_ELEMENTS_MAX;
+use crate::wire::read::Reader;
+use crate::wire::versions::ApiRange;
+use crate::wire::versions::api::{ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
+use crate::wire::write::Writer;
+
+/// These two versions differ only in the operation of a config, and have the same answer.
+const WHOLE: ApiRange = api(ALTER_CONFIGS, "AlterConfigs", 2, 2);
+const INCREMENTAL: ApiRange = api(INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", 1, 1);
+
+/// Changes configs with a client's rights, in an [`Envelope`].
+#[derive(Clone, Copy, Debug)]
+pub struct AlterConfigs<'a> {
+    /// What is changed.
+    pub resources: &'a [AlteredResource],
+    /// Otherwise the configs that are not named are deleted.
+    pub is_incremental: bool,
+    /// Whether the controller only validates.
+    pub is_trial: bool,
+    /// The client.
+    pub origin: Origin<'a>,
+}
+
+/// The changes of one resource.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AlteredResource {
+    /// Kafka's number of its type.
+    pub kind: i8,
+    /// Its name.
+    pub name: String,
+    /// Its configs.
+    pub changes: Vec<ConfigChange>,
+}
+
+/// A config's name, Kafka's number of the operation, and the value.
+pub type ConfigChange = (String, i8, Option<String>);
+
+/// What became of an [`AlteredResource`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConfigsOutcome {
+    /// Its type and name.
+    pub resource: (i8, StrBytes),
+    /// Why nothing was changed.
+    pub error: ErrorCode,
+    /// The controller's words for that; may be empty.
+    pub message: StrBytes,
+}
+
+impl Call for AlterConfigs<'_> {
+    type Answer = Result<Vec<ConfigsOutcome>, ErrorCode>;
+    const API: ApiRange = Envelope::API;
+    const IS_ADMINISTRATIVE: bool = true;
+
+    fn answer_bytes_max(&self) -> i32 {
+        FRAME_BYTES_MAX
+    }
+
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        let api = if self.is_incremental { INCREMENTAL } else { WHOLE };
+        let client_id = Some(env!("CARGO_PKG_NAME").into());
+        let header =
+            RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
+        let mut inner = header.start(&api, 0);
+        inner.list(self.resources, |writer, resource| {
+            writer.i8(resource.kind);
+            writer.text(Some(&resource.name));
+            writer.list(&resource.changes, |writer, (name, operation, value)| {
+                writer.text(Some(name));
+                if self.is_incremental {
+                    writer.i8(*operation);
+                }
+                writer.text(value.as_deref());
+            });
+        });
+        inner.flag(self.is_trial);
+        inner.no_tags();
+        let request = &inner.into_bytes()[SIZE_BYTES..];
+        Envelope { request, origin: self.origin }.encode(writer, version);
+    }
+
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+        let mut inner: Body = match Envelope::decode(body, version)? {
+            Ok(answer) => Reader::new(answer.into(), true),
+            Err(error) => return Ok(Err(error)),
+        };
+        inner.i32("correlation id")?;
+        inner.skip_tags("header tags")?;
+        inner.i32("throttle time")?;
+        let outcomes = inner.list(("resources", REQUEST_ELEMENTS_MAX), |body| {
+            let error = body.error_code()?;
+            let message = body.nullable_text("error message")?.unwrap_or_default();
+            let resource = (body.i8("resource type")?, body.text("resource name")?);
+            Ok(ConfigsOutcome { resource, error, message })
+        })?;
+        Ok(Ok(outcomes))
+    }
+
+    fn is_misdirected(answer: &Self::Answer) -> bool {
+        match answer {
+            Ok(outcomes) => outcomes.iter().any(|it| it.error == ErrorCode::NotController),
+            Err(error) => *error == ErrorCode::NotController,
+        }
+    }
+}

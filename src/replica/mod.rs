@@ -5,6 +5,8 @@
 //!
 //! This module is not a stable interface.
 
+pub mod observer;
+
 pub mod follower;
 
 pub mod admission;

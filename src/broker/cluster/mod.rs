@@ -1,6 +1,8 @@
 //! The broker as a member of an Apache Kafka cluster: the connections and tasks that carry out
 //! what [`crate::replica`] decides.
 
+pub mod observer;
+
 pub(super) mod forwarding;
 
 pub(super) mod automatic_topics;

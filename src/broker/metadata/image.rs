@@ -296,6 +296,15 @@ impl Image {
         Arc::make_mut(&mut self.acls).set_version(end.0);
     }
 
+    /// Takes the `Arc` of each topic that is the same in `older`.
+    pub fn share_topics_with(&mut self, older: &Image) {
+        for (id, topic) in &mut self.ids {
+            if let Some(same) = older.ids.get(id).filter(|it| **it == *topic) {
+                *topic = same.clone();
+            }
+        }
+    }
+
     fn apply_of_cluster(&mut self, record: &ClusterRecord) -> Result<(), ImageError> {
         let nodes = Arc::make_mut(&mut self.nodes);
         match record {

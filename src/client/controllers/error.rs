@@ -15,6 +15,8 @@ pub enum ControllerFault {
     NotAuthorized,
     /// The port is a broker's, or speaks another protocol.
     NotAController,
+    /// The controller belongs to another cluster.
+    OtherCluster,
     /// The controller is too old or too new.
     Incompatible,
     /// The login has failed, or one is wanted.

@@ -1,10 +1,12 @@
 //! What any controller says about the cluster: its id, its controllers and its feature levels.
 
 use super::{Body, Call, NAMES_MAX, SupportedFeature, api};
+use crate::format::names::CLUSTER_METADATA;
+use crate::units::BrokerId;
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::topics::NodeEndpoint;
 use crate::wire::versions::ApiRange;
-use crate::wire::versions::api::{API_VERSIONS, DESCRIBE_CLUSTER};
+use crate::wire::versions::api::{API_VERSIONS, DESCRIBE_CLUSTER, DESCRIBE_QUORUM};
 use crate::wire::write::Writer;
 
 const FENCED_FROM: i16 = 2;
@@ -52,6 +54,48 @@ impl Call for DescribeControllers {
         body.skip_tags("tagged fields")?;
         Ok(if error.is_none() { Ok(ClusterFacts { cluster_id, controllers }) } else { Err(error) })
     }
+}
+
+/// DescribeQuorum, for the ids of the voters: also of those that have never run. It needs DESCRIBE
+/// on the cluster; after any error there are none.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeVoters;
+
+impl Call for DescribeVoters {
+    type Answer = Vec<BrokerId>;
+    const API: ApiRange = api(DESCRIBE_QUORUM, "DescribeQuorum", 0, 0);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.list(&[CLUSTER_METADATA], |writer, name| {
+            writer.text(Some(name));
+            writer.list(&[0], |writer, partition| writer.i32(*partition));
+        });
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Vec<BrokerId>, WireError> {
+        body.error_code()?;
+        let topics = body.list(("topics", 1), |body| {
+            body.text("topic name")?;
+            body.list(("partitions", 1), voters)
+        })?;
+        body.skip_tags("tagged fields")?;
+        Ok(topics.concat().concat())
+    }
+}
+
+fn voters(body: &mut Body) -> Result<Vec<BrokerId>, WireError> {
+    let replica = |body: &mut Body| {
+        let id = BrokerId(body.i32("replica id")?);
+        body.i64("log end offset").map(|_| id)
+    };
+    body.partition_id()?;
+    body.error_code()?;
+    body.current_leader()?;
+    body.i64("high watermark")?;
+    let voters = body.list(("voters", NAMES_MAX), replica)?;
+    body.list(("observers", NAMES_MAX), replica)?;
+    Ok(voters)
 }
 
 /// ApiVersions, for the features.

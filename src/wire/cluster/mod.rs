@@ -18,7 +18,9 @@ use bytes::{Bytes, BytesMut};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
-pub use discovery::{ClusterFacts, DescribeControllers, DescribeFeatures, Features};
+pub use discovery::{
+    ClusterFacts, DescribeControllers, DescribeFeatures, DescribeVoters, Features,
+};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
 pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,

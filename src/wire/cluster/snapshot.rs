@@ -4,6 +4,7 @@ use bytes::BytesMut;
 
 use super::{Body, Call, SMALL_ANSWER_BYTES_MAX, api};
 use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
 use crate::units::{BrokerId, LeaderEpoch, Position};
 use crate::wire::error::{ErrorCode, WireError};
@@ -56,7 +57,7 @@ impl Call for FetchSnapshot<'_> {
         writer.i32(self.replica.0);
         writer.i32(self.bytes_max);
         writer.array(Some(1));
-        writer.text(Some("__cluster_metadata"));
+        writer.text(Some(CLUSTER_METADATA));
         writer.array(Some(1));
         writer.i32(0);
         writer.i32(self.leader_epoch.0);

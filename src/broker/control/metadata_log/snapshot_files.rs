@@ -60,9 +60,9 @@ pub fn corrected(directory: &Path, file: &str) -> Option<Sound> {
     Some(Sound { id, bytes: byte_count(bytes.len()), snapshot: Snapshot::decode(&bytes).ok()? })
 }
 
-/// Makes the snapshot durable under both names, and gives the size of one. Afterwards no other
+/// Makes the snapshot durable under each name, and gives the size of one. Afterwards no other
 /// snapshot is as new.
-pub fn write(directory: &Path, ids: [SnapshotId; 2], snapshot: &Snapshot) -> io::Result<ByteCount> {
+pub fn write(directory: &Path, ids: &[SnapshotId], snapshot: &Snapshot) -> io::Result<ByteCount> {
     let bytes = snapshot.encode(ids[0].epoch, now());
     for id in ids {
         let path = directory.join(id.to_string());

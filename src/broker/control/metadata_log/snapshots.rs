@@ -221,7 +221,8 @@ impl Upkeep {
         let mut pause = RETRY_AFTER;
         while !self.engine.core.is_stopped() {
             let (directory, pair) = (self.partition.cell.directory.clone(), pair.clone());
-            let write = move || snapshot_files::write(&directory, pair.ids, &pair.state.snapshot());
+            let write =
+                move || snapshot_files::write(&directory, &pair.ids, &pair.state.snapshot());
             match self.engine.spawn_blocking(write).await {
                 Ok(bytes) => return Some(bytes),
                 Err(error) if pause == RETRY_AFTER => {

@@ -1,0 +1,263 @@
+//! Follows the cluster's metadata log, and publishes the images that it describes.
+//!
+//! [`crate::replica::observer`] decides. Before the node is admitted, [`Observer::observe_once`]
+//! fetches without a node id and writes nothing. [`Observer::run`] goes on from that state.
+
+mod applier;
+mod error;
+mod identity;
+mod link;
+mod local_log;
+mod store;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+pub use applier::{Applier, Published};
+pub use error::ObserverError;
+use link::Link;
+use store::Store;
+
+use crate::broker::config::{MetadataLogConfig, ServerConfig};
+use crate::broker::metadata::image::Image;
+use crate::client::{ControllerError, ControllerFault, Controllers};
+use crate::format::names::CLUSTER_METADATA;
+use crate::format::properties::DirectoryId;
+use crate::replica::observer::{self as pure, Action, Settings, Trouble};
+use crate::units::BrokerId;
+
+/// A failover takes less, and is not worth a warning.
+const QUIET_FOR: Duration = Duration::from_secs(5);
+
+/// Different troubles that are said before the observer has caught up again.
+const SAID_MAX: usize = 8;
+
+/// What the checks before the start go by.
+#[derive(Clone, Debug)]
+pub struct Observed {
+    /// As the controllers say.
+    pub cluster_id: String,
+    /// At the high watermark.
+    pub image: Arc<Image>,
+    /// The voters, and the controllers that have registered.
+    pub controller_ids: BTreeSet<BrokerId>,
+}
+
+/// This node's copy of the cluster's metadata.
+pub struct Observer {
+    link: Link,
+    machine: pure::Observer,
+    settings: Settings,
+    applier: Applier,
+    node: BrokerId,
+    /// `__cluster_metadata-0`.
+    directory: PathBuf,
+    log_config: MetadataLogConfig,
+    /// `None` until the node may write to its directory.
+    store: Option<Store>,
+    known_cluster_id: Option<String>,
+    /// `None` until the controllers have been asked.
+    controller_ids: Option<BTreeSet<BrokerId>>,
+    began: Instant,
+    caught_up_at: Instant,
+    /// The most telling failure since then.
+    failure: Option<ControllerError>,
+    /// The addresses whose last answer showed a permanent fault.
+    unusable: BTreeSet<String>,
+    said: BTreeSet<String>,
+}
+
+impl Observer {
+    /// `known_cluster_id` is used only if the controllers refuse to say theirs.
+    ///
+    /// # Panics
+    /// With the configuration of a standalone broker.
+    pub fn new(
+        controllers: Arc<Controllers>,
+        config: &ServerConfig,
+        data_directory: &Path,
+        known_cluster_id: Option<String>,
+    ) -> Observer {
+        let quorum = config.cluster.as_ref().expect("only a cluster is observed").quorum;
+        let (backoff_ms, fetch_timeout_ms) = (quorum.retry_backoff_ms, quorum.fetch_timeout_ms);
+        let settings = Settings { backoff_ms, fetch_timeout_ms };
+        Observer {
+            link: Link::new(controllers, quorum),
+            machine: pure::Observer::new(settings),
+            settings,
+            applier: Applier::default(),
+            node: config.node_id,
+            directory: data_directory.join(format!("{CLUSTER_METADATA}-0")),
+            log_config: config.metadata_log,
+            store: None,
+            known_cluster_id,
+            controller_ids: None,
+            began: Instant::now(),
+            caught_up_at: Instant::now(),
+            failure: None,
+            unusable: BTreeSet::new(),
+            said: BTreeSet::new(),
+        }
+    }
+
+    /// Follows the log up to its high watermark, and changes nothing on disk. A later call goes on
+    /// from there. After it has been cancelled the observer is of no further use.
+    ///
+    /// # Errors
+    /// One that [is permanent](ObserverError::is_permanent), or after about `limit` the reason
+    /// for waiting.
+    pub async fn observe_once(&mut self, limit: Duration) -> Result<Observed, ObserverError> {
+        let began = Instant::now();
+        if self.controller_ids.is_none() {
+            self.begin(limit).await?;
+        }
+        loop {
+            if let Some(Published { image, .. }) = self.step().await? {
+                let mut controller_ids = self.controller_ids.clone().unwrap_or_default();
+                controller_ids.extend(image.controller_ids());
+                let cluster_id = self.link.cluster_id.clone();
+                return Ok(Observed { cluster_id, image, controller_ids });
+            }
+            let addresses = self.link.controllers.addresses();
+            let is_hopeless = addresses.iter().all(|it| self.unusable.contains(it));
+            if is_hopeless || limit <= began.elapsed() {
+                let Some(failure) = self.failure.take() else { return Err(ObserverError::Behind) };
+                return Err(if is_hopeless { failure } else { failure.among_others() }.into());
+            }
+        }
+    }
+
+    /// Follows the log as this node, keeps it in the data directory, and publishes each time the
+    /// high watermark has been reached. Returns only with a fault that the node can't outlast.
+    ///
+    /// # Panics
+    /// Unless [`Observer::observe_once`] has succeeded.
+    pub async fn run(
+        mut self,
+        directory: DirectoryId,
+        images: watch::Sender<Option<Published>>,
+    ) -> ObserverError {
+        assert!(self.controller_ids.is_some(), "the cluster has been observed");
+        self.link.replica = Some((self.node, directory));
+        self.store = Some(Store::start(self.directory.clone(), self.log_config));
+        self.caught_up_at = Instant::now();
+        let mut end = None;
+        loop {
+            match self.step().await {
+                Ok(Some(published)) if end != Some(published.end) => {
+                    end = Some(published.end);
+                    images.send_replace(Some(published));
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => self.say_lasting_failure(),
+                Err(fault) => return fault,
+            }
+        }
+    }
+
+    /// Learns which cluster this is, and reads what an earlier run has left.
+    async fn begin(&mut self, limit: Duration) -> Result<(), ObserverError> {
+        let known = self.known_cluster_id.clone();
+        let (cluster_id, ids) = identity::ask(&self.link.controllers, known, limit).await?;
+        let directory = self.directory.clone();
+        if let Ok(Some((applier, last))) = spawn_blocking(move || local_log::read(&directory)).await
+        {
+            self.machine = pure::Observer::resume(self.settings, applier.end(), last);
+            self.applier = applier;
+        }
+        (self.link.cluster_id, self.controller_ids) = (cluster_id, Some(ids));
+        Ok(())
+    }
+
+    /// One request. Gives the image if the high watermark has been reached.
+    async fn step(&mut self) -> Result<Option<Published>, ObserverError> {
+        if self.now_ms() < self.machine.not_before_ms() {
+            sleep_until(self.began + Duration::from_millis(self.machine.not_before_ms())).await;
+        }
+        let request = self.machine.request(&self.link.controllers.addresses(), self.now_ms());
+        let (answer, failure) = self.link.send(&request).await;
+        self.note(&request.address, failure);
+        let mut published = None;
+        for action in self.machine.answered(request.number, answer, self.now_ms()) {
+            match action {
+                Action::Discard => self.applier = Applier::default(),
+                Action::Load(id, snapshot) => {
+                    let older = std::mem::take(&mut self.applier);
+                    let loading = spawn_blocking(move || older.replaced_by(id, snapshot));
+                    self.applier = loading.await.map_err(|_| ObserverError::Interrupted)??;
+                    self.store.iter_mut().for_each(Store::lose_track);
+                }
+                Action::Apply(batch) => {
+                    self.applier.apply(&batch)?;
+                    self.store.iter_mut().for_each(|it| it.append(&batch));
+                }
+                Action::Publish => published = self.publish(),
+                Action::Report(trouble) => self.report(&request.address, &trouble),
+                Action::Stop(fault) => return Err(fault.into()),
+            }
+        }
+        self.store.iter_mut().for_each(Store::flush);
+        Ok(published)
+    }
+
+    fn publish(&mut self) -> Option<Published> {
+        let published = self.applier.publish()?;
+        if let Some(store) = &mut self.store {
+            store.snapshot_if_due(&self.applier);
+        }
+        if !std::mem::take(&mut self.said).is_empty() {
+            tracing::info!("the metadata is up to date again, at offset {}", published.end);
+        }
+        (self.caught_up_at, self.failure) = (Instant::now(), None);
+        Some(published)
+    }
+
+    fn note(&mut self, address: &str, failure: Option<ControllerError>) {
+        self.unusable.remove(address);
+        let Some(failure) = failure else { return };
+        if failure.is_permanent() && self.store.is_none() {
+            self.unusable.insert(address.to_owned());
+        }
+        if failure.fault == ControllerFault::Malformed {
+            self.say(failure.to_string());
+        }
+        if self.failure.as_ref().is_none_or(|it| it.fault <= failure.fault) {
+            self.failure = Some(failure);
+        }
+    }
+
+    fn report(&mut self, address: &str, trouble: &Trouble) {
+        let text = format!("the controller at {address}: {trouble}");
+        let fault = match trouble {
+            Trouble::OldEpoch(_) => ControllerFault::NoneActive,
+            Trouble::Batch(..) | Trouble::Snapshot(..) => ControllerFault::Malformed,
+        };
+        self.note(address, Some(ControllerError::new(fault, text)));
+    }
+
+    fn say_lasting_failure(&mut self) {
+        let lasting = self.failure.as_ref().filter(|_| QUIET_FOR < self.caught_up_at.elapsed());
+        if let Some(failure) = lasting.filter(|_| self.said.is_empty()) {
+            self.say(format!(
+                "no new metadata comes; the node goes on with what it has: {failure}"
+            ));
+        }
+    }
+
+    fn say(&mut self, text: String) {
+        if self.said.len() < SAID_MAX && !self.said.contains(&text) {
+            tracing::warn!("{text}");
+            self.said.insert(text);
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,79 @@
+//! From committed batches and snapshots to the images that are published.
+
+use std::sync::Arc;
+
+use super::error::ObserverError;
+use crate::broker::control::metadata_log::{Replay, State};
+use crate::broker::metadata::features::METADATA_VERSION;
+use crate::broker::metadata::image::Image;
+use crate::format::batch::RecordBatch;
+use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
+use crate::replica::observer::LogEnd;
+use crate::units::Offset;
+
+/// The metadata at the high watermark.
+#[derive(Clone, Debug)]
+pub struct Published {
+    /// The same `Arc` as last time if only NoOp records have come; its `log_end` is stale then.
+    pub image: Arc<Image>,
+    /// The offset after the last record that counts. It stands still inside a transaction.
+    pub end: Offset,
+}
+
+/// What has been applied so far.
+pub struct Applier {
+    replay: Replay,
+    end: LogEnd,
+    published: Option<Arc<Image>>,
+}
+
+impl Default for Applier {
+    fn default() -> Applier {
+        Applier { replay: Replay::of_cluster(), end: LogEnd::default(), published: None }
+    }
+}
+
+impl Applier {
+    /// Whatever the snapshot lacks is gone. Topics that it leaves as they were keep their `Arc`,
+    /// by which shards tell that they have nothing to do. It takes long for a large cluster.
+    ///
+    /// # Errors
+    /// When a record can't be read or applied.
+    pub fn replaced_by(self, id: SnapshotId, snapshot: Snapshot) -> Result<Applier, ObserverError> {
+        let mut replay = Replay::of_cluster_snapshot(id, snapshot)?;
+        replay.state.image.share_topics_with(self.replay.image());
+        Ok(Applier { replay, end: LogEnd { offset: id.end, epoch: id.epoch }, published: None })
+    }
+
+    /// Applies the next batch.
+    ///
+    /// # Errors
+    /// When it can't be read or applied. The image is wrong from then on.
+    pub fn apply(&mut self, batch: &RecordBatch) -> Result<(), ObserverError> {
+        let end = LogEnd::after(batch.header());
+        self.end =
+            end.ok_or_else(|| ObserverError::Inapplicable("a batch has no end".to_owned()))?;
+        Ok(self.replay.take(batch)?)
+    }
+
+    /// The image, without the records of an open transaction. `None` until the first controller
+    /// has written the cluster's feature levels.
+    pub fn publish(&mut self) -> Option<Published> {
+        let current = self.replay.image();
+        current.feature(METADATA_VERSION)?;
+        self.published.take_if(|it| it.version != current.version);
+        let image = self.published.get_or_insert_with(|| Arc::new(current.clone())).clone();
+        Some(Published { image, end: current.log_end })
+    }
+
+    /// The end of the last batch or snapshot.
+    pub fn end(&self) -> LogEnd {
+        self.end
+    }
+
+    /// What a snapshot would be made of; `None` inside a transaction, where none may end.
+    pub fn state(&self) -> Option<(SnapshotId, State)> {
+        let id = SnapshotId { end: self.end.offset, epoch: self.end.epoch };
+        (!self.replay.is_in_transaction()).then(|| (id, self.replay.state.clone()))
+    }
+}

@@ -1,0 +1,44 @@
+//! Which cluster the controllers belong to, and which node ids they have.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::error::ObserverError;
+use crate::client::{ControllerClient, ControllerError, ControllerFault, Controllers};
+use crate::units::BrokerId;
+use crate::wire::cluster::{DescribeControllers, DescribeVoters};
+use crate::wire::error::ErrorCode;
+
+/// Both requests need more rights than a broker does. Without them the `known` id has to do, which
+/// every Fetch has the controller check, and the metadata log names the controllers that have run.
+pub(super) async fn ask(
+    controllers: &Arc<Controllers>,
+    known: Option<String>,
+    limit: Duration,
+) -> Result<(String, BTreeSet<BrokerId>), ObserverError> {
+    let mut client = ControllerClient::new(controllers.clone());
+    // A limit that one silent controller uses up would never let the next one be asked.
+    let count = u32::try_from(controllers.addresses().len()).unwrap_or(u32::MAX);
+    let limit = limit.max(controllers.request_timeout().saturating_mul(count.saturating_add(1)));
+    let mut ids = BTreeSet::new();
+    let cluster_id = match client.call(&DescribeControllers, limit).await? {
+        Ok(facts) => {
+            for node in &facts.controllers {
+                controllers.note_endpoint(node);
+                ids.insert(node.id);
+            }
+            facts.cluster_id
+        }
+        Err(ErrorCode::ClusterAuthorizationFailed) => known.ok_or(ObserverError::NoClusterId)?,
+        Err(code) => {
+            // The caller asks again.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let text = format!("the controllers are not ready: DescribeCluster gets {code}");
+            return Err(ControllerError::new(ControllerFault::NoneActive, text).into());
+        }
+    };
+    let voters = client.call(&DescribeVoters, controllers.request_timeout()).await;
+    ids.extend(voters.unwrap_or_default());
+    Ok((cluster_id, ids))
+}

@@ -1,0 +1,168 @@
+//! Carries the observer's requests to a controller, and translates the answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::broker::config::QuorumConfig;
+use crate::client::{ControllerError, ControllerFault, Controllers, Peer};
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::properties::DirectoryId;
+use crate::replica::observer::{Answer, LogEnd, Piece, Request, Wanted};
+use crate::units::{BrokerId, LeaderEpoch, Offset, Position};
+use crate::wire::cluster::{FetchSnapshot, FetchedPartition, ReplicaFetch, WantedPartition};
+use crate::wire::error::ErrorCode;
+
+/// How long the leader may hold a Fetch that it has nothing for, as at Kafka's brokers.
+const WAIT_MS_MAX: u16 = 500;
+
+/// An answer, and why it is not what was asked for.
+type Outcome = (Answer, Option<ControllerError>);
+
+pub(super) struct Link {
+    pub(super) controllers: Arc<Controllers>,
+    pub(super) cluster_id: String,
+    /// `None` until the id is known to be no voter's: the leader would count a Fetch with that id
+    /// as the voter's acknowledgement.
+    pub(super) replica: Option<(BrokerId, DirectoryId)>,
+    config: QuorumConfig,
+    peer: Option<Peer>,
+}
+
+impl Link {
+    pub(super) fn new(controllers: Arc<Controllers>, config: QuorumConfig) -> Link {
+        Link { controllers, cluster_id: String::new(), replica: None, config, peer: None }
+    }
+
+    pub(super) async fn send(&mut self, request: &Request) -> Outcome {
+        self.try_send(request).await.unwrap_or_else(|error| (Answer::Failed, Some(error)))
+    }
+
+    async fn try_send(&mut self, request: &Request) -> Result<Outcome, ControllerError> {
+        let is_usable = |it: &Peer| it.address() == request.address && !it.is_closed();
+        let peer = match self.peer.take().filter(is_usable) {
+            Some(peer) => peer,
+            None => Box::pin(self.controllers.connect(&request.address)).await?,
+        };
+        let outcome = match request.wanted {
+            Wanted::Log { from, high_watermark } => {
+                self.fetch(&peer, request.epoch, (from, high_watermark)).await?
+            }
+            Wanted::Snapshot { id, position } => {
+                (self.fetch_piece(&peer, request.epoch, (id, position)).await?, None)
+            }
+        };
+        self.peer = Some(peer);
+        Ok(outcome)
+    }
+
+    async fn fetch(
+        &self,
+        peer: &Peer,
+        leader_epoch: LeaderEpoch,
+        (from, high_watermark): (LogEnd, Option<Offset>),
+    ) -> Result<Outcome, ControllerError> {
+        let wanted = WantedPartition {
+            leader_epoch,
+            offset: from.offset,
+            last_fetched_epoch: from.epoch,
+            bytes_max: self.config.fetch_bytes_max,
+            directory: self.replica.map(|it| it.1),
+            high_watermark: Some(high_watermark.map_or(-1, Offset::to_wire)),
+            ..WantedPartition::METADATA
+        };
+        let fetch = ReplicaFetch {
+            cluster_id: Some(&self.cluster_id),
+            replica: self.replica_id(),
+            wait_max_ms: WAIT_MS_MAX.into(),
+            bytes_max: self.config.fetch_bytes_max,
+            partitions: &[wanted],
+            ..ReplicaFetch::WHO_IS_ACTIVE
+        };
+        let wait = Duration::from_millis(WAIT_MS_MAX.into());
+        let answer = peer.call(&fetch, self.controllers.request_timeout() + wait).await?;
+        let named = self.controllers.note_leader(&answer);
+        let is_ours =
+            |it: &FetchedPartition| (it.topic, it.partition) == (wanted.topic, wanted.partition);
+        let partition = answer.partitions.into_iter().find(is_ours);
+        let Some(partition) = partition.filter(|_| answer.error.is_none()) else {
+            return Err(self.refusal(peer, answer.error));
+        };
+        match partition.error {
+            ErrorCode::None => {
+                self.controllers.note_apis(peer);
+                Ok((served(partition), None))
+            }
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch => {
+                let epoch = partition.leader.map_or(LeaderEpoch::NONE, |it| it.epoch);
+                let failure = named.is_none().then(|| ControllerError::none_active(peer.address()));
+                Ok((Answer::NotLeader { epoch, leader: named.map(|it| it.address) }, failure))
+            }
+            code => Err(self.refusal(peer, code)),
+        }
+    }
+
+    async fn fetch_piece(
+        &self,
+        peer: &Peer,
+        leader_epoch: LeaderEpoch,
+        (id, position): (SnapshotId, Position),
+    ) -> Result<Answer, ControllerError> {
+        let fetch = FetchSnapshot {
+            cluster_id: Some(&self.cluster_id),
+            replica: self.replica_id(),
+            directory: self.replica.map(|it| it.1),
+            leader_epoch,
+            id,
+            position,
+            bytes_max: self.config.snapshot_bytes_max,
+        };
+        let piece = peer.call(&fetch, self.controllers.request_timeout()).await?;
+        match (piece.error, piece.id, u64::try_from(piece.size), u64::try_from(piece.position)) {
+            (ErrorCode::None, Some(id), Ok(size), Ok(at)) => {
+                Ok(Answer::Piece(Piece { id, size, position: Position(at), bytes: piece.bytes }))
+            }
+            (code, ..) => {
+                let text = format!(
+                    "the controller at {}: its snapshot {id} is cut short at byte {position} \
+                     ({code}), and is fetched again",
+                    peer.address()
+                );
+                Err(ControllerError::new(ControllerFault::Malformed, text))
+            }
+        }
+    }
+
+    fn replica_id(&self) -> BrokerId {
+        self.replica.map_or(BrokerId(-1), |it| it.0)
+    }
+
+    fn refusal(&self, peer: &Peer, code: ErrorCode) -> ControllerError {
+        let (address, cluster_id) = (peer.address(), &self.cluster_id);
+        let (fault, why) = match code {
+            ErrorCode::ClusterAuthorizationFailed => {
+                return ControllerError::not_authorized(address);
+            }
+            ErrorCode::InconsistentClusterId => (
+                ControllerFault::OtherCluster,
+                format!(
+                    "belongs to another cluster than {cluster_id}: check its address and the id"
+                ),
+            ),
+            ErrorCode::None => (ControllerFault::Malformed, "leaves the metadata log out".into()),
+            code => (ControllerFault::Unreachable, format!("answers a Fetch with {code}")),
+        };
+        ControllerError::new(fault, format!("the controller at {address} {why}"))
+    }
+}
+
+/// With a divergence or a snapshot, nothing else of the answer counts.
+fn served(partition: FetchedPartition) -> Answer {
+    let FetchedPartition { diverging, snapshot, records, high_watermark, .. } = partition;
+    match (diverging, snapshot) {
+        (Some(_), _) => Answer::Diverging,
+        (None, Some(id)) => Answer::Snapshot(id),
+        (None, None) => Answer::Records { records, high_watermark },
+    }
+}

@@ -108,7 +108,7 @@ class Answer:
 
 
 class Connection:
-    def __init__(self, bootstrap, timeout=120):
+    def __init__(self, bootstrap, timeout=120, user=locked.USER):
         host, port = bootstrap.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -117,7 +117,7 @@ class Connection:
         if locked.is_on():
             self.socket = locked.encrypted(self.socket)
             self.handshake(locked.MECHANISM)
-            locked.scram(self.authenticate)
+            locked.scram(self.authenticate, user)
 
     def handshake(self, mechanism, version=1):
         """The error, and the mechanisms that there are."""

@@ -17,7 +17,7 @@ NOT_LEADER_OR_FOLLOWER, ELECTION_NOT_NEEDED = 6, 84
 # Unknown topic, no leader, not the leader, timed out, not enough replicas (twice), not the
 # controller, a stale leader epoch (twice), and an offset that is not available yet.
 PASSING = (3, 5, 6, 7, 19, 20, 41, 74, 75, 78)
-PREFERRED_LEADER_NOT_AVAILABLE, ELIGIBLE_LEADERS_NOT_AVAILABLE = 80, 83
+NO_CANDIDATE = (80, 83)
 
 Partition = namedtuple("Partition", "leader epoch replicas isr offline")
 
@@ -28,23 +28,27 @@ def checked(part, allowed=()):
     return part
 
 
-def patiently(call, passing=PASSING):
+def patiently(call):
     deadline = time.monotonic() + lib.DEADLINE_S
     while True:
         try:
             return call()
         except (OSError, lib.Refused) as error:
-            is_final = isinstance(error, lib.Refused) and error.code not in passing
+            is_final = isinstance(error, lib.Refused) and error.code not in PASSING
             if is_final or time.monotonic() > deadline:
                 raise
         time.sleep(0.1)
 
 
+def fetch_request(topic, partition, offset):
+    asked = {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
+    return {"Topics": [{"Topic": topic, "Partitions": [asked]}]}
+
+
 def fetch(address, topic, partition, offset, **more):
     """One Fetch of a consumer at that broker: the partition's part of the answer, errors too."""
-    asked = {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
-    topics = [{"Topic": topic, "Partitions": [asked]}]
-    return ask(address, "Fetch", 12, Topics=topics, **more).Responses[0].Partitions[0]
+    answer = ask(address, "Fetch", 12, **fetch_request(topic, partition, offset), **more)
+    return answer.Responses[0].Partitions[0]
 
 
 class Admin:
@@ -53,8 +57,14 @@ class Admin:
     def __init__(self, addresses):
         self.addresses = addresses
 
+    def through(self, address):
+        """The same calls, to one broker."""
+        return Admin(lambda: [address])
+
     def ask(self, api, version, **fields):
-        return ask(self.addresses()[0], api, version, **fields)
+        if not (addresses := self.addresses()):
+            raise ConnectionError("no broker can answer")
+        return ask(addresses[0], api, version, **fields)
 
     def brokers(self):
         """Every registered broker by id, with Host, Port, Rack and IsFenced."""
@@ -154,16 +164,20 @@ class Admin:
         )
         self.wait_for_isr(topic)
 
-    def elect(self, topic, is_unclean=False):
-        """An election of the first replica of each partition, or an unclean one."""
+    def try_to_elect(self, topic, is_unclean=False):
+        """An election of the first replica of each partition, or an unclean one. Says whether
+        every partition had a candidate."""
         asked = [{"Topic": topic, "Partitions": list(range(len(self.partitions(topic))))}]
 
         def call():
             answer = self.ask("ElectLeaders", 2, ElectionType=is_unclean, TopicPartitions=asked)
-            for result in checked(answer).ReplicaElectionResults[0].PartitionResult:
-                checked(result, allowed=[ELECTION_NOT_NEEDED])
+            results = checked(answer).ReplicaElectionResults[0].PartitionResult
+            return [checked(it, [ELECTION_NOT_NEEDED, *NO_CANDIDATE]).ErrorCode for it in results]
 
-        patiently(call, (*PASSING, PREFERRED_LEADER_NOT_AVAILABLE, ELIGIBLE_LEADERS_NOT_AVAILABLE))
+        return not set(patiently(call)) & set(NO_CANDIDATE)
+
+    def elect(self, topic, is_unclean=False):
+        lib.wait_until(lambda: self.try_to_elect(topic, is_unclean), "a candidate", pause=0.1)
 
     def configure(self, kind, name, configs):
         """Sets configs of a TOPIC or a BROKER ("" for all); None removes one."""

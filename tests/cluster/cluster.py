@@ -43,7 +43,6 @@ class Layout:
     brokers: int = 2
     controller_settings: tuple = ()
     broker_settings: tuple = ()
-    uringlog_settings: tuple = ()
     environment: dict = field(default_factory=dict)
 
 
@@ -123,11 +122,14 @@ class Cluster:
     def node(self, node_id):
         return next(it for it in self.controllers + self.brokers + self.added if it.id == node_id)
 
+    def leader(self, partition):
+        return self.node(partition.leader) if partition.leader >= 0 else None
+
     def uringlog(self, *settings, **flags):
         """A node with a new id and directory, not started: `uringlog("a=b", shards=2).start()`."""
         node_id = next(self.ids)
         flags = {"join": self.quorum, **flags}
-        settings = [HEARTBEAT, *self.layout.uringlog_settings, *settings]
+        settings = [HEARTBEAT, *settings]
         node = Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
         self.added.append(node)
         return node
@@ -151,11 +153,11 @@ class Cluster:
 
         def difference():
             for index, partition in enumerate(self.admin.partitions(topic)):
-                if partition.leader in (-1, node.id):
-                    return f"partition {index} has no other leader"
+                if not isinstance(self.leader(partition), Apache):
+                    return f"partition {index} has no Apache leader"
                 logs = [
                     [it for it in replicas.batches(one.folder(topic, index)) if it.last >= start]
-                    for one in (node, self.node(partition.leader))
+                    for one in (node, self.leader(partition))
                 ]
                 if found := replicas.difference(*logs):
                     return f"partition {index} has {found}"
@@ -171,7 +173,9 @@ class Cluster:
         apache = self.controllers + self.brokers
         for node in apache:
             node.resume()
-        for node in [it.launch() for it in apache if not it.is_running()]:
+            if not node.is_running():
+                node.launch()
+        for node in (it for it in apache if not it.can_answer()):
             node.wait_until_ready()
         lib.wait_until(
             lambda: all(self.admin.is_unfenced(it.id) for it in self.brokers), "unfenced brokers"

@@ -1,14 +1,18 @@
-"""Runs uringlog in clusters of Apache Kafka. docs/dev/testing.md describes the modes."""
+"""Runs uringlog in clusters of Apache Kafka: the cases, or one of the other modes."""
 
 import argparse
 import os
 import shutil
+import signal
+import sys
 import tempfile
 import time
 import traceback
 from pathlib import Path
 
+import benchmark
 import cases
+import faults
 import lib
 import samples
 from cluster import Cluster
@@ -24,6 +28,13 @@ def options():
     add("--attach", metavar="TOP", help="use the Apache nodes that run in TOP/ID")
     add("--first-id", type=int, default=4, metavar="ID", help="of uringlog's nodes (4)")
     add("--keep", action="store_true", help="keep the directories, as after a failure")
+    add("--minutes", type=float, help="run the loop of faults, or the benchmark, for so long")
+    add("--seed", type=int, default=int(time.time()), help="of the loop (the time)")
+    add("--shards", type=int, default=2, help="in the loop (2)")
+    add("--durability", default="device", help="in the loop (device)")
+    add("--stock", action="store_true", help="the loop with an Apache broker in uringlog's place")
+    add("--benchmark", action="store_true", help="compare the cost of following")
+    add("--rate", type=float, default=20, metavar="MB", help="a second, in the benchmark (20)")
     add("--sample", action="store_true", help="make the sample of KAFKA_VERSION's metadata log")
     return parser.parse_args()
 
@@ -38,10 +49,10 @@ def chosen(given):
     ]
 
 
-def passes(case, cluster):
+def passes(name, run, cluster):
     began = time.monotonic()
     try:
-        case.run(cluster)
+        run(cluster)
         for node in (it for it in cluster.added if it.log.exists()):
             assert "panicked" not in node.said(0), f"{node} has panicked"
         is_passed = True
@@ -51,25 +62,50 @@ def passes(case, cluster):
             print(f"The end of {node.log}:\n{node.said(0)[-3000:]}")
         is_passed = False
     seconds = time.monotonic() - began
-    print(f"test {case.name} ... {'ok' if is_passed else 'FAILED'} <{seconds:.1f}s>", flush=True)
+    print(f"test {name} ... {'ok' if is_passed else 'FAILED'} <{seconds:.1f}s>", flush=True)
     return is_passed
 
 
 def run_cases(given, work):
     """Those that need the common cluster come first, so that it is gone when the others run."""
-    results, selected = [], chosen(given)
+    selected = chosen(given)
     if common := [it for it in selected if it.needs != cases.NOTHING]:
         with Cluster(work / "common", given.binary, first_id=given.first_id) as cluster:
             cluster.attach(given.attach) if given.attach else cluster.start()
             for case in common:
                 try:
-                    results.append(passes(case, cluster))
+                    yield passes(case.name, case.run, cluster)
                 finally:
-                    cluster.clean_up() if given.attach or case != common[-1] else None
+                    if given.attach or not sys.exc_info()[0]:
+                        cluster.clean_up()
     for case in (it for it in selected if it.needs == cases.NOTHING):
         with Cluster(work / case.run.__name__, given.binary) as cluster:
-            results.append(passes(case, cluster))
-    return results
+            yield passes(case.name, case.run, cluster)
+
+
+def run_loop(given, work):
+    def loop(cluster):
+        if given.stock:
+            cluster.added.append(cluster.format_broker(3).start())
+        else:
+            cluster.join(shards=given.shards, durability=given.durability)
+        faults.run(cluster, cluster.added[0], given.minutes * 60, given.seed)
+
+    with Cluster(work, given.binary) as cluster:
+        yield passes(f"the loop of faults, seed {given.seed}", loop, cluster.start())
+
+
+def run_benchmark(given, work):
+    def measure(cluster):
+        benchmark.run(cluster, (given.minutes or 3.5) * 60, given.rate)
+
+    with Cluster(work, given.binary, benchmark.LAYOUT) as cluster:
+        yield passes("the benchmark", measure, cluster.start())
+
+
+def run_sample(_, work):
+    samples.make(work, os.environ.get("KAFKA_VERSION", "4.3.1"))
+    yield True
 
 
 def main():
@@ -77,13 +113,15 @@ def main():
     if given.list:
         print("\n".join(it.name for it in chosen(given)))
         return 0
-    work = Path(tempfile.mkdtemp(prefix="uringlog-cluster-"))
-    results = []
+    signal.signal(signal.SIGINT, lambda *_: sys.exit(128 + signal.SIGINT))
+    modes = {run_sample: given.sample, run_benchmark: given.benchmark, run_loop: given.minutes}
+    mode = next((mode for mode, is_chosen in modes.items() if is_chosen), run_cases)
+    work, results = Path(tempfile.mkdtemp(prefix="uringlog-cluster-")), []
     try:
-        if given.sample:
-            samples.make(work, os.environ.get("KAFKA_VERSION", "4.3.1"))
-            return 0
-        results = run_cases(given, work)
+        results.extend(mode(given, work))
+    except Exception:  # noqa: BLE001 - the Apache nodes have failed, and their logs are kept
+        traceback.print_exc()
+        results.append(False)
     finally:
         if given.keep or not all(results):
             print(f"The nodes' directories and logs are in {work}")

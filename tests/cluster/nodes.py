@@ -11,7 +11,8 @@ import lib
 class Node:
     """`work` holds `data`, the log directory, and `server.log`, which all starts append to."""
 
-    READY = ""
+    # What it says when it serves, and its exit status after an orderly stop.
+    READY, STOPPED = "", 0
 
     def __init__(self, work, node_id, port):
         self.work = Path(work)
@@ -23,7 +24,7 @@ class Node:
         self.command = []
         self.environment = {}
         self.process = None
-        self.is_paused = False
+        self.is_ready = self.is_paused = False
         self.log_start = 0
 
     def __repr__(self):
@@ -38,7 +39,7 @@ class Node:
         assert not self.is_running(), f"{self} runs already"
         self.work.mkdir(parents=True, exist_ok=True)
         with open(self.log, "ab") as log:
-            self.log_start = log.tell()
+            self.log_start, self.is_ready = log.tell(), False
             self.process = subprocess.Popen(
                 ["setpriv", "--pdeathsig", "KILL", *map(str, self.command)],
                 stdin=subprocess.DEVNULL,
@@ -53,7 +54,10 @@ class Node:
         return self.launch().wait_until_ready()
 
     def wait_until_ready(self):
-        return self.wait_to_say(self.READY)
+        self.wait_to_say(self.READY)
+        assert self.is_running(), f"{self} has ended: {self.said()[-2000:]}"
+        self.is_ready = True
+        return self
 
     def wait_to_say(self, text):
         def has_said():
@@ -75,16 +79,20 @@ class Node:
         return self.process is not None and self.process.poll() is None
 
     def can_answer(self):
-        return self.is_running() and not self.is_paused
+        return self.is_ready and self.is_running() and not self.is_paused
 
     def wait_for_end(self):
         """The exit status."""
         return self.process.wait(lib.DEADLINE_S)
 
-    def stop(self):
-        """An orderly stop; returns the exit status."""
+    def terminate(self):
+        self.is_ready = False
         self.resume()
         self.process.terminate()
+
+    def stop(self):
+        """An orderly stop; returns the exit status."""
+        self.terminate()
         return self.wait_for_end()
 
     def kill(self):
@@ -106,7 +114,7 @@ class Node:
 class Apache(Node):
     """A controller or a broker in a folder that scripts/kafka has formatted."""
 
-    READY = "Kafka Server started"
+    READY, STOPPED = "Kafka Server started", 128 + signal.SIGTERM
 
     def __init__(self, work, environment=None):
         lines = (Path(work) / "server.properties").read_text().splitlines()
@@ -122,6 +130,9 @@ class Attached(Apache):
     """A node that somebody else runs."""
 
     def is_running(self):
+        return True
+
+    def can_answer(self):
         return True
 
     def kill(self):
@@ -144,7 +155,7 @@ class Uringlog(Node):
         flags = {"dir": self.data, "node-id": self.id, **self.flags}
         self.command = [self.binary, "serve"]
         self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]
-        self.command += [f"--set={setting}" for setting in self.settings]
+        self.command += [f"--set={it}".replace("{port}", str(self.port)) for it in self.settings]
         return super().launch()
 
     def refusal(self):

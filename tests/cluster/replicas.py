@@ -46,7 +46,9 @@ def batch_of(values):
     for index, value in enumerate(values):
         fields = value if isinstance(value, tuple) else (None, value)
         body = b"\0\0" + raw.zigzag(index)
-        body += b"".join(raw.zigzag(-1) if it is None else raw.zigzag(len(it)) + it for it in fields)
+        body += b"".join(
+            raw.zigzag(-1) if it is None else raw.zigzag(len(it)) + it for it in fields
+        )
         records.append(raw.zigzag(len(body) + 1) + body + b"\0")
     now = int(time.time() * 1000)
     rest = struct.pack(">hiqqqhii", 0, len(values) - 1, now, now, -1, -1, -1, len(values))

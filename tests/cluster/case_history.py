@@ -40,7 +40,7 @@ PLANTED = (
     ("fell", lambda seen, _: seen.watermarks["leader", 0].append(6)),
     ("torn", lambda seen, _: seen.reads["committed"].pop()),
     ("torn", lambda seen, _: seen.reads["committed"].append((0, 6, b"u1"))),
-    ("torn", lambda seen, _: seen.transactions.append(Transaction([b"t1", b"d"]))),
+    ("torn", lambda seen, _: seen.transactions.append(Transaction([b"d"], COMMITTED))),
 )
 
 
@@ -64,7 +64,7 @@ def the_comparison_finds_a_dropped_batch_and_a_wrong_epoch(cluster):
     log, entries = replicas.batches(folder), replicas.epoch_entries(folder)
     assert len(log) >= 3
     planted = cluster.work / "planted"
-    planted.mkdir()
+    planted.mkdir(parents=True)
 
     def difference(parts):
         (planted / "0.log").write_bytes(b"".join(parts) + bytes(100))

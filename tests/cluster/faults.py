@@ -49,7 +49,8 @@ class Loop:
             delay = self.chance.random()
             if fault:
                 time.sleep(delay)
-                print(f"  {time.strftime('%T')} {fault}: {node}", flush=True)
+                harmed = self.node if fault == "elect" else node
+                print(f"  {time.strftime('%T')} {fault}: {harmed}", flush=True)
                 self.counts[fault] += 1
                 ends.append(getattr(self, fault)(node))
         time.sleep(self.chance.random())
@@ -148,7 +149,7 @@ def report(loop, seen, truncations):
     outcomes = Counter(it.outcome for it in seen.transactions)
     print(
         f"  {loop.counts.total()} faults ({faults}), {truncations} truncations at {loop.node}\n"
-        f"  {sum(it.acked_at is not None for it in seen.writes)} of {len(seen.writes)} records "
-        f"acknowledged, transactions {dict(outcomes)}, "
+        f"  {sum(it.acked_at is not None for it in seen.writes)} records acknowledged with acks=all, "
+        f"{outcomes[history.COMMITTED]} commits, {outcomes[history.ABORTED]} aborts, "
         f"{sum(map(len, seen.reads.values()))} records read by {len(seen.reads)} readers"
     )

@@ -8,13 +8,12 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-COMMITTED, ABORTED, UNKNOWN = "committed", "aborted", "unknown"
+COMMITTED, ABORTED = "committed", "aborted"
 
 
 @dataclass(slots=True)
 class Write:
-    """`acked_at` stays None if it failed or was never answered. A retry that the leader knows for
-    a duplicate may be acknowledged without an offset."""
+    """`acked_at` and `offset` stay None unless it is acknowledged with acks=all."""
 
     partition: int
     name: bytes
@@ -27,7 +26,7 @@ class Write:
 @dataclass(slots=True)
 class Transaction:
     names: list
-    outcome: str = UNKNOWN
+    outcome: str
 
 
 @dataclass
@@ -99,6 +98,5 @@ def torn_transactions(history, _):
         counts = Counter(name for _, _, name in history.reads[reader])
         for transaction in history.transactions:
             seen = {counts[name] for name in transaction.names}
-            allowed = {COMMITTED: [{1}], ABORTED: [{0}], UNKNOWN: [{0}, {1}]}[transaction.outcome]
-            if seen and seen not in allowed:
+            if seen != {1 if transaction.outcome == COMMITTED else 0}:
                 yield f"torn: {reader} has the records of {transaction} {sorted(seen)} times"

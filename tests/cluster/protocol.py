@@ -36,6 +36,22 @@ def ask(address, api, version, timeout=30, **fields):
         connection.close()
 
 
+class Connections:
+    """One connection to each address, for one thread. A paused broker keeps its connections open,
+    so a request gives up soon."""
+
+    TIMEOUT_S = 4
+
+    def __init__(self):
+        self.open = {}
+
+    def ask(self, address, api, version, **fields):
+        connection = self.open.pop(address, None) or raw.Connection(address, self.TIMEOUT_S)
+        answer = exchange(connection, api, version, **fields)
+        self.open[address] = connection
+        return answer
+
+
 def exchange(connection, api, version, **fields):
     request, response = Codec(f"{api}Request", version), Codec(f"{api}Response", version)
     body = request.write_struct(request.spec["fields"], fields)

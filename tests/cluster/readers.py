@@ -1,12 +1,10 @@
 """A consumer that reads from the broker that it is told to, which no client library does."""
 
 import lib
-import raw
 import replicas
 from admin import checked, fetch_request, patiently
-from protocol import exchange
+from protocol import Connections
 
-TIMEOUT_S = 5
 ABORT = b"\0\0\0\0"
 
 
@@ -18,19 +16,13 @@ class Reader:
         self.partition = partition
         self.is_committed = is_committed
         self.offset = 0
-        self.connections = {}
+        self.connections = Connections()
 
     def poll(self, address):
         """(offset, value) of the next records. Raises OSError or `lib.Refused`."""
         fields = fetch_request(self.topic, self.partition, self.offset)
-        try:
-            if address not in self.connections:
-                self.connections[address] = raw.Connection(address, TIMEOUT_S)
-            connection = self.connections[address]
-            answer = exchange(connection, "Fetch", 12, IsolationLevel=self.is_committed, **fields)
-        except OSError:
-            self.connections.pop(address, None)
-            raise
+        fields["IsolationLevel"] = self.is_committed
+        answer = self.connections.ask(address, "Fetch", 12, **fields)
         part = checked(answer.Responses[0].Partitions[0])
         return list(self.deliver(part))
 

@@ -7,7 +7,7 @@ from collections import namedtuple
 from itertools import pairwise, zip_longest
 
 import raw
-from archives import CONTROL, CRC_FROM, HEADER
+from archives import CONTROL, CRC_FROM, HEADER, TRANSACTIONAL
 from crc32c import crc32c
 
 LENGTH_END = 12
@@ -40,8 +40,9 @@ def signed(answer):
     return value >> 1 ^ -(value & 1)
 
 
-def batch_of(values):
-    """What a producer sends. A value is bytes, or a pair of key and value."""
+def batch_of(values, producer=(-1, -1, -1), is_transactional=False):
+    """What a producer sends. A value is bytes, or a pair of key and value. `producer` is an id,
+    an epoch and a sequence number."""
     records = []
     for index, value in enumerate(values):
         fields = value if isinstance(value, tuple) else (None, value)
@@ -51,7 +52,8 @@ def batch_of(values):
         )
         records.append(raw.zigzag(len(body) + 1) + body + b"\0")
     now = int(time.time() * 1000)
-    rest = struct.pack(">hiqqqhii", 0, len(values) - 1, now, now, -1, -1, -1, len(values))
+    attributes = TRANSACTIONAL if is_transactional else 0
+    rest = struct.pack(">hiqqqhii", attributes, len(values) - 1, now, now, *producer, len(values))
     rest += b"".join(records)
     return raw.i64(0) + raw.blob(struct.pack(">ibI", -1, 2, crc32c(rest)) + rest)
 

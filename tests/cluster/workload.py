@@ -9,22 +9,14 @@ import traceback
 
 import lib
 from admin import LATEST, checked
-from confluent_kafka import KafkaException, Producer
 from history import ABORTED, COMMITTED, History, Transaction, Write
-from protocol import ask
-from readers import TIMEOUT_S, Reader
+from protocol import Connections
+from readers import Reader
+from writers import Writer
 
-WRITE_PAUSE_S, READ_PAUSE_S = 0.04, 0.25
-# A paused broker keeps its connections, so clients have to give up on it by themselves.
-PRODUCER = {
-    "acks": "all",
-    "linger.ms": 20,
-    "request.timeout.ms": 4000,
-    "socket.timeout.ms": 5000,
-    "topic.metadata.refresh.interval.ms": 1000,
-    "reconnect.backoff.max.ms": 500,
-    "log_level": 0,
-}
+WRITE_PAUSE_S, READ_PAUSE_S = 0.2, 0.25
+# The last writes with acks=1. Its records may be lost, and are most of what followers truncate.
+WRITERS = ("idempotent", "plain", "unsafe")
 
 
 def name_of(value):
@@ -51,7 +43,8 @@ class Workload:
             name: [Reader(topic, index, "committed" in name) for index in self.indexes]
             for name in ("leader", "follower", "follower, committed")
         }
-        jobs = [(self.write, "idempotent"), (self.write, "plain"), (self.transact,), (self.watch,)]
+        jobs = [(self.transact,), (self.watch,)]
+        jobs += [(self.write, name, index) for name in WRITERS for index in self.indexes]
         jobs += [(self.read, name) for name in self.readers]
         self.threads = [threading.Thread(target=self.guard, args=it, daemon=True) for it in jobs]
 
@@ -75,84 +68,67 @@ class Workload:
 
     def wait_for_progress(self):
         """Waits until every writer has had another acknowledgement."""
-        since, writers = time.monotonic(), ("idempotent", "plain", "transactional")
-        lib.wait_until(
-            lambda: self.failures or all(self.acked_at.get(it, 0) > since for it in writers),
-            "every writer to go on",
-        )
+        since, writers = time.monotonic(), len(WRITERS) * len(self.indexes) + 1
+
+        def have_gone_on():
+            return sum(it > since for it in list(self.acked_at.values())) == writers
+
+        lib.wait_until(lambda: self.failures or have_gone_on(), "every writer to go on")
         assert not self.failures, self.failures[0]
 
-    def producer(self, settings):
-        servers = f"{self.node.address},{self.cluster.bootstrap}"
-        return Producer({"bootstrap.servers": servers, **PRODUCER, **settings})
+    def writer(self):
+        return Writer(self.cluster.admin, self.topic, lambda index: self.leader(index).address)
 
-    def write(self, writer):
-        is_idempotent, chance = writer == "idempotent", random.Random(f"{self.seed} {writer}")
-        producer = self.producer({"enable.idempotence": is_idempotent})
-        for number in itertools.count():
-            name = f"{writer}-{number}".encode()
-            write = Write(chance.choice(self.indexes), name, is_idempotent, time.monotonic())
-            self.history.writes.append(write)
-
-            def note(error, message, write=write):
-                if error is None:
-                    write.acked_at = self.acked_at[writer] = time.monotonic()
-                    offset = message.offset()
-                    write.offset = offset if offset is not None and offset >= 0 else None
-
-            value = value_of(name, chance)
-            producer.produce(self.topic, value, partition=write.partition, on_delivery=note)
-            producer.poll(0)
-            if self.is_over.wait(WRITE_PAUSE_S):
-                break
-        assert producer.flush(lib.DEADLINE_S) == 0, f"{writer} has records without an answer"
+    def write(self, kind, index):
+        chance, writer = random.Random(f"{self.seed} {kind} {index}"), self.writer()
+        if kind == "idempotent":
+            writer.become_idempotent()
+        names = (f"{kind}-{index}-{number}".encode() for number in itertools.count())
+        while not self.is_over.wait(chance.random() * 2 * WRITE_PAUSE_S):
+            writes = [
+                Write(index, name, kind == "idempotent", time.monotonic())
+                for name in itertools.islice(names, chance.randint(1, 4))
+            ]
+            self.history.writes += writes
+            values = [value_of(it.name, chance) for it in writes]
+            base = writer.write(index, values, acks=1 if kind == "unsafe" else -1)
+            now = self.acked_at[kind, index] = time.monotonic()
+            for offset, write in enumerate([] if kind == "unsafe" else writes, base):
+                write.acked_at, write.offset = now, offset
 
     def transact(self):
-        chance, producer = random.Random(self.seed), None
-        for number in itertools.count():
-            transaction = Transaction([])
+        chance, writer = random.Random(self.seed), self.writer()
+        writer.become_idempotent(self.topic)
+        names = (f"transactional-{number}".encode() for number in itertools.count())
+        while not self.is_over.wait(WRITE_PAUSE_S):
+            outcome = chance.choice([COMMITTED, COMMITTED, ABORTED])
+            transaction = Transaction(list(itertools.islice(names, 4)), outcome)
             self.history.transactions.append(transaction)
-            try:
-                producer = producer or self.transactional_producer()
-                producer.begin_transaction()
-                for index in chance.choices(self.indexes, k=4):
-                    name = f"transactional-{number}-{len(transaction.names)}".encode()
-                    transaction.names.append(name)
-                    producer.produce(self.topic, value_of(name, chance), partition=index)
-                self.end(producer, transaction, chance.choice([COMMITTED, COMMITTED, ABORTED]))
-            except KafkaException:
-                # The next producer ends the transaction, one way or the other.
-                producer = None
-            if self.is_over.wait(5 * WRITE_PAUSE_S) and producer is not None:
-                return
-
-    def transactional_producer(self):
-        producer = self.producer({"transactional.id": self.topic})
-        producer.init_transactions(30)
-        return producer
-
-    def end(self, producer, transaction, outcome):
-        producer.flush(30)
-        (producer.commit_transaction if outcome == COMMITTED else producer.abort_transaction)(30)
-        transaction.outcome = outcome
-        self.acked_at["transactional"] = time.monotonic()
+            for name in transaction.names:
+                writer.write(chance.choice(self.indexes), [value_of(name, chance)])
+            writer.end_transaction(outcome == COMMITTED)
+            self.acked_at["transactional"] = time.monotonic()
 
     def watch(self):
         """Follows the leaders, and notes their high watermarks. Like any client it never goes back
         to an older leader epoch: a broker that wakes from a pause still takes itself for leader."""
-        while not self.is_over.wait(2 * READ_PAUSE_S):
+        connections = Connections()
+        while not self.is_over.wait(READ_PAUSE_S):
             with contextlib.suppress(OSError, lib.Refused):
-                for index, found in enumerate(self.cluster.admin.partitions(self.topic)):
-                    self.partitions[index] = max(
-                        self.partitions[index], found, key=lambda it: it.epoch
-                    )
-                    self.note_latest(index)
+                self.partitions = [
+                    max(pair, key=lambda it: it.epoch)
+                    for pair in zip(self.partitions, self.cluster.admin.partitions(self.topic))
+                ]
+            for index in self.indexes:
+                if self.leader(index).can_answer():
+                    with contextlib.suppress(OSError, lib.Refused):
+                        self.note_latest(connections, index)
 
-    def note_latest(self, index):
+    def note_latest(self, connections, index):
         asked = {"PartitionIndex": index, "Timestamp": LATEST}
         asked["CurrentLeaderEpoch"] = self.partitions[index].epoch
         fields = {"ReplicaId": -1, "Topics": [{"Name": self.topic, "Partitions": [asked]}]}
-        answer = ask(self.leader(index).address, "ListOffsets", 7, TIMEOUT_S, **fields)
+        answer = connections.ask(self.leader(index).address, "ListOffsets", 7, **fields)
         offset = checked(answer.Topics[0].Partitions[0]).Offset
         self.history.watermarks["the leader", index].append(offset)
 

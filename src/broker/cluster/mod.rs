@@ -6,3 +6,19 @@ pub mod observer;
 pub(super) mod forwarding;
 
 pub(super) mod automatic_topics;
+
+pub mod fault;
+
+mod admission;
+
+mod agent;
+
+mod registration;
+
+mod publisher;
+
+mod assignments;
+
+mod hung_shards;
+
+pub mod member;

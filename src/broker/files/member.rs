@@ -8,6 +8,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+
 use crate::broker::files::checksums::Known;
 use crate::broker::files::directory::{
     DataDirectory, DirectoryError, look_into, read_identity, replace, subdirectories,
@@ -61,32 +64,15 @@ impl Candidate {
     /// Reads a directory, which need not exist. Changes and creates nothing.
     ///
     /// # Errors
-    /// Another process uses it, or it can't be read.
+    /// Another process uses it, or it can't be read or written.
     pub fn read(path: &Path, node: BrokerId) -> Result<Candidate, DirectoryError> {
+        check_writable(path)?;
         let has_lock_file = path.join(LOCK_FILE).exists();
         let lock = has_lock_file.then(|| DirectoryLock::acquire(path)).transpose()?;
         let facts = facts(path, node)?;
         let id = facts.identity.as_ref().and_then(|it| it.directory_id);
         let id = id.unwrap_or_else(|| DirectoryId(TopicId::random().0));
         Ok(Candidate { facts, id, path: path.to_owned(), node, lock })
-    }
-
-    /// Before a registration: locks the directory, and takes the epoch out of its clean marker. A
-    /// crash must not leave that epoch beside a newer registration, as a restored directory has it.
-    ///
-    /// # Errors
-    /// Another process uses it or has changed it, or it can't be written.
-    pub fn withdraw_claim(&mut self) -> Result<(), DirectoryError> {
-        if self.lock.is_none() {
-            let failed = |error| DirectoryError::File { path: self.path.clone(), error };
-            create_directories(&self.path).map_err(failed)?;
-            let lock = DirectoryLock::acquire(&self.path)?;
-            if facts(&self.path, self.node)? != self.facts {
-                return Err(failed(io::Error::other("it changed during the start; start again")));
-            }
-            self.lock = Some(lock);
-        }
-        self.claim(clean_shutdown::EPOCH_NONE)
     }
 
     /// Puts an epoch into the clean marker, if the last stop has left one in it.
@@ -104,13 +90,10 @@ impl Candidate {
     /// After the registration: makes it a member's directory, and formats it if it is new.
     ///
     /// # Errors
-    /// The file that can't be written.
-    ///
-    /// # Panics
-    /// Before [`Candidate::withdraw_claim`].
+    /// The file that can't be written; or another process has used the directory meanwhile.
     pub fn open(self, cluster_id: &str, now: Timestamp) -> Result<DataDirectory, DirectoryError> {
         let Candidate { facts, id, path, node, lock } = self;
-        let lock = lock.expect("it was locked before the registration");
+        let lock = lock.map_or_else(|| lock_unchanged(&path, node, &facts), Ok)?;
         if facts.identity.is_none_or(|it| it.directory_id.is_none()) {
             let (cluster_id, directory_id) = (cluster_id.to_owned(), Some(id));
             let identity = MetaProperties { cluster_id, node_id: node, directory_id };
@@ -123,6 +106,30 @@ impl Candidate {
         directory.begin()?;
         Ok(directory)
     }
+}
+
+fn lock_unchanged(
+    root: &Path,
+    node: BrokerId,
+    before: &DirectoryFacts,
+) -> Result<DirectoryLock, DirectoryError> {
+    let failed = |error| DirectoryError::File { path: root.to_owned(), error };
+    create_directories(root).map_err(failed)?;
+    let (lock, now) = (DirectoryLock::acquire(root)?, facts(root, node)?);
+    if (&now.identity, now.kind) != (&before.identity, before.kind) {
+        return Err(failed(io::Error::other("it has changed during the start; start again")));
+    }
+    Ok(lock)
+}
+
+/// A directory that can't be written must not leave a registration behind.
+fn check_writable(root: &Path) -> Result<(), DirectoryError> {
+    let nearest = root.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+    let allowed = match nearest.is_dir() {
+        true => access(nearest, Access::WRITE_OK),
+        false => Err(Errno::NOTDIR),
+    };
+    allowed.map_err(|error| DirectoryError::File { path: root.to_owned(), error: error.into() })
 }
 
 fn facts(root: &Path, node: BrokerId) -> Result<DirectoryFacts, DirectoryError> {

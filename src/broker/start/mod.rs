@@ -1,5 +1,7 @@
 //! The process around the shards: start and stop, ports and cores.
 
+mod error;
+
 pub mod ports;
 
 mod cgroup;
@@ -9,6 +11,8 @@ pub mod cores;
 mod write_cache;
 
 mod shards;
+
+mod ready_lines;
 
 pub mod in_process;
 

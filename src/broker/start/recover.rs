@@ -132,7 +132,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         line: String::new(),
     };
     let nobody = Ports::default();
-    let server = Server::open(options, chosen, (directory, |_: &_| Ok(journals)), nobody)?;
+    let server = Server::open(options, chosen, (directory, |_: &_| Ok(journals), None), nobody)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
     server.stop()?;
     Ok(Recovery::Done { journals: replayed, partitions })

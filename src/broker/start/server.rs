@@ -4,7 +4,6 @@
 //! One thread per shard, one that accepts, and one for the control plane's file work (checkpoints,
 //! removal of deleted directories), so that no shard ever waits for a file of the root.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,26 +13,30 @@ use std::time::{Duration, Instant};
 use crate::broker::background::threads::{self, BackgroundTasks};
 use crate::broker::backup;
 use crate::broker::clients::copies::Copies;
-use crate::broker::config::{ConfigFault, ServerConfig};
-use crate::broker::control::controller::ControllerError;
-use crate::broker::files::directory::{DataDirectory, DirectoryError};
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
+use crate::broker::config::ServerConfig;
+use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::startup_state::StartupState;
 use crate::broker::files::{capacity, unclean_shutdown};
+use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
 pub use crate::broker::monitor::Monitor;
 use crate::broker::monitor::unattended;
+pub use crate::broker::start::error::{StartError, StopError};
 use crate::broker::start::in_process::InProcess;
 use crate::broker::start::ports::{Listen, Ports};
+use crate::broker::start::ready_lines::{durability_line, ready_lines};
 use crate::broker::start::shards::{Shards, Starting};
-use crate::broker::start::write_cache::{self, WriteThrough};
+use crate::broker::start::write_cache;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::{Closed, Opened};
+use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
 use crate::disk::faults::FaultHook;
-use crate::disk::plain::file_system_type;
-use crate::log::{Durability, JournalError};
+use crate::log::JournalError;
 use crate::net::{Acceptor, Dispatcher};
 use crate::ring::SetupFlags;
 use crate::ring::probe::probe;
@@ -41,6 +44,7 @@ use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{EngineKind, Watchdog, now};
 use crate::units::ByteCount;
+use crate::wire::topics::NodeEndpoint;
 
 /// While a start is waited for: how often it may be given up, and how often it says where it is.
 const ASK_EVERY: Duration = Duration::from_millis(20);
@@ -78,87 +82,13 @@ pub struct ServerOptions {
     pub faults: Option<FaultHook>,
 }
 
-/// Why the broker doesn't start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// Too many shards, or none.
-    #[error("{shards} shards: use 1 to {SHARDS_MAX}")]
-    Shards {
-        /// How many were asked for.
-        shards: usize,
-    },
-    /// The data directory can't be used.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// A listener's certificates, users or limits can't be had.
-    #[error(transparent)]
-    Listener(#[from] Box<ConfigFault>),
-    /// A port can't be had.
-    #[error("cannot listen on {address}: {error}{}", port_remedy(.error))]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// What the system said.
-        error: io::Error,
-    },
-    /// The thread that accepts can't be had.
-    #[error("cannot accept connections: {0}")]
-    Accept(io::Error),
-    /// `--engine uring`, and the host refuses io_uring.
-    #[error("{reason}. --engine auto falls back to plain files")]
-    Refused {
-        /// What the probe found, and the remedy.
-        reason: String,
-    },
-    /// A shard's thread, runtime or ring.
-    #[error("shard {shard}: {reason}")]
-    Shard {
-        /// Which one.
-        shard: usize,
-        /// What went wrong.
-        reason: String,
-    },
-    /// A journal of the last run can't be replayed.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// The controller can't start.
-    #[error(transparent)]
-    Controller(#[from] ControllerError),
-}
-
-fn port_remedy(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            "; another process uses the port: stop it, or choose another with --listen"
-        }
-        io::ErrorKind::PermissionDenied => "; ports below 1024 need a privilege: choose another",
-        io::ErrorKind::AddrNotAvailable => "; this host has no such address",
-        _ => "",
-    }
-}
-
-/// Why a stop was not clean: the next start recovers.
-#[derive(Debug, thiserror::Error)]
-pub enum StopError {
-    /// A file at the root can't be written.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// What says that there are journals can't be removed.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// Partitions that could not be closed, or shards that failed.
-    #[error("not everything could be closed: {}", .0.join("; "))]
-    Unclosed(Vec<String>),
-    /// It came during a recovery; nothing is wrong.
-    #[error("{0} partitions have not been recovered yet")]
-    Unrecovered(usize),
-}
-
 /// A running broker.
 pub struct Server {
     shared: Arc<Shared>,
     /// Whether the last run has crashed.
     recovers: bool,
+    /// `None` in standalone mode.
+    member: Option<Member>,
     acceptor: Acceptor,
     dispatcher: Dispatcher,
     addresses: Vec<(usize, SocketAddr)>,
@@ -183,33 +113,68 @@ impl Server {
     ///
     /// # Errors
     /// As [`Server::start`].
-    pub fn begin(mut options: ServerOptions) -> Result<Server, StartError> {
+    pub fn begin(options: ServerOptions) -> Result<Server, StartError> {
+        Server::begin_unless(options, &|| false)
+    }
+
+    /// The same. A node of a cluster lets clients in only when it is ready, and asks `gives_up`
+    /// while it waits for the controllers.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn begin_unless(
+        mut options: ServerOptions,
+        gives_up: GivesUp<'_>,
+    ) -> Result<Server, StartError> {
         check(&options)?;
         let chosen = choose(options.engine)?;
         let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
-        let (node, cluster_id) = (options.config.node_id, options.config.cluster_id.as_deref());
-        let directory = DataDirectory::open(&options.directory, node, cluster_id, now())?;
+        let (member, directory) = take_directory(&options, &ports, gives_up)?;
         let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
         let recovers = !directory.was_clean && directory.metadata_log()?.is_some();
         let wanted = options.config.journal;
-        if let (true, Some((_, address))) = (recovers, ports.addresses.first()) {
-            tracing::warn!("the last stop was not clean: recovering, and serving on {address}");
+        match (recovers, &member, ports.addresses.first()) {
+            (true, None, Some((_, address))) => {
+                tracing::warn!("the last stop was not clean: recovering, and serving on {address}");
+            }
+            (true, ..) => tracing::warn!("the last stop was not clean: recovering"),
+            (false, ..) => {}
         }
         let replay = |root: &DataDirectory| {
             let journals = journals::start(root.path(), (root.id(), shards), wanted)?;
             tracing::info!("durability: {}", journals.line);
             Ok(journals)
         };
-        let server = Server::open(options, chosen, (directory, replay), ports)?;
+        let member = member.map(|it| (it, gives_up));
+        let server = Server::open(options, chosen, (directory, replay, member), ports)?;
         let backups =
             backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
         Ok(Server { recovers, backups, ..server })
     }
 
-    /// Waits until all partitions that need it are recovered, and says what was found; `None` when
-    /// `gives_up` says so before.
+    /// Waits until all partitions that need it are recovered, and a node of a cluster is unfenced.
+    /// Says what was found; `None` when `gives_up` says so before, or after a fault.
     pub fn wait_until_ready(&self, mut gives_up: impl FnMut() -> bool) -> Option<Vec<Opened>> {
+        let Some(member) = &self.member else { return self.wait_until_recovered(gives_up) };
+        let mut is_over = || gives_up() || member.has_failed();
+        let opened = self.wait_until_recovered(&mut is_over)?;
+        while !member.wait_until_serving(ASK_EVERY) {
+            if is_over() {
+                return None;
+            }
+        }
+        Some(opened)
+    }
+
+    /// Has `call` called when the node can't stay in its cluster; [`Server::stop`] says why.
+    pub fn on_fault(&self, call: impl FnOnce() + Send + 'static) {
+        if let Some(member) = &self.member {
+            member.on_fault(Box::new(call));
+        }
+    }
+
+    fn wait_until_recovered(&self, mut gives_up: impl FnMut() -> bool) -> Option<Vec<Opened>> {
         let (progress, mut said) = (&self.shared.progress, Instant::now());
         while !gives_up() {
             if let Some(mut opened) = progress.wait(ASK_EVERY) {
@@ -238,52 +203,51 @@ impl Server {
     pub(super) fn open(
         options: ServerOptions,
         chosen: Chosen,
-        (directory, replay): (
+        (directory, replay, mut member): (
             DataDirectory,
             impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
+            Option<(Member, GivesUp<'_>)>,
         ),
         Ports { sockets, addresses, endpoints, listeners }: Ports,
     ) -> Result<Server, StartError> {
-        let shared = Arc::new(Shared {
-            endpoints,
-            listeners,
-            node: options.config.node_id,
-            watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
-            copies: Copies::default(),
-            lent_files_max: capacity::lent_files_max(options.shards),
-            started: Instant::now(),
-            meters: Mutex::default(),
-            shards: options.shards,
-            cluster_id: directory.identity.cluster_id.clone(),
-            log_dirs: [LogDir::new(directory, options.config.reserve_bytes)],
-            cluster: None,
-            progress: Progress::default(),
-            is_stopping: AtomicBool::new(false),
-            producer_ids: Mutex::default(),
-            log_levels: options.log_levels,
-            config: options.config,
-        });
+        let (faults, cluster) =
+            (options.faults.clone(), member.as_ref().map(|it| it.0.membership()));
+        let shared = Arc::new(share(options, directory, (endpoints, listeners), cluster));
         let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
-        // in before it is read would stay in.
-        if shared.listeners.have_locks() {
+        // in before it is read would stay in. A node of a cluster lets them in when it is unfenced.
+        if shared.listeners.have_locks() || member.is_some() {
             limits.hold();
         }
         let acceptor =
             Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
-        let starting = Starting { chosen, arrivals, faults: options.faults };
+        let starting = Starting { chosen, arrivals, faults };
         let (mut lines, mut unwritten_max) = (Vec::new(), ByteCount(0));
-        let shards = Shards::start(&shared, starting, || {
+        let replay = || {
             let log_dir = shared.log_dir();
             let journals = replay(&log_dir.root)?;
             log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals)?);
             let cached = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
             lines.push(durability_line(&shared, &journals, cached.as_ref().err()));
             unwritten_max = cached.unwrap_or_default();
+            if let (Some(cluster), false) = (&shared.cluster, log_dir.startup_state().was_clean) {
+                // The clean marker may have said otherwise.
+                cluster.note_loss();
+            }
             Ok(journals.files)
-        })?;
-        shared.listeners.limits.release();
+        };
+        let shards = match &mut member {
+            None => Shards::start(&shared, starting, replay)
+                .inspect(|_| shared.listeners.limits.release())?,
+            Some((member, gives_up)) => {
+                let attach = |shards, commands| {
+                    let attachment = Attachment { shared: shared.clone(), shards, commands };
+                    Ok(member.attach(attachment, *gives_up)?)
+                };
+                Shards::start_in_cluster(&shared, starting, replay, attach)?
+            }
+        };
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let mut background_tasks = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
@@ -292,6 +256,7 @@ impl Server {
             shared,
             monitor,
             recovers: false,
+            member: member.map(|it| it.0),
             acceptor,
             dispatcher,
             addresses,
@@ -327,12 +292,29 @@ impl Server {
         InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.clone())
     }
 
-    /// Stops in order: answers that are due leave, every partition is closed, checkpoints and the
-    /// clean marker are written.
+    /// Stops in order: a node of a cluster leaves the ISRs, answers that are due leave, every
+    /// partition is closed, checkpoints and the clean marker are written.
     ///
     /// # Errors
     /// What could not be closed; the next start then recovers.
     pub fn stop(mut self) -> Result<(), StopError> {
+        let Some(mut departure) = self.member.take().map(Member::leave) else {
+            return self.close(None);
+        };
+        match departure.fault.take() {
+            None => self.close(Some(&departure)),
+            // Closing would wait for that shard. The journals have all that was confirmed.
+            Some(fault @ ClusterFault::HungShard { .. }) => Err(StopError::Cluster(fault)),
+            Some(fault) => {
+                if let Err(error) = self.close(Some(&departure)) {
+                    tracing::error!("the next start recovers: {error}");
+                }
+                Err(StopError::Cluster(fault))
+            }
+        }
+    }
+
+    fn close(mut self, departure: Option<&Departure>) -> Result<(), StopError> {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         drop(self.acceptor);
         drop(self.backups);
@@ -364,7 +346,52 @@ impl Server {
         if 0 < all.unrecovered {
             return Err(StopError::Unrecovered(all.unrecovered));
         }
-        Ok(root.mark_clean()?)
+        Ok(departure
+            .map_or_else(|| root.mark_clean(), |it| root.mark_clean_at(it.clean_epoch()))?)
+    }
+}
+
+/// A node of a cluster has to be admitted and registered before it may change its directory.
+fn take_directory(
+    options: &ServerOptions,
+    ports: &Ports,
+    gives_up: GivesUp<'_>,
+) -> Result<(Option<Member>, DataDirectory), StartError> {
+    let ServerOptions { config, directory, .. } = options;
+    let Some(cluster) = &config.cluster else {
+        let (node, cluster_id) = (config.node_id, config.cluster_id.as_deref());
+        return Ok((None, DataDirectory::open(directory, node, cluster_id, now())?));
+    };
+    let Ports { listeners, endpoints, .. } = ports;
+    let joining = Joining { config, cluster, directory, listeners, endpoints };
+    let (member, directory) = Member::join(joining, gives_up)?;
+    Ok((Some(member), directory))
+}
+
+fn share(
+    options: ServerOptions,
+    directory: DataDirectory,
+    (endpoints, listeners): (Vec<NodeEndpoint>, Listeners),
+    cluster: Option<Arc<Membership>>,
+) -> Shared {
+    Shared {
+        endpoints,
+        listeners,
+        node: options.config.node_id,
+        watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
+        copies: Copies::default(),
+        lent_files_max: capacity::lent_files_max(options.shards),
+        started: Instant::now(),
+        meters: Mutex::default(),
+        shards: options.shards,
+        cluster_id: directory.identity.cluster_id.clone(),
+        log_dirs: [LogDir::new(directory, options.config.reserve_bytes)],
+        cluster,
+        progress: Progress::default(),
+        is_stopping: AtomicBool::new(false),
+        producer_ids: Mutex::default(),
+        log_levels: options.log_levels,
+        config: options.config,
     }
 }
 
@@ -403,50 +430,4 @@ pub(super) fn choose(choice: EngineChoice) -> Result<Chosen, StartError> {
             Ok(Chosen { kind: EngineKind::PlainFile, runtime })
         }
     }
-}
-
-fn durability_line(
-    shared: &Shared,
-    journals: &Journals,
-    fallback: Option<&WriteThrough>,
-) -> String {
-    /// tmpfs and ramfs.
-    const IN_MEMORY: [Option<u32>; 2] = [Some(0x0102_1994), Some(0x8584_58f6)];
-    let promise = match shared.config.durability() {
-        _ if IN_MEMORY.contains(&file_system_type(shared.log_dir().path())) => {
-            "on a file system in memory; a restart of the host loses all of them"
-        }
-        Durability::Device => "on disk, and survive a power cut",
-        Durability::PageCache => "in the page cache; a power cut can lose the newest",
-    };
-    // A missing journal costs speed, and its reason may be a full disk.
-    let how = match fallback {
-        None => String::new(),
-        Some(WriteThrough::NoJournal) => format!("; {}", journals.line),
-        Some(why) => format!("; no direct writes: {why}"),
-    };
-    format!("durability: acknowledged records are {promise}{how}")
-}
-
-/// Scripts wait for the first of these, and take the address from it.
-fn ready_lines(
-    shared: &Shared,
-    chosen: Chosen,
-    shards: &Shards,
-    at: &[(usize, SocketAddr)],
-) -> Vec<String> {
-    let cores: Vec<_> = shards.claims.iter().map(|claim| claim.core.to_string()).collect();
-    let cores = match (shared.shards, cores.len(), cores.join(" ")) {
-        (1, 0, _) => "any core".to_owned(),
-        (1, _, core) => format!("core {core}"),
-        (all, 0, _) => format!("{all} shards on any core"),
-        (all, pinned, cores) if pinned == all => format!("{all} shards on cores {cores}"),
-        (all, pinned, cores) => format!("{all} shards ({pinned} pinned: {cores})"),
-    };
-    let (id, engine) = (shared.node, chosen.kind.name());
-    let line = |(number, &(_, address))| match number {
-        0 => format!("ready: broker {id} on {address}, {cores}, engine {engine}"),
-        _ => format!("ready: the same broker at {address}"),
-    };
-    at.iter().enumerate().map(line).collect()
 }

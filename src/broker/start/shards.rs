@@ -52,7 +52,7 @@ struct ShardStart {
     controller: Mailbox<ControllerCommand>,
     /// All shards in a cluster, where logs are truncated.
     cluster_shards: Option<Vec<Mailbox<ShardCommand>>>,
-    /// Shard 0 only.
+    /// Shard 0 of a standalone server only.
     control: Option<Control>,
     /// Passed when no shard has a connection any more.
     deserted: Arc<Barrier>,
@@ -79,11 +79,50 @@ impl Shards {
         starting: Starting,
         replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
     ) -> Result<Shards, StartError> {
-        let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
-            (0..shared.shards).map(|_| Mailbox::new()).unzip();
         let ((controller, orders), (opened, outcome)) = (Mailbox::new(), mpsc::channel());
         let (has_replayed, replayed) = oneshot::channel();
-        let mut control = Some(Control { orders, replayed, shards: mailboxes.clone(), opened });
+        let control = |shards| Some(Control { orders, replayed, shards, opened });
+        Shards::spawn(shared, starting, (controller, control), |shards| {
+            shards.hand_out(replay()?)?;
+            has_replayed.send(()).map_err(|()| ControllerError::ShardStopped)?;
+            Ok(outcome.recv().unwrap_or(Err(ControllerError::ShardStopped))?)
+        })
+    }
+
+    /// The same without a controller: after the replay `attach` gets their mailboxes and their
+    /// commands, and returns when they have an image.
+    ///
+    /// # Errors
+    /// As [`Shards::start`].
+    pub fn start_in_cluster(
+        shared: &Arc<Shared>,
+        starting: Starting,
+        replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
+        attach: impl FnOnce(
+            Vec<Mailbox<ShardCommand>>,
+            Inbox<ControllerCommand>,
+        ) -> Result<(), StartError>,
+    ) -> Result<Shards, StartError> {
+        let (publisher, commands) = Mailbox::new();
+        Shards::spawn(shared, starting, (publisher, |_| None), |shards| {
+            shards.hand_out(replay()?)?;
+            attach(shards.mailboxes.clone(), commands)
+        })
+    }
+
+    /// Starts the threads, and stops them again unless `begin` succeeds.
+    fn spawn(
+        shared: &Arc<Shared>,
+        starting: Starting,
+        (controller, control): (
+            Mailbox<ControllerCommand>,
+            impl FnOnce(Vec<Mailbox<ShardCommand>>) -> Option<Control>,
+        ),
+        begin: impl FnOnce(&Shards) -> Result<(), StartError>,
+    ) -> Result<Shards, StartError> {
+        let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
+            (0..shared.shards).map(|_| Mailbox::new()).unzip();
+        let mut control = control(mailboxes.clone());
         let mut shards =
             Shards { mailboxes, claims: cores::claim(shared.shards), threads: Vec::new() };
         let Starting { chosen, arrivals, faults } = starting;
@@ -114,12 +153,7 @@ impl Shards {
                 .push(thread.map_err(|it| StartError::Shard { shard, reason: it.to_string() })?);
             Ok(())
         });
-        let outcome = spawned.and_then(|()| {
-            shards.hand_out(replay()?)?;
-            has_replayed.send(()).map_err(|()| ControllerError::ShardStopped)?;
-            Ok(outcome.recv().unwrap_or(Err(ControllerError::ShardStopped))?)
-        });
-        match outcome {
+        match spawned.and_then(|()| begin(&shards)) {
             Ok(()) => Ok(shards),
             // Where a shard has ended, its own reason says most.
             Err(error) => Err(shards.stop().into_iter().find_map(Result::err).unwrap_or(error)),

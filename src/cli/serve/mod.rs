@@ -3,21 +3,20 @@
 mod http_port;
 pub(super) mod listeners;
 mod rest_port;
+mod signals;
 mod systemd;
 
-use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
-
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use self::http_port::HttpPort;
+use self::signals::{Order, Orders};
 use super::logging::{self, say};
 use super::{Version, args};
+use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::monitor::lock::TokenError;
@@ -65,6 +64,9 @@ pub enum ServeError {
     /// The stop was not clean.
     #[error("stopped, but not cleanly: {0}; the next start recovers")]
     Stop(#[from] StopError),
+    /// The node has left its cluster unasked.
+    #[error("stopped: {0}")]
+    Left(ClusterFault),
 }
 
 /// Serves until SIGTERM or SIGINT. Clients may change the levels of what is logged.
@@ -95,7 +97,7 @@ pub fn run(
     let rest = rest_port::bind(&config)?;
     let advertise = config.advertise.clone();
     let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
-    let server = Server::begin(ServerOptions {
+    let options = ServerOptions {
         directory,
         listen: Listen { has_shard_ports: options.shards.is_some(), ..resolve(&config.listen)? },
         advertise: advertise.or(own).map(|it| (it.host, it.port)),
@@ -104,7 +106,15 @@ pub fn run(
         config: config.clone(),
         log_levels: Some(Arc::new(log_levels)),
         faults: None,
-    })?;
+    };
+    let server = match Server::begin_unless(options, &|| orders.is_given()) {
+        Err(StartError::Cluster(left @ ClusterFault::GivenUp)) => {
+            say(&left.to_string());
+            return Ok(());
+        }
+        begun => begun?,
+    };
+    server.on_fault(orders.fault());
     let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
     orders.expect();
     http.iter().for_each(|http| http.show(&server));
@@ -113,9 +123,19 @@ pub fn run(
         rest.iter().for_each(RestPort::say_ready);
         announce(&server, &config, is_new);
     }
-    let signal = orders.next();
+    stop(server, (http, rest), orders.next())
+}
+
+fn stop(
+    server: Server,
+    (http, rest): (Option<HttpPort>, Option<RestPort>),
+    order: Order,
+) -> Result<(), ServeError> {
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");
-    tracing::info!(signal, "stopping");
+    match order {
+        Order::Signal(signal) => tracing::info!(signal, "stopping"),
+        Order::Fault => tracing::info!("stopping after a fault"),
+    }
     if let Some(http) = http {
         http.stop();
     }
@@ -127,6 +147,7 @@ pub fn run(
         Err(left @ StopError::Unrecovered(_)) => {
             say(&format!("stopped: {left}; the next start goes on"))
         }
+        Err(StopError::Cluster(fault)) => return Err(ServeError::Left(fault)),
         Err(error) => return Err(error.into()),
     }
     Ok(())
@@ -172,56 +193,4 @@ fn first_steps(address: SocketAddr) -> String {
 fn resolve(address: &HostPort) -> Result<Listen, ServeError> {
     Listen::resolve(&address.host, address.port)
         .map_err(|it| ServeError::Resolve(address.clone(), it))
-}
-
-/// The signals that order a stop. Until the server serves there is nothing to stop in order: the
-/// process ends at once then, as shells expect it.
-struct Orders {
-    is_ready: Arc<AtomicBool>,
-    stops_on_hangup: Arc<AtomicBool>,
-    signals: mpsc::Receiver<i32>,
-    given: Cell<Option<i32>>,
-}
-
-/// What shells add to a signal's number.
-const ENDED_BY_SIGNAL: i32 = 128;
-
-impl Orders {
-    fn take_over() -> std::io::Result<Orders> {
-        let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
-        let is_ready = Arc::new(AtomicBool::new(false));
-        let (sender, receiver) = mpsc::channel();
-        let stops_on_hangup = Arc::new(AtomicBool::new(false));
-        let (is_expected, is_hangup_an_order) = (is_ready.clone(), stops_on_hangup.clone());
-        std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-            for signal in signals.forever() {
-                if signal == SIGHUP && !is_hangup_an_order.load(Ordering::Acquire) {
-                    continue;
-                }
-                if !is_expected.load(Ordering::Acquire) {
-                    tracing::warn!(signal, "ended before it was ready");
-                    std::process::exit(ENDED_BY_SIGNAL + signal);
-                }
-                if sender.send(signal).is_err() {
-                    return;
-                }
-            }
-        })?;
-        Ok(Orders { is_ready, stops_on_hangup, signals: receiver, given: Cell::new(None) })
-    }
-
-    /// The server serves: from here on it is stopped in order.
-    fn expect(&self) {
-        self.is_ready.store(true, Ordering::Release);
-    }
-
-    fn is_given(&self) -> bool {
-        self.given.set(self.given.get().or_else(|| self.signals.try_recv().ok()));
-        self.given.get().is_some()
-    }
-
-    fn next(&self) -> i32 {
-        let signal = self.given.take().or_else(|| self.signals.recv().ok());
-        signal.expect("the thread waits for signals as long as anyone listens")
-    }
 }

@@ -1,0 +1,81 @@
+//! Before the registration: the node reads the cluster's metadata, and has
+//! [`crate::replica::admission`] judge it. Nothing on disk changes here.
+
+use std::time::{Duration, Instant};
+
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::cluster::observer::{Observed, Observer};
+use crate::broker::config::{ClusterConfig, ServerConfig};
+use crate::broker::metadata::features::SUPPORTED;
+use crate::broker::metadata::image::Image;
+use crate::format::kraft::BrokerRegistration;
+use crate::replica::admission::{Applicant, BrokerFacts, ClusterFacts};
+
+/// How long the node waits before it says why.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Different reasons for one wait that are logged.
+const REASONS_MAX: usize = 8;
+
+/// The reasons for a wait, of which each is logged once.
+#[derive(Default)]
+pub(super) struct Reasons(Vec<String>);
+
+impl Reasons {
+    pub fn say(&mut self, reason: &str) {
+        if self.0.len() < REASONS_MAX && !self.0.iter().any(|it| it == reason) {
+            tracing::warn!("waiting to join the cluster: {reason}");
+            self.0.push(reason.to_owned());
+        }
+    }
+}
+
+/// The node as its settings describe it.
+pub(super) fn applicant<'a>(config: &'a ServerConfig, cluster: &'a ClusterConfig) -> Applicant<'a> {
+    Applicant {
+        node: config.node_id,
+        cluster_id: config.cluster_id.as_deref(),
+        inter_broker_listener: &cluster.inter_broker_listener,
+        handles_acls: config.authorizer.is_some() || cluster.ignores_acls,
+        features: &SUPPORTED,
+    }
+}
+
+/// What an image says of the cluster with this id.
+pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
+    let broker = |it: &BrokerRegistration| BrokerFacts {
+        id: it.id,
+        epoch: it.epoch,
+        directories: it.directories.to_vec(),
+        listeners: it.endpoints.iter().map(|it| it.name.clone()).collect(),
+    };
+    ClusterFacts {
+        id: id.to_owned(),
+        controllers: image.controller_ids().collect(),
+        brokers: image.brokers().map(broker).collect(),
+        features: image.features().clone().into_iter().collect(),
+        has_acls: 0 < image.acls().count(),
+    }
+}
+
+/// Reads the metadata log up to its high watermark, and waits for controllers if it has to.
+pub(super) async fn observe(
+    observer: &mut Observer,
+    cluster: &ClusterConfig,
+) -> Result<Observed, ClusterFault> {
+    let (began, ms, mut reasons) =
+        (Instant::now(), cluster.registration_timeout_ms, Reasons::default());
+    loop {
+        let reason = match observer.observe_once(SILENT_WAIT_MAX).await {
+            Ok(observed) => return Ok(observed),
+            Err(error) if error.is_permanent() => {
+                return Err(ClusterFault::Controllers(error.to_string()));
+            }
+            Err(error) => error.to_string(),
+        };
+        if Duration::from_millis(ms) <= began.elapsed() {
+            return Err(ClusterFault::TimedOut { ms, reason });
+        }
+        reasons.say(&reason);
+    }
+}

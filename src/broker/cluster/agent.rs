@@ -1,0 +1,126 @@
+//! What the tasks of the thread `cluster` share with each other and with the thread that starts
+//! and stops the server.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, watch};
+
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::cluster::observer::Published;
+use crate::broker::config::ClusterConfig;
+use crate::broker::state::membership::Membership;
+use crate::format::properties::DirectoryId;
+use crate::replica::lifecycle::{Lifecycle, Timing};
+use crate::wire::cluster::BrokerRegistration;
+
+/// The node towards the controllers.
+pub(super) struct Agent {
+    pub config: ClusterConfig,
+    pub membership: Arc<Membership>,
+    /// Without incarnation and previous epoch, which the lifecycle decides.
+    pub registration: BrokerRegistration,
+    /// The newest image of the observer.
+    pub images: watch::Sender<Option<Published>>,
+    /// Wakes the task that sends the lifecycle's requests.
+    pub told: Notify,
+    standing: Mutex<Standing>,
+    changed: Condvar,
+    started: Instant,
+}
+
+/// How far the node has come.
+pub(super) struct Standing {
+    pub lifecycle: Lifecycle,
+    /// Whether every shard has the first image in its mailbox, ahead of any order to stop.
+    pub has_image: bool,
+    /// Whether clients are let in.
+    pub is_serving: bool,
+    /// For heartbeats; `None` while it is unknown, or if the cluster can't cordon.
+    pub cordoned: Option<Vec<DirectoryId>>,
+    /// The first fault, until the server reports it.
+    pub fault: Option<ClusterFault>,
+    /// Called at the first fault.
+    pub on_fault: Option<Box<dyn FnOnce() + Send>>,
+}
+
+impl Agent {
+    /// `clean_epoch` is what the last clean stop has left, or -1.
+    pub fn new(
+        config: ClusterConfig,
+        membership: Arc<Membership>,
+        registration: BrokerRegistration,
+        clean_epoch: i64,
+    ) -> Agent {
+        let timing = Timing {
+            heartbeat_interval_ms: config.heartbeat_interval_ms,
+            registration_timeout_ms: config.registration_timeout_ms,
+            shutdown_timeout_ms: config.controlled_shutdown_ms.unwrap_or(0),
+        };
+        let standing = Standing {
+            lifecycle: Lifecycle::new(timing, clean_epoch, 0),
+            has_image: false,
+            is_serving: false,
+            cordoned: None,
+            fault: None,
+            on_fault: None,
+        };
+        Agent {
+            config,
+            membership,
+            registration,
+            images: watch::Sender::new(None),
+            told: Notify::new(),
+            standing: Mutex::new(standing),
+            changed: Condvar::new(),
+            started: Instant::now(),
+        }
+    }
+
+    /// The time of the state machines.
+    pub fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Sleeps until that time.
+    pub async fn sleep_until(&self, ms: u64) {
+        tokio::time::sleep(Duration::from_millis(ms.saturating_sub(self.now_ms()))).await;
+    }
+
+    /// For a look. Do not hold it across a wait.
+    pub fn standing(&self) -> MutexGuard<'_, Standing> {
+        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the standing, and wakes whoever waits for that.
+    pub fn update(&self, change: impl FnOnce(&mut Standing)) {
+        change(&mut self.standing());
+        self.changed.notify_all();
+        self.told.notify_one();
+    }
+
+    /// Blocks until the standing is as wanted, or for `limit`; says whether it is.
+    pub fn wait(&self, limit: Duration, is_wanted: impl Fn(&Standing) -> bool) -> bool {
+        let waited = self.changed.wait_timeout_while(self.standing(), limit, |it| !is_wanted(it));
+        is_wanted(&waited.unwrap_or_else(PoisonError::into_inner).0)
+    }
+
+    /// Begins the controlled shutdown.
+    pub fn shut_down(&self) {
+        self.membership.begin_shutdown();
+        self.update(|it| it.lifecycle.stop(self.now_ms()));
+    }
+
+    /// The node can't go on. It leaves the ISRs at once, whenever the server gets to its stop.
+    pub fn fail(&self, fault: ClusterFault) {
+        let mut on_fault = None;
+        self.update(|it| {
+            it.fault.get_or_insert(fault);
+            on_fault = it.on_fault.take();
+        });
+        self.shut_down();
+        if let Some(call) = on_fault {
+            call();
+        }
+    }
+}

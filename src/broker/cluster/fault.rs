@@ -1,0 +1,59 @@
+//! Why a node does not join a cluster, or leaves it unasked.
+
+use crate::broker::config::ConfigFault;
+use crate::broker::files::directory::DirectoryError;
+use crate::replica::admission::NotAdmitted;
+use crate::units::BrokerId;
+
+/// The reason and its remedy, in one line.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterFault {
+    /// It was asked to stop while it waited; nothing is wrong.
+    #[error("stopped before the node had joined the cluster")]
+    GivenUp,
+    /// The keys or passwords for the controllers can't be had.
+    #[error(transparent)]
+    Config(#[from] Box<ConfigFault>),
+    /// The data directory can't be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// Directory, settings and cluster don't fit together.
+    #[error(transparent)]
+    NotAdmitted(#[from] NotAdmitted),
+    /// A restriction in the cluster's settings can't be obeyed.
+    #[error("{0}")]
+    Unprotected(String),
+    /// The controllers can't be worked with, or refuse the node.
+    #[error("{0}")]
+    Controllers(String),
+    /// What it has waited for has not come.
+    #[error("not joined within {ms} ms (initial.broker.registration.timeout.ms): {reason}")]
+    TimedOut {
+        /// The limit.
+        ms: u64,
+        /// The last reason for waiting.
+        reason: String,
+    },
+    /// Its registration was removed.
+    #[error("node {0} was unregistered from the cluster; start it again to have it join anew")]
+    Unregistered(BrokerId),
+    /// Another process has registered with its id.
+    #[error("node id {0} was taken by another process; give each broker an id of its own")]
+    Replaced(BrokerId),
+    /// A shard has hung for longer than a session, or has ended.
+    #[error(
+        "shard {shard} has not answered for {ms} ms (broker.session.timeout.ms); its disk may hang"
+    )]
+    HungShard {
+        /// Which one.
+        shard: usize,
+        /// The limit.
+        ms: u64,
+    },
+    /// A shard has ended.
+    #[error("a shard has stopped")]
+    ShardStopped,
+    /// The thread or its runtime can't be had.
+    #[error("cannot start the thread that talks to the controllers: {0}")]
+    Thread(std::io::Error),
+}

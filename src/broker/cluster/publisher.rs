@@ -1,0 +1,197 @@
+//! The source of the shards' images in a cluster, in place of the standalone controller.
+//!
+//! It takes the observer's newest image whenever the shards have applied the last one, so one
+//! publication may hold many changes. It never takes a change back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, oneshot};
+
+use crate::broker::authorization::audit;
+use crate::broker::background::checkpoint_files;
+use crate::broker::cluster::admission;
+use crate::broker::cluster::agent::Agent;
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::cluster::observer::Published;
+use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::features::{CORDON_SINCE, METADATA_VERSION};
+use crate::broker::metadata::image::Image;
+use crate::broker::state::Shared;
+use crate::broker::state::commands::{Applied, ControllerCommand, Phase, ShardCommand};
+use crate::format::properties::DirectoryId;
+use crate::replica::lifecycle::State;
+use crate::shard::{Inbox, Mailbox};
+use crate::wire::error::ErrorCode;
+
+/// How often the start looks whether clients may come.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// The publisher's tasks run side by side, so that a shard's command never waits for that shard.
+pub(super) struct Publisher<'a> {
+    agent: &'a Agent,
+    shared: &'a Arc<Shared>,
+    shards: &'a [Mailbox<ShardCommand>],
+    /// The image that all shards show. It is locked while they change to another, and by a hold.
+    shown: Mutex<Option<Arc<Image>>>,
+}
+
+impl<'a> Publisher<'a> {
+    pub fn new(
+        agent: &'a Agent,
+        shared: &'a Arc<Shared>,
+        shards: &'a [Mailbox<ShardCommand>],
+    ) -> Publisher<'a> {
+        Publisher { agent, shared, shards, shown: Mutex::new(None) }
+    }
+
+    /// Publishes images until there is a fault.
+    pub async fn run(&self) -> ClusterFault {
+        let mut images = self.agent.images.subscribe();
+        // Or the start would seem over before the shards have counted their replicas.
+        self.shared.progress.expect();
+        loop {
+            let newest = images.borrow_and_update().clone();
+            if let Some(Published { image, end }) = newest {
+                if let Err(fault) = self.publish(image).await {
+                    return fault;
+                }
+                self.agent.membership.status().applied_end = end;
+                self.agent.update(|it| it.lifecycle.note_applied(end));
+            }
+            images.changed().await.expect("the agent has a sender");
+        }
+    }
+
+    /// Returns when the first image is applied, and all replicas are open or failed.
+    pub async fn recovered(&self) {
+        while self.shown.lock().await.is_none() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns when the node is unfenced, and its own Metadata answers name it.
+    pub async fn unfenced(&self) {
+        loop {
+            let (shown, epoch) =
+                (self.shown.lock().await.clone(), self.agent.membership.broker_epoch());
+            let own = shown.as_ref().and_then(|it| it.broker(self.shared.node));
+            let is_running = self.agent.standing().lifecycle.state() == State::Running;
+            if is_running && own.is_some_and(|it| it.epoch == epoch && !it.is_fenced) {
+                return;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Carries out what the shards would ask a standalone controller for.
+    pub async fn serve(&self, mut inbox: Inbox<ControllerCommand>) {
+        let refusal =
+            Refusal::new(ErrorCode::NotController, "the cluster's controllers decide this");
+        while let Some(command) = inbox.receive().await {
+            // Whoever asked may have given up waiting. An answer that is dropped is a refusal too.
+            match command {
+                ControllerCommand::Checkpoint { answer } => {
+                    drop(answer.send(self.checkpoint().await))
+                }
+                ControllerCommand::Hold { answer } => {
+                    let (_shown, (hold, released)) = (self.shown.lock().await, oneshot::channel());
+                    drop(answer.send(hold));
+                    let _ = released.await;
+                }
+                ControllerCommand::CreateTopics { topics, answer } => {
+                    drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
+                }
+                ControllerCommand::DeleteTopics { topics, answer } => {
+                    drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
+                }
+                ControllerCommand::Change { changes, answer, .. } => {
+                    drop(answer.send(vec![Err(refusal.clone()); changes.len()]));
+                }
+                ControllerCommand::ProducerIds { answer } => {
+                    drop(answer.send(Err(refusal.clone())))
+                }
+            }
+        }
+    }
+
+    async fn publish(&self, image: Arc<Image>) -> Result<(), ClusterFault> {
+        let mut shown = self.shown.lock().await;
+        if shown.as_ref().is_some_and(|it| Arc::ptr_eq(it, &image)) {
+            return Ok(());
+        }
+        let (Shared { config, cluster_id, .. }, is_first) = (&**self.shared, shown.is_none());
+        let applicant = admission::applicant(config, &self.agent.config);
+        applicant.check_staying(&admission::facts(cluster_id, &image))?;
+        if shown.as_ref().is_none_or(|it| has_other_settings(it, &image)) {
+            let cordoned = self.cordoned(&image);
+            self.agent.update(|it| it.cordoned = cordoned);
+        }
+        gather(self.send(&image, Phase::Prepare).await?, &image).await?;
+        let showing = self.send(&image, Phase::Show).await?;
+        self.agent.update(|it| it.has_image = true);
+        gather(showing, &image).await?;
+        if is_first {
+            audit::announce(config.authorizer.as_ref(), image.acls());
+            for shard in self.shards {
+                shard.send(ShardCommand::Serve).await.map_err(|_| ClusterFault::ShardStopped)?;
+            }
+            self.shared.progress.done(None);
+        }
+        *shown = Some(image);
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        image: &Arc<Image>,
+        phase: Phase,
+    ) -> Result<Vec<oneshot::Receiver<Applied>>, ClusterFault> {
+        let mut answers = Vec::with_capacity(self.shards.len());
+        for shard in self.shards {
+            let (answer, answered) = oneshot::channel();
+            let command = ShardCommand::Publish { image: image.clone(), phase, answer };
+            shard.send(command).await.map_err(|_| ClusterFault::ShardStopped)?;
+            answers.push(answered);
+        }
+        Ok(answers)
+    }
+
+    fn cordoned(&self, image: &Image) -> Option<Vec<DirectoryId>> {
+        image.feature(METADATA_VERSION).filter(|level| CORDON_SINCE <= *level)?;
+        let (all, own) = image.settings().of_brokers(self.shared.node);
+        let is_cordoned = self.shared.config.changed(&all, &own).is_cordoned();
+        Some(if is_cordoned { self.agent.registration.directories.clone() } else { Vec::new() })
+    }
+
+    async fn checkpoint(&self) -> Result<(), Refusal> {
+        let (shared, shards) = (self.shared.clone(), self.shards.to_vec());
+        let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
+        let written = tokio::task::spawn_blocking(write).await.ok().flatten();
+        let stopping =
+            || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
+        written
+            .ok_or_else(stopping)?
+            .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))
+    }
+}
+
+fn has_other_settings(one: &Image, other: &Image) -> bool {
+    !Arc::ptr_eq(one.settings(), other.settings()) || one.features() != other.features()
+}
+
+async fn gather(
+    answers: Vec<oneshot::Receiver<Applied>>,
+    image: &Image,
+) -> Result<(), ClusterFault> {
+    for answered in answers {
+        let applied = answered.await.map_err(|_| ClusterFault::ShardStopped)?;
+        for (id, partition, reason) in applied.failed {
+            match image.topic_by_id(id) {
+                Some(topic) => tracing::error!("partition {}-{partition}: {reason}", topic.name),
+                None => tracing::warn!("deleted partition {id:?}-{partition}: {reason}"),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! Sends the registrations and heartbeats that [`crate::replica::lifecycle`] asks for.
+
+use std::time::{Duration, Instant};
+
+use crate::broker::cluster::admission::Reasons;
+use crate::broker::cluster::agent::Agent;
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::config::ServerConfig;
+use crate::broker::metadata::features::SUPPORTED;
+use crate::client::ControllerClient;
+use crate::format::clean_shutdown::EPOCH_NONE;
+use crate::format::properties::DirectoryId;
+use crate::replica::lifecycle::{
+    Action, End, Heartbeat, HeartbeatOutcome, Registration, RegistrationOutcome,
+};
+use crate::units::{BrokerId, TopicId};
+use crate::wire::cluster::{
+    BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener, SupportedFeature,
+};
+use crate::wire::error::ErrorCode;
+use crate::wire::topics::NodeEndpoint;
+
+/// What the node registers with: one id, and one address for each listener.
+pub(super) fn request(
+    config: &ServerConfig,
+    endpoints: &[NodeEndpoint],
+    cluster_id: &str,
+    directories: Vec<DirectoryId>,
+) -> BrokerRegistration {
+    let listeners = config.listeners.iter().zip(endpoints).map(|(listener, endpoint)| Listener {
+        name: listener.name.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+        security_protocol: 2 * i16::from(listener.protocol.has_sasl)
+            + i16::from(listener.protocol.has_tls),
+    });
+    let feature = |(name, min, max): (&str, _, _)| SupportedFeature { name: name.into(), min, max };
+    BrokerRegistration {
+        broker: config.node_id,
+        cluster_id: cluster_id.to_owned(),
+        incarnation: [0; 16],
+        listeners: listeners.collect(),
+        features: SUPPORTED.map(feature).into(),
+        rack: config.cluster.as_ref().and_then(|it| it.rack.clone()),
+        directories,
+        previous_broker_epoch: EPOCH_NONE,
+    }
+}
+
+/// Runs until the lifecycle has ended.
+pub(super) async fn run(agent: &Agent) {
+    let mut sender = Sender {
+        agent,
+        client: ControllerClient::new(agent.membership.controllers.clone()),
+        incarnations: [(); 2].map(|()| TopicId::random().0),
+        reasons: Reasons::default(),
+        last_reason: String::new(),
+    };
+    let end = loop {
+        let action = agent.standing().lifecycle.poll(agent.now_ms());
+        match action {
+            Action::Register(registration) => sender.register(registration).await,
+            Action::Heartbeat(heartbeat) => sender.beat(heartbeat).await,
+            Action::WaitUntil(ms) => tokio::select! {
+                () = agent.sleep_until(ms) => {}
+                () = agent.told.notified() => {}
+            },
+            Action::End(end) => break end,
+        }
+    };
+    sender.report(end);
+}
+
+struct Sender<'a> {
+    agent: &'a Agent,
+    client: ControllerClient,
+    /// The second is for a registration that retracts the claim of a clean stop.
+    incarnations: [[u8; 16]; 2],
+    reasons: Reasons,
+    /// Why the last registration was not accepted.
+    last_reason: String,
+}
+
+impl Sender<'_> {
+    async fn register(&mut self, Registration { incarnation, previous_epoch }: Registration) {
+        let Agent { registration, membership, .. } = self.agent;
+        let request = BrokerRegistration {
+            incarnation: self.incarnations[usize::from(incarnation)],
+            previous_broker_epoch: previous_epoch,
+            ..registration.clone()
+        };
+        let answer = self.client.call(&request, membership.controllers.request_timeout()).await;
+        let (outcome, reason) = match answer {
+            Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),
+            Ok(Err(code)) => refusal(code, request.broker),
+            Err(error) if error.is_permanent() => (RegistrationOutcome::Refused, error.to_string()),
+            Err(error) => (RegistrationOutcome::Unknown, error.to_string()),
+        };
+        match outcome {
+            RegistrationOutcome::Accepted(epoch) => {
+                let (id, cluster) = (request.broker, &request.cluster_id);
+                let is_clean = previous_epoch != EPOCH_NONE;
+                tracing::info!(epoch, is_clean, "registered as broker {id} of cluster {cluster}");
+                membership.note_registration(epoch);
+            }
+            RegistrationOutcome::Refused => {}
+            RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
+                self.reasons.say(&reason)
+            }
+        }
+        self.last_reason = reason;
+        self.agent.update(|it| it.lifecycle.complete_registration(outcome, self.agent.now_ms()));
+    }
+
+    async fn beat(&mut self, heartbeat: Heartbeat) {
+        let agent = self.agent;
+        let broker = agent.registration.broker;
+        let request = BrokerHeartbeat {
+            broker,
+            broker_epoch: heartbeat.broker_epoch,
+            metadata_offset: heartbeat.metadata_offset,
+            wants_fence: heartbeat.wants_fence,
+            wants_shutdown: heartbeat.wants_shutdown,
+            offline_directories: Vec::new(),
+            cordoned_directories: agent.standing().cordoned.clone(),
+        };
+        let limit = Duration::from_millis(agent.config.heartbeat_interval_ms);
+        let answer = self.client.call(&request, limit).await;
+        let outcome = match answer {
+            Ok(Ok(HeartbeatAnswer { is_fenced, should_shut_down, .. })) => {
+                HeartbeatOutcome::Accepted { is_fenced, should_shut_down }
+            }
+            Ok(Err(ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered)) => {
+                HeartbeatOutcome::StaleEpoch
+            }
+            Ok(Err(_)) | Err(_) => HeartbeatOutcome::Failed,
+        };
+        let answer = answer.map_err(|error| error.to_string());
+        self.note(
+            answer.and_then(|it| it.map_err(|code| format!("the controller answers {code}"))),
+        );
+        let newest = agent.images.borrow();
+        agent.update(|it| {
+            if let Some(newest) = &*newest {
+                it.lifecycle.observe(newest.end, newest.image.broker(broker).map(|it| it.epoch));
+            }
+            it.lifecycle.complete_heartbeat(outcome, agent.now_ms());
+        });
+    }
+
+    /// Keeps a heartbeat's answer for monitoring, and logs the first failure of a series.
+    fn note(&self, answer: Result<HeartbeatAnswer, String>) {
+        let mut status = self.agent.membership.status();
+        match (&answer, &status.heartbeat_failure) {
+            (Err(reason), None) => tracing::warn!("a heartbeat has failed: {reason}"),
+            (Ok(_), Some(_)) => tracing::info!("heartbeats are answered again"),
+            (Ok(_), None) | (Err(_), Some(_)) => {}
+        }
+        if let Ok(answer) = &answer {
+            status.is_unfenced = !answer.is_fenced;
+            status.heartbeat_at = Some(Instant::now());
+        }
+        status.heartbeat_failure = answer.err();
+    }
+
+    fn report(self, end: End) {
+        let Sender { agent, last_reason: reason, .. } = self;
+        let (node, ms) = (agent.registration.broker, agent.config.registration_timeout_ms);
+        match end {
+            End::Stopped => {}
+            End::ShutdownTimedOut => tracing::warn!(
+                "no controller has agreed to the stop in time; the node stays in the ISRs until \
+                 its session ends"
+            ),
+            End::Refused => agent.fail(ClusterFault::Controllers(reason)),
+            End::RegistrationTimedOut => agent.fail(ClusterFault::TimedOut { ms, reason }),
+            End::Unregistered => agent.fail(ClusterFault::Unregistered(node)),
+            End::Replaced => agent.fail(ClusterFault::Replaced(node)),
+        }
+    }
+}
+
+/// Admission has looked for most of these, so they mean that the cluster has changed since.
+fn refusal(code: ErrorCode, node: BrokerId) -> (RegistrationOutcome, String) {
+    use RegistrationOutcome::{Deferred, Refused, Unknown};
+    let (outcome, meaning) = match code {
+        ErrorCode::DuplicateBrokerRegistration => {
+            let reason = format!(
+                "node id {node} is taken until its session ends: by this node's last run, or by \
+                 another broker, and then this one needs another --node-id"
+            );
+            return (Deferred, reason);
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            (Deferred, "this node's principal needs CLUSTER_ACTION on the cluster")
+        }
+        ErrorCode::InconsistentClusterId => (Refused, "it has another cluster id"),
+        ErrorCode::UnsupportedVersion => {
+            (Refused, "a feature is at a level that this node lacks; see kafka-features describe")
+        }
+        ErrorCode::InvalidRegistration => {
+            (Refused, "the data directory may be a copy of another broker's; use an empty one")
+        }
+        _ => (Unknown, "its log may say why"),
+    };
+    (outcome, format!("the controller answers the registration with {code}: {meaning}"))
+}

@@ -1,5 +1,5 @@
 //! Runs the [truncation](crate::log::truncation) of a replica. Another thread cuts and recovers the
-//! files, and the partition's reads wait meanwhile. None of this is part of the library's interface.
+//! files, and the partition's reads wait meanwhile. This is no part of the library's interface.
 
 use std::cell::{Cell, OnceCell};
 use std::future::Future;

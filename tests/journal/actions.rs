@@ -3,7 +3,7 @@
 use uringlog::disk::Lane;
 use uringlog::disk::{Disk, Place, Plan, PlanTag, Step};
 use uringlog::log::journal::retire;
-use uringlog::log::{LogState, PartitionLog};
+use uringlog::log::{LogState, OpenError, PartitionLog};
 use uringlog::units::{ByteCount, Offset};
 
 use crate::world::{HANDS, JOURNAL_OWNER, MAKER, Phase, World};
@@ -234,6 +234,8 @@ impl World {
                 return;
             }
             self.tell(|| format!("resumed topic-{slot}: {resumed:?}"));
+            let is_refused = matches!(resumed, Err(OpenError::Unusable { .. }));
+            assert!(!(is_refused && self.is_replicated), "nothing is damaged: {resumed:?}");
             if resumed.is_ok() {
                 self.shards[shard].follow_up(number, self.now);
                 self.counts.resumed += 1;
@@ -247,6 +249,7 @@ impl World {
     pub fn stop(&mut self) -> bool {
         self.disk.set_quota(None);
         self.calm_faults();
+        self.end_cuts();
         self.rest();
         if self.disk.is_crashed() {
             return false;
@@ -278,6 +281,7 @@ impl World {
             is_clean &= is_closed;
             self.note(slot);
             if is_closed {
+                self.write_checkpoint(slot);
                 self.remove(slot);
             }
         }

@@ -61,7 +61,7 @@ impl World {
                 "{stats:?}"
             );
         }
-        if self.random.one_in(2) && !self.disk.is_crashed() {
+        if self.random.one_in(2) && !self.disk.is_crashed() && !self.is_replicated {
             let waited = self.reader.take();
             let slot = self.random.size_below(self.slots.len());
             self.reader = self.locate_newest(slot);

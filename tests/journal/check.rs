@@ -25,6 +25,10 @@ impl World {
             if self.slots[slot].phase != Phase::Live {
                 continue;
             }
+            if self.is_replicated {
+                self.check_replica(slot);
+                continue;
+            }
             let logs = self.log_files(slot);
             let cursors = self.log(slot).expect("it was opened").cursors();
             let (number, is_page_cache) = (slot, self.is_page_cache());
@@ -53,7 +57,7 @@ impl World {
         self.may_gap = false;
     }
 
-    fn log_files(&self, slot: usize) -> BTreeMap<u64, Vec<u8>> {
+    pub fn log_files(&self, slot: usize) -> BTreeMap<u64, Vec<u8>> {
         let tree = self.disk.tree(&self.slots[slot].directory).expect("it was opened");
         let logs = tree.into_iter().filter_map(|(path, bytes)| {
             let file = SegmentFile::parse(path.to_str()?)?;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use uringlog::disk::sim::SimDisk;
 use uringlog::format::journal::{BLOCK_BYTES, RECORDS_START, Record, Superblock};
-use uringlog::log::{JournalError, JournalReplay};
+use uringlog::log::{JournalError, JournalReplay, PartitionLog};
 
 use crate::actions::Weights;
 use crate::check::Asked;
@@ -28,6 +28,7 @@ pub struct Kind {
     has_both_tiers: bool,
     is_crowded: bool,
     has_cache: bool,
+    is_replicated: bool,
 }
 
 const PLAIN: Kind = Kind {
@@ -40,6 +41,7 @@ const PLAIN: Kind = Kind {
     has_both_tiers: false,
     is_crowded: false,
     has_cache: false,
+    is_replicated: false,
 };
 
 const QUIET: Weights = Weights { retention: 6, topics: 0, space: 0, faults: 0 };
@@ -114,7 +116,11 @@ impl Kind {
         if self.has_producers {
             settings.config.producer_expiration_ms = u64::MAX;
         }
+        if self.is_replicated {
+            settings.config.cleanup_policy.compact = random.one_in(2);
+        }
         let mut world = World::new(settings, random);
+        world.is_replicated = self.is_replicated;
         (world.has_producers, world.is_told) = (self.has_producers, is_told);
         world.points.is_crowded = self.is_crowded;
         world.tell(|| format!("{:?}", world.settings));
@@ -139,7 +145,10 @@ impl Kind {
                 Event::CutAfterSteps(steps) => world.disk.crash_after_steps(steps),
                 Event::Act(dice) => {
                     world.random = Random::new(dice);
-                    world.act(self.weights);
+                    match self.is_replicated {
+                        true => world.act_as_follower(self.weights),
+                        false => world.act(self.weights),
+                    }
                 }
             }
         }
@@ -154,8 +163,9 @@ impl Kind {
         let is_stop = world.random.below(8) < self.stops;
         let is_closed = is_stop && !world.disk.is_crashed() && world.stop();
         world.count_journals();
-        let is_killed =
-            !world.disk.is_crashed() && (is_closed || world.random.below(8) < self.kills);
+        // The last step of a replica's life may be that of a kill, too.
+        let may_be_killed = self.is_replicated || !world.disk.is_crashed();
+        let is_killed = may_be_killed && (is_closed || world.random.below(8) < self.kills);
         world.swap_disk(if is_killed { SimDisk::reopen } else { SimDisk::crash });
         match (is_closed, is_killed) {
             (true, true) => End::Clean,
@@ -180,7 +190,8 @@ impl Kind {
             }
             is_clean = false;
             world.counts.cut_starts += 1;
-            world.swap_disk(SimDisk::crash);
+            let is_killed = self.is_replicated && world.random.one_in(2);
+            world.swap_disk(if is_killed { SimDisk::reopen } else { SimDisk::crash });
         }
         match world.start(is_clean) {
             Ok(report) => {
@@ -261,9 +272,10 @@ fn go_on(world: &mut World) {
         }
         let batch = world.batch(1, 50);
         world.append(slot, batch);
-        let before = world.high_watermark(slot);
+        let stored_end = |world: &World| world.log(slot).map(PartitionLog::stored_end);
+        let before = stored_end(world);
         world.rest();
-        assert!(before < world.high_watermark(slot), "it was appended and not acknowledged");
+        assert!(before < stored_end(world), "it was appended and not acknowledged");
     }
 }
 
@@ -400,4 +412,31 @@ fn with_a_cache_producers_and_transactions_are_as_the_batches_say() {
     let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
     let kind = Kind { name: "cached producers", weights, has_producers: true, ..CACHED };
     play_all(kind, 15_000, |it| it.cached_reads > 0 && it.tails > it.histories / 8);
+}
+
+const REPLICAS: Kind = Kind { is_replicated: true, has_both_tiers: true, ..PLAIN };
+
+fn has_truncated(it: &Counts) -> bool {
+    it.truncations > it.histories / 2 && it.cuts_of_shown > 0 && it.interrupted_cuts > 0
+}
+
+#[test]
+fn what_a_replica_has_cut_never_returns() {
+    let kind = Kind { name: "replicas", has_cache: true, has_both_tiers: false, ..REPLICAS };
+    play_all(kind, 8_000, |it| has_truncated(it) && it.rolled_back > 0 && it.reads_across_cuts > 0);
+}
+
+#[test]
+fn a_replica_is_truncated_on_full_and_failing_disks() {
+    let weights = Weights { retention: 8, topics: 0, space: 3, faults: 3 };
+    let kind =
+        Kind { name: "failing replicas", weights, has_cache: true, is_crowded: true, ..REPLICAS };
+    play_all(kind, 7_000, |it| it.truncations > it.histories / 4 && it.resumed > 0);
+}
+
+#[test]
+fn a_replica_has_the_producers_and_transactions_of_what_was_not_cut() {
+    let weights = Weights { retention: 0, ..QUIET };
+    let kind = Kind { name: "replicated producers", weights, has_producers: true, ..REPLICAS };
+    play_all(kind, 5_000, has_truncated);
 }

@@ -5,6 +5,9 @@
 //! byte, in segments that hold nothing else; nothing is there that was never appended, nor anything
 //! that was given up; and the logs go on. Where the journal itself is damaged, the replay says what
 //! may be missing.
+//!
+//! Replicas are also truncated. What was cut never returns, what was stored is there, no log has a
+//! hole, and a reader gets the bytes that it has located, none of them beyond the high watermark.
 
 mod actions;
 mod cache;
@@ -13,6 +16,8 @@ mod crowded;
 mod deferred;
 mod directed;
 mod first_blocks;
+mod followed;
+mod follower;
 mod histories;
 mod known;
 mod points;
@@ -25,5 +30,6 @@ mod shrink;
 mod start;
 mod state;
 mod throttle;
+mod truncations;
 mod turns;
 mod world;

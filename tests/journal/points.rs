@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::durable_points::{FILE_NAME, Frame, Prefix, RecoveryCheckpoint};
-use uringlog::format::journal::PartitionName;
 use uringlog::format::names::{FileKind, SegmentFile};
-use uringlog::log::SyncPolicy;
 use uringlog::log::checkpoints::{CheckpointFile, KeptCheckpoints};
-use uringlog::units::{ByteCount, Offset, PartitionId, Position, usize_of};
+use uringlog::log::{OpenError, SyncPolicy};
+use uringlog::units::{ByteCount, Offset, Position, usize_of};
 
 use crate::world::{HANDS, MAKER, Phase, ROOT, START, World};
 
@@ -35,7 +34,7 @@ impl Points {
 impl World {
     /// Between two lives.
     pub fn choose_policy(&mut self) {
-        self.points.policy = (!self.random.one_in(4)).then(|| SyncPolicy {
+        self.points.policy = (!self.random.one_in(4) || self.is_replicated).then(|| SyncPolicy {
             interval_ms: self.random.of(&[0, 1, 3, 10]),
             bytes: ByteCount(self.random.of(&[0, 5_000, 1 << 20])),
             unsynced_max: None,
@@ -81,12 +80,20 @@ impl World {
         self.points.backups.extend(self.disk.durable_bytes(&Path::new(ROOT).join(FILE_NAME)));
     }
 
+    /// Nothing else is under way.
+    pub fn void_points(&mut self, slot: usize) -> Result<(), OpenError> {
+        let mut frames = std::mem::take(&mut self.points.reached);
+        frames.push((self.slots[slot].name(), None));
+        self.points.file.write(&mut self.disk, frames)
+    }
+
     pub fn load_points(&mut self) {
         (self.points.file, self.points.reached) = (Points::new().file, Vec::new());
         if self.points.policy.is_none() {
             return;
         }
-        if !self.points.backups.is_empty() && self.random.one_in(5) {
+        // An old file would have points that a truncation has voided.
+        if !self.points.backups.is_empty() && self.random.one_in(5) && !self.is_replicated {
             self.spoil_points();
         }
         let loaded = self.points.file.load(&mut self.disk);
@@ -95,9 +102,8 @@ impl World {
 
     /// Now and then behind those of all other partitions, deleted ones too.
     pub fn points_of(&mut self, slot: usize) -> KeptCheckpoints {
-        let (all, it) = (self.points.file.points(), &self.slots[slot]);
-        let own = PartitionName { topic: it.topic, partition: PartitionId(it.index) };
-        let is_mixed = !all.is_empty() && self.random.one_in(4);
+        let (all, own) = (self.points.file.points(), self.slots[slot].name());
+        let is_mixed = !all.is_empty() && self.random.one_in(4) && !self.is_replicated;
         let others = all.iter().filter(|(name, _)| is_mixed && **name != own).map(|it| it.1);
         others.chain(all.get(&own)).flatten().cloned().collect()
     }

@@ -28,6 +28,7 @@ impl World {
         self.shards.clear();
         self.pending_opens.clear();
         self.reader = None;
+        self.lent_readers.clear();
         let mut report = self.replay()?;
         self.make_journals()?;
         self.load_points();
@@ -122,8 +123,13 @@ impl World {
             log_start: Some(known.log_start),
             leader_epoch_bump: false,
         };
-        let (spec, points) = (self.spec(slot), self.points_of(slot));
-        match PartitionLog::open_at(&mut self.disk, spec, (how, &points), self.now) {
+        let opened = if self.is_replicated {
+            self.open_followed(slot, how)
+        } else {
+            let (spec, points) = (self.spec(slot), self.points_of(slot));
+            PartitionLog::open_at(&mut self.disk, spec, (how, &points), self.now)
+        };
+        match opened {
             Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),
             Ok((log, report)) => {
                 self.tell(|| format!("opened {name}: {report}"));

@@ -43,13 +43,16 @@ impl World {
             coordinator_epoch: 5,
             commits,
         };
-        let (logs, number) = self.logs(slot);
-        let at = logs.change(number, |log| log.append_marker(&marker, now)).expect("it serves");
         let (key, value) = control::marker(commits, marker.coordinator_epoch);
         let batch = BatchBuilder::new(Codec::None).with_producer(producer_id, EPOCH, Sequence(-1));
         let mut batch = batch.transactional().control();
         batch.push(&NewRecord { key: Some(&key), ..NewRecord::value(now, &value) });
         let mut batch = batch.build();
+        if self.is_replicated {
+            return self.append_followed(slot, batch);
+        }
+        let (logs, number) = self.logs(slot);
+        let at = logs.change(number, |log| log.append_marker(&marker, now)).expect("it serves");
         batch.assign(at.base_offset, logs.log(number).leader_epoch());
         self.slots[slot].known.stage(at.base_offset.0, at.last_offset.0, batch.as_bytes().to_vec());
     }
@@ -64,7 +67,8 @@ impl World {
             let kind = first.and_then(|it| control::kind(it.key).ok());
             aborted.extend(ended.filter(|_| kind == Some(control::ABORT)));
         }
-        model.replicated(log.cursors().log_end);
+        let cursors = log.cursors();
+        model.replicated(cursors.high_watermark);
         // A snapshot has no timestamp of a batch beside that of its producer.
         let by_id = |it: &Producers| {
             let mut entries = it.entries();
@@ -72,7 +76,11 @@ impl World {
             BTreeMap::from_iter(entries.into_iter().map(|entry| (entry.producer_id, entry)))
         };
         assert_eq!(by_id(log.producers()), by_id(&model));
-        assert_eq!(log.producers().first_unstable(), model.first_unstable());
+        let unstable =
+            [log.producers(), &model].map(|it| it.first_unstable().unwrap_or(Offset::MAX));
+        // A replica may not know where a transaction began whose marker is not committed.
+        let is_cautious = cursors.high_watermark < cursors.log_end && unstable[0] < unstable[1];
+        assert!(unstable[0] == unstable[1] || is_cautious, "{unstable:?}");
         assert_eq!(Vec::from_iter(log.aborted(Offset(0), Offset::MAX).copied()), aborted);
         // A snapshot, of a roll or a clean stop, has one batch of each producer.
         let active = logs.values().next_back().filter(|_| self.counts.clean_stops == 0);
@@ -112,7 +120,7 @@ impl World {
 }
 
 /// Position, header and records of each batch.
-fn batches(log: &[u8]) -> impl Iterator<Item = (usize, BatchHeader, &[u8])> {
+pub fn batches(log: &[u8]) -> impl Iterator<Item = (usize, BatchHeader, &[u8])> {
     let mut end = 0;
     std::iter::from_fn(move || {
         let (at, header) = (end, BatchHeader::decode(&log[end..]).ok()?);

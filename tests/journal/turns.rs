@@ -113,11 +113,11 @@ impl World {
 
     fn check_rest(&self) {
         for (slot, log) in (0..self.slots.len()).filter_map(|it| Some((it, self.log(it)?))) {
-            assert!(!log.is_in_flight(), "a plan never left: {log:#?}");
+            assert!(!log.is_in_flight() || log.is_truncating(), "a plan never left: {log:#?}");
             if log.state() == LogState::Serving {
                 let is_waiting = self.slots[slot].known.is_waiting() && !self.is_page_cache();
                 assert!(!is_waiting, "something waits for ever: {log:#?}");
-                assert_eq!(log.cursors().high_watermark, log.cursors().next);
+                assert_eq!(log.stored_end(), log.cursors().next);
             }
         }
     }

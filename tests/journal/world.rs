@@ -7,12 +7,15 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Place, Plan};
 use uringlog::format::batch::{Codec, RecordBatch};
+use uringlog::format::journal::PartitionName;
 use uringlog::format::properties::DirectoryId;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, LogState, Logs, PartitionLog};
-use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
+use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 use crate::cache::{Cache, WaitingReader};
+use crate::followed::Followed;
+use crate::follower::LentReader;
 use crate::known::Known;
 use crate::points::Points;
 use crate::random::Random;
@@ -91,6 +94,14 @@ pub struct Slot {
     /// Whether its log is among those of its shard.
     pub is_open: bool,
     pub known: Known,
+    /// Takes the place of `known` in a history of replicas.
+    pub followed: Followed,
+}
+
+impl Slot {
+    pub fn name(&self) -> PartitionName {
+        PartitionName { topic: self.topic, partition: PartitionId(self.index) }
+    }
 }
 
 /// Counters over many histories, so that a test can say that it tested something.
@@ -124,6 +135,11 @@ pub struct Counts {
     pub failed_write_outs: u64,
     /// Reads of bytes that only the write cache had.
     pub cached_reads: u64,
+    pub truncations: u64,
+    /// Truncations below the high watermark.
+    pub cuts_of_shown: u64,
+    pub interrupted_cuts: u64,
+    pub reads_across_cuts: u64,
 }
 
 impl Counts {
@@ -154,6 +170,10 @@ impl Counts {
         self.direct_writes += other.direct_writes;
         self.failed_write_outs += other.failed_write_outs;
         self.cached_reads += other.cached_reads;
+        self.truncations += other.truncations;
+        self.cuts_of_shown += other.cuts_of_shown;
+        self.interrupted_cuts += other.interrupted_cuts;
+        self.reads_across_cuts += other.reads_across_cuts;
     }
 }
 
@@ -173,6 +193,9 @@ pub struct World {
     pub counts: Counts,
     pub points: Points,
     pub reader: Option<WaitingReader>,
+    /// Whether the logs are replicas.
+    pub is_replicated: bool,
+    pub lent_readers: Vec<LentReader>,
     /// Whether batches are those of idempotent and transactional producers.
     pub has_producers: bool,
     /// A sync was made to fail since the last check. What stood behind what was lost with it, in
@@ -208,6 +231,8 @@ impl World {
             may_gap: false,
             points: Points::new(),
             reader: None,
+            is_replicated: false,
+            lent_readers: Vec::new(),
             has_producers: false,
             is_told: false,
             numbers: 0,
@@ -224,6 +249,7 @@ impl World {
                 phase: Phase::Gone,
                 is_open: false,
                 known: Known::default(),
+                followed: Followed::default(),
             });
         }
         world
@@ -257,7 +283,7 @@ impl World {
             directory: slot.directory.clone(),
             topic_id: slot.topic,
             config: self.settings.config.clone(),
-            leader_epoch: LeaderEpoch(0),
+            leader_epoch: LeaderEpoch(if self.is_replicated { i32::MAX } else { 0 }),
             jitter_seed: 1,
         }
     }
@@ -270,7 +296,9 @@ impl World {
         topic[..8].copy_from_slice(&number.to_be_bytes().repeat(2));
         let at = &mut self.slots[slot];
         (at.number, at.topic, at.known) = (number, TopicId(topic), Known::default());
-        let (mut log, plan) = PartitionLog::create(self.spec(slot), self.now);
+        let create =
+            if self.is_replicated { PartitionLog::create_replica } else { PartitionLog::create };
+        let (mut log, plan) = create(self.spec(slot), self.now);
         let finished = self.disk.run(plan);
         if self.disk.is_crashed() {
             return;
@@ -335,6 +363,9 @@ impl World {
 
     /// Appends a batch and notes it.
     pub fn append(&mut self, slot: usize, batch: RecordBatch) {
+        if self.is_replicated {
+            return self.append_followed(slot, batch);
+        }
         let mut bytes = batch.as_bytes().to_vec();
         let now = self.now;
         let Some(log) = self.log(slot).filter(|log| log.state() == LogState::Serving) else {
@@ -359,6 +390,9 @@ impl World {
     /// What an acknowledgement and the checkpoints say.
     pub fn note(&mut self, slot: usize) {
         let Some(log) = self.log(slot) else { return };
+        if self.is_replicated {
+            return self.note_replica(slot);
+        }
         let (cursors, refuses) = (log.cursors(), log.append_refusal().is_some());
         let safe = if self.is_page_cache() { cursors.durable_end } else { cursors.high_watermark };
         let known = &mut self.slots[slot].known;

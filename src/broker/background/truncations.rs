@@ -1,6 +1,6 @@
 //! After a truncation the files at the root of the data directory still describe the old log. A
-//! start would take its recovery point, high watermark, log start, cleaner offset and durable points
-//! for those of the batches that replace it. So they are rewritten before the first of these.
+//! start would take its recovery point, high watermark, log start, cleaner offset and durable
+//! points for those of the batches that replace it. So they are rewritten before the next append.
 
 use std::cell::Cell;
 use std::rc::Rc;

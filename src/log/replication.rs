@@ -11,8 +11,8 @@
 
 use std::collections::VecDeque;
 
-use super::partition::{LogSpec, LogState, PartitionLog, Target};
-use crate::disk::Plan;
+use super::partition::{Cause, LogSpec, LogState, PartitionLog, Target};
+use crate::disk::{FileId, Plan};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 /// So many ends of uncommitted batches are remembered, in 160 KiB. Of a longer tail only every
@@ -139,6 +139,21 @@ impl PartitionLog {
     /// The newest entry of the epoch cache.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest().map(|it| it.epoch)
+    }
+
+    /// The newest record of the commit journal that may have batches of the log.
+    pub fn last_record(&self) -> Option<u64> {
+        self.journaled.last()
+    }
+
+    /// Ends the log without touching its folder. Returns the files that are left to be closed.
+    ///
+    /// # Panics
+    /// While a plan of the log is in flight.
+    pub fn abandon(&mut self) -> Vec<FileId> {
+        assert!(!self.is_in_flight(), "a plan is still under way");
+        self.stop(LogState::Offline(Cause::Retired));
+        self.open_files().collect()
     }
 
     /// A batch was just staged.

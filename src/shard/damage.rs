@@ -1,5 +1,5 @@
 //! Damage that is found while a log serves, by a reader or by the scrubber: hidden at once, and
-//! reported like every other loss.
+//! reported like every other loss. A replica is [healed](super::healing) instead.
 
 use std::path::Path;
 
@@ -44,6 +44,14 @@ impl Partition {
         let (done, reported) = oneshot::channel();
         // A read error may pass. Consumers wait at it, and skip nothing that may come back.
         let is_known = loss.kind == LossKind::Damaged && !self.cell.log_mut().hide(corrupt_range);
+        if self.is_replica() {
+            let kept = self.keep_until_healed(loss);
+            runtime::spawn(async move {
+                kept.await;
+                let _ = done.send(());
+            });
+            return reported;
+        }
         let (partition, directory) = (self.clone(), self.cell.directory.clone());
         runtime::spawn(async move {
             let (core, epoch) = (&partition.core, partition.leader_epoch());

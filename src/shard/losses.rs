@@ -157,6 +157,36 @@ impl LossReport {
         true
     }
 
+    /// Adds what a replica lacks until it has fetched it again. Nothing is lost, and no epoch ends.
+    pub fn keep_until_healed(&mut self, loss: Loss) {
+        if self.losses().any(|it| *it == loss) {
+            return;
+        }
+        let path = self.path.display();
+        tracing::warn!("{path}: to be fetched again: {loss}");
+        let entry = Entry { loss, time: now(), epoch: None };
+        if let Err(error) = append(&self.path, entry.print()) {
+            tracing::warn!("{path} can't be written, so a restart would forget that: {error}");
+        }
+        self.entries.push(entry);
+    }
+
+    /// The lowest offset that a line names as lost.
+    #[cfg(feature = "server")]
+    pub fn first_offset(&self) -> Option<Offset> {
+        self.losses().filter(|it| it.kind != LossKind::Torn).filter_map(|it| it.from).min()
+    }
+
+    /// Removes the report of a replica that was cut before all that it names.
+    #[cfg(feature = "server")]
+    pub fn remove(directory: &Path) {
+        let path = directory.join(FILE_NAME);
+        let removed = std::fs::remove_file(&path).and_then(|()| File::open(directory)?.sync_all());
+        if let Some(error) = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
+            tracing::warn!("{}: {error}; the next start cuts the replica again", path.display());
+        }
+    }
+
     /// All losses, oldest first.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
         self.entries.iter().map(|it| &it.loss)
@@ -201,11 +231,12 @@ impl Tally {
 }
 
 impl Unsynced {
-    /// `None` unless a failed sync has stopped the log while it had such records.
+    /// `None` unless a failed sync has stopped the log while it had such records. A replica gets
+    /// them from its leader again.
     fn of(log: &PartitionLog) -> Option<Unsynced> {
         let (from, to) = (Some(log.cursors().durable_end), Some(log.stored_end()));
         let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
-        (has_failed && from < to).then(|| Unsynced {
+        (has_failed && from < to && !log.is_replica()).then(|| Unsynced {
             directory: log.directory().to_path_buf(),
             loss: Loss { kind: LossKind::Unsynced, from, to, ..Loss::default() },
             epoch: Some(log.leader_epoch()),

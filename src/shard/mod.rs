@@ -17,6 +17,7 @@ mod engine;
 mod error;
 mod follow;
 mod full_disk;
+mod healing;
 mod journal;
 pub mod journals;
 mod lent;

@@ -66,6 +66,8 @@ pub(crate) struct PartitionCell {
     pub is_uncleanable: Cell<bool>,
     /// What a failed sync may have taken.
     pub unsynced: OnceCell<Arc<Unsynced>>,
+    /// Of a replica: the first offset that is known to be damaged or missing.
+    pub(super) damaged_from: Cell<Option<Offset>>,
     /// Whether the log has been told that one of its indexes is wrong.
     pub has_wrong_index: Cell<bool>,
     /// What readers get without a check.
@@ -102,6 +104,7 @@ impl PartitionCell {
             headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),
             unsynced: OnceCell::new(),
+            damaged_from: Cell::new(None),
             trust: RefCell::default(),
             loaded: Notify::new(),
             confirming: Arc::default(),

@@ -231,6 +231,7 @@ impl Partition {
             partition.cell.loaded.notify_waiters();
             partition.core.note_loaded(&partition.cell, &[segment]);
             partition.core.enter_and_reap();
+            partition.note_failed_load(segment, failed).await;
             // Whoever waited may have given up.
             let _ = outcome.send(failed);
         });

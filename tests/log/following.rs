@@ -11,10 +11,10 @@ use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::producers::{Ended, Marker};
 use uringlog::log::{
-    AppendOrigin, Durability, LogConfig, LogSpec, Opening, PartitionLog, ReplicateError,
+    AppendOrigin, Durability, LogConfig, LogSpec, OpenError, Opening, PartitionLog, ReplicateError,
 };
 use uringlog::units::{
-    ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
+    ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
 };
 
 use crate::support::{CLEAN, KILLED, START, Store, batch, config, idempotent, spec};
@@ -187,6 +187,18 @@ fn a_power_cut_leaves_a_prefix_with_all_that_was_stored() {
         assert!(stored <= left.len(), "after {steps} steps");
         assert_eq!(bytes_of(&left), bytes_of(&unusual()[..left.len()]), "after {steps} steps");
     }
+}
+
+/// KAFKA-14616: a topic was made again while the broker was away, and got the old one's folder.
+#[test]
+fn the_folder_of_a_namesake_is_not_opened() {
+    let config = config(Durability::PageCache);
+    let mut disk = replica(config.clone()).disk.reopen();
+    let (spec, known) = (spec_of(config), (KILLED, &[][..], Offset(0)));
+    let (expected, found) = (TopicId([8; 16]), spec.topic_id);
+    let spec = LogSpec { topic_id: expected, ..spec };
+    let opened = PartitionLog::open_replica(&mut disk, spec, known, START);
+    assert_eq!(opened.err(), Some(OpenError::TopicId { expected, found }));
 }
 
 #[test]

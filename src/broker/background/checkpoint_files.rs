@@ -15,7 +15,15 @@ pub fn write(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
-    let _alone = shared.log_dir().root.checkpointing.lock();
+    let log_dir = shared.log_dir();
+    let _alone = log_dir.root.checkpointing.lock();
+    log_dir.startup_state().checkpoints.covering_cuts(|| write_reports(shared, shards))
+}
+
+fn write_reports(
+    shared: &Shared,
+    shards: &[Mailbox<ShardCommand>],
+) -> Option<Result<(), DirectoryError>> {
     let mut all = Vec::new();
     for shard in shards {
         let (answer, answered) = oneshot::channel();

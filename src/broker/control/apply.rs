@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
+use crate::broker::control::replicas;
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::deletion;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
@@ -16,6 +17,8 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
+use crate::broker::state::openings::Id;
+use crate::broker::state::replicas::Past;
 use crate::disk::{DiskError, Place};
 use crate::shard::{EngineError, Inbox, Partition, runtime};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
@@ -66,6 +69,7 @@ async fn apply_and_tell(
 ) -> Applied {
     let mut applying = std::pin::pin!(async {
         match phase {
+            _ if image.is_of_cluster() => broker.apply_as_member(image, phase).await,
             Phase::Prepare => broker.prepare(image).await,
             Phase::Show => broker.follow(image).await,
         }
@@ -109,6 +113,31 @@ impl BrokerShard {
             | ShardCommand::Serve
             | ShardCommand::Stop => {}
         }
+    }
+
+    /// In a cluster the shard has only this node's replicas, and no coordinator.
+    async fn apply_as_member(&self, image: Arc<Image>, phase: Phase) -> Applied {
+        let before = self.image();
+        match phase {
+            Phase::Prepare => {
+                self.openings.follow(&image);
+                self.follow_settings(&before, &image);
+                self.tell_listeners(&before, &image).await;
+                replicas::prepare(self, &image).await;
+            }
+            Phase::Show => {
+                self.show_with_listeners(image.clone());
+                replicas::follow(self, &before, &image).await;
+            }
+        }
+        Applied::default()
+    }
+
+    fn show_with_listeners(&self, image: Arc<Image>) {
+        if self.shard == 0 {
+            self.shared.listeners.show(image.settings().clone());
+        }
+        self.show(image);
     }
 
     /// Makes the partitions that are new in the image. Those of the first image are only noted.
@@ -178,10 +207,7 @@ impl BrokerShard {
         let (before, mut applied) = (self.image(), Applied::default());
         let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
         let gone: Vec<Arc<Topic>> = gone.cloned().collect();
-        if self.shard == 0 {
-            self.shared.listeners.show(image.settings().clone());
-        }
-        self.show(image);
+        self.show_with_listeners(image);
         self.update_coordinators();
         self.coordinators.topics_deleted(&gone);
         for topic in gone {
@@ -262,11 +288,13 @@ impl BrokerShard {
         let image = self.image();
         let report = |topic: &Arc<Topic>, number, partition: Partition| {
             let cursors = partition.cursors();
+            // A replica's line lets its next opening notice that its first segments are gone.
+            let has_line = partition.is_replica() || partition.needs_log_start_checkpoint();
             PartitionReport {
                 key: (topic.name.clone(), number),
                 recovery_point: cursors.recovery_point,
                 first_dirty: partition.first_dirty(),
-                log_start: partition.needs_log_start_checkpoint().then_some(cursors.log_start),
+                log_start: has_line.then_some(cursors.log_start),
                 high_watermark: cursors.high_watermark,
                 folder: Folder::Open(partition.cell.log().offset_copy()),
             }
@@ -277,12 +305,20 @@ impl BrokerShard {
                 let key = (topic.name.clone(), number);
                 if let Some(partition) = self.open_partition(topic.id, number) {
                     reports.push(report(topic, number, partition));
-                } else if self.owns(topic.id, number) && self.openings.is_old((topic.id, number)) {
+                } else if self.keeps_lines(&image, (topic.id, number)) {
                     reports.push(self.report_of_start(key, topic.id));
                 }
             }
         }
         reports
+    }
+
+    /// Whether the checkpoints are about the folder of a partition that is not open.
+    fn keeps_lines(&self, image: &Image, id: Id) -> bool {
+        match image.is_of_cluster() {
+            true => self.replicas.closed.borrow().get(&id).is_some_and(|it| *it != Past::New),
+            false => self.owns(id.0, id.1) && self.openings.is_old(id),
+        }
     }
 
     /// A partition that was never opened stands where it stood.
@@ -291,7 +327,8 @@ impl BrokerShard {
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let lines = checkpoints.lines(&key);
         let (log_start, first_dirty) = (lines.log_start, lines.first_dirty);
-        let (high_watermark, folder) = (recovery_point, Folder::Unopened(topic, lines));
+        let high_watermark = checkpoints.high_watermark(&key).unwrap_or(recovery_point);
+        let folder = Folder::Unopened(topic, lines);
         PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark, folder }
     }
 }

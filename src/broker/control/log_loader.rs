@@ -11,7 +11,7 @@ use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::disk::plain::PlainDisk;
-use crate::disk::{Disk, DiskError, errors};
+use crate::disk::{Disk, DiskError, Plan, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, ReportDoubts};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
@@ -102,7 +102,7 @@ impl LogLoader {
         let may_stop = *is_old && !self.log_dir().startup_state().was_clean;
         let opened = match arrival {
             Arrival::Create => {
-                let mut log = create(disk, spec)?;
+                let mut log = create(disk, PartitionLog::create(spec, now()))?;
                 let tally =
                     if *is_old { self.report_gone(name, &mut log) } else { Tally::default() };
                 Ok((log, (None, tally)))
@@ -224,9 +224,11 @@ impl LogLoader {
     }
 }
 
-fn create(disk: &mut PlainDisk, spec: LogSpec) -> Result<PartitionLog, EngineError> {
-    let directory = spec.directory.to_path_buf();
-    let (mut log, plan) = PartitionLog::create(spec, now());
+pub(super) fn create(
+    disk: &mut PlainDisk,
+    (mut log, plan): (PartitionLog, Plan),
+) -> Result<PartitionLog, EngineError> {
+    let directory = log.directory().to_path_buf();
     let finished = disk.run(plan);
     finished.result.map_err(|failure| EngineError::Disk { directory, error: failure.error })?;
     log.complete(finished, now());

@@ -6,6 +6,12 @@ mod log_loader;
 
 pub mod opener;
 
+mod strays;
+
+mod replica_loader;
+
+pub(crate) mod replicas;
+
 mod retries;
 
 pub mod apply;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::broker::control::log_loader::{LoadFailure, LogLoader};
-use crate::broker::control::retries;
+use crate::broker::control::{replicas, retries};
 use crate::broker::files::capacity;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -31,6 +31,9 @@ const RETENTION_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The shard's task: begins openings while there is room for them.
 pub async fn run(broker: Rc<BrokerShard>) {
+    if broker.shared.cluster.is_some() {
+        return open_queued(&broker, replicas::open).await;
+    }
     broker.served().await;
     if broker.shard == 0 {
         broker
@@ -45,6 +48,13 @@ pub async fn run(broker: Rc<BrokerShard>) {
     runtime::spawn(raise_epochs(broker.clone()));
     runtime::spawn(open_deferred(broker.clone()));
     runtime::spawn(retries::run(broker.clone()));
+    open_queued(&broker, open).await;
+}
+
+async fn open_queued<F>(broker: &Rc<BrokerShard>, open: fn(Rc<BrokerShard>, Id) -> F)
+where
+    F: Future<Output = ()> + 'static,
+{
     let most = capacity::openings_max(broker.shared.shards);
     loop {
         while let Some(id) = broker.openings.next(most) {

@@ -16,6 +16,8 @@ pub struct Checkpoints {
     pub(super) recovery_points: HashMap<PartitionKey, Offset>,
     pub(super) log_starts: HashMap<PartitionKey, Offset>,
     pub(super) first_dirty: HashMap<PartitionKey, Offset>,
+    /// `None` unless they were asked for: a standalone log shows all that it has.
+    pub(super) high_watermarks: Option<HashMap<PartitionKey, Offset>>,
     pub(super) are_starts_confirmed: bool,
     pub(super) is_dirty_confirmed: bool,
     /// The folders to which those two don't apply.
@@ -89,6 +91,9 @@ impl Checkpoints {
         // This line stays: it tells a folder that is not mounted from one that never was.
         let point = self.recovery_points.get_mut(key).filter(|it| end < **it);
         let mut is_cut = point.map(|it| *it = Offset(0)).is_some();
+        let lines = self.high_watermarks.as_mut();
+        let line = lines.and_then(|it| it.get_mut(key)).filter(|it| end < **it);
+        is_cut |= line.map(|it| *it = end).is_some();
         for file in [&mut self.log_starts, &mut self.first_dirty] {
             is_cut |= Some(&end) < file.get(key) && file.remove(key).is_some();
         }

@@ -252,10 +252,17 @@ impl DataDirectory {
             recovery_points,
             log_starts,
             first_dirty,
+            high_watermarks: None,
             are_starts_confirmed,
             is_dirty_confirmed,
             lacking_copies: known.lacking().map(str::to_owned).collect(),
         }
+    }
+
+    /// Reads `replication-offset-checkpoint`. If that fails, replicas show nothing until their
+    /// leaders have answered.
+    pub(super) fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
+        self.read_checkpoint(&Known::load(&self.path), HIGH_WATERMARKS).0
     }
 
     /// The damaged files at the root that no log has been told of.
@@ -332,10 +339,15 @@ impl DataDirectory {
     pub(super) fn cut_checkpoints(
         &self,
         ends: &HashMap<PartitionKey, Offset>,
+        has_high_watermarks: bool,
     ) -> Result<(), DirectoryError> {
         let mut all = self.checkpoints();
+        all.high_watermarks = has_high_watermarks.then(|| self.high_watermarks());
         if ends.iter().filter(|(key, end)| all.cut(key, **end)).count() == 0 {
             return Ok(());
+        }
+        if let Some(lines) = all.high_watermarks {
+            replace(&self.path.join(HIGH_WATERMARKS), print_lines(lines).as_bytes())?;
         }
         // The log starts come last: their file's time vouches for the others.
         let files = [
@@ -343,10 +355,10 @@ impl DataDirectory {
             (FIRST_DIRTY, all.first_dirty, all.is_dirty_confirmed),
             (LOG_STARTS, all.log_starts, all.are_starts_confirmed),
         ];
-        let files = files.map(|(name, lines, is_confirmed)| {
-            let entry = |((topic, partition), offset)| PartitionOffset { topic, partition, offset };
-            let entries = Vec::from_iter(BTreeMap::from_iter(lines).into_iter().map(entry));
-            Replacement { name, text: checkpoint::print_offsets(&entries), is_confirmed }
+        let files = files.map(|(name, lines, is_confirmed)| Replacement {
+            name,
+            text: print_lines(lines),
+            is_confirmed,
         });
         Known::load(&self.path).announce(&files)?;
         self.replace_checkpoints(&files)
@@ -433,6 +445,11 @@ impl DataDirectory {
         let lines = entries.into_iter().map(|it| ((it.topic, it.partition), it.offset));
         (lines.collect(), is_confirmed)
     }
+}
+
+fn print_lines(lines: HashMap<PartitionKey, Offset>) -> String {
+    let entry = |((topic, partition), offset)| PartitionOffset { topic, partition, offset };
+    checkpoint::print_offsets(&Vec::from_iter(BTreeMap::from_iter(lines).into_iter().map(entry)))
 }
 
 fn print(reports: &[PartitionReport], offset: fn(&PartitionReport) -> Option<Offset>) -> String {

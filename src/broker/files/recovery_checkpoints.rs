@@ -42,6 +42,11 @@ impl RecoveryCheckpoints {
         lock(&self.found).get(&name).cloned().unwrap_or_default()
     }
 
+    /// Whether the file has points of a partition, of this run or an earlier one.
+    pub fn has(&self, name: PartitionName) -> bool {
+        lock(&self.file).points().contains_key(&name)
+    }
+
     /// The partition is open. With `is_short` it ends before one of its points, which other records
     /// must never pass for.
     ///

@@ -11,6 +11,7 @@ use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
+use crate::log::Cursors;
 use crate::units::Offset;
 
 /// The checkpoints of the start, less what has proven stale.
@@ -48,6 +49,46 @@ impl StartupCheckpoints {
         self.state().checkpoints.lines(key)
     }
 
+    /// For a member of a cluster, before the first replica is opened. Blocks.
+    pub fn read_high_watermarks(&self, root: &DataDirectory) {
+        let lines = root.high_watermarks();
+        self.state().checkpoints.high_watermarks = Some(lines);
+    }
+
+    /// What a replica is known to have had committed; `None` in standalone mode.
+    pub fn high_watermark(&self, key: &PartitionKey) -> Option<Offset> {
+        let state = self.state();
+        Some(state.checkpoints.high_watermarks.as_ref()?.get(key).copied().unwrap_or_default())
+    }
+
+    /// A replica's log is closed while the server runs, and will be opened from where it stands.
+    pub fn replace(&self, key: &PartitionKey, cursors: Cursors, first_dirty: Option<Offset>) {
+        let all = &mut self.state().checkpoints;
+        all.recovery_points.insert(key.clone(), cursors.recovery_point);
+        all.log_starts.insert(key.clone(), cursors.log_start);
+        all.high_watermarks.get_or_insert_default().insert(key.clone(), cursors.high_watermark);
+        all.first_dirty.remove(key);
+        all.first_dirty.extend(first_dirty.map(|it| (key.clone(), it)));
+    }
+
+    /// The folder with this name is gone. The files may have lines of this run about it, which the
+    /// next [`StartupCheckpoints::cut`] removes, unless they are written anew before.
+    pub fn forget(&self, key: &PartitionKey) {
+        let mut state = self.state();
+        state.checkpoints.cut(key, Offset(0));
+        state.unwritten.insert(key.clone(), Offset(0));
+    }
+
+    /// Runs `write`, which writes all files anew. If it succeeds, no earlier cut is left to do. The
+    /// caller holds the directory's lock for checkpoints.
+    pub fn covering_cuts<E>(
+        &self,
+        write: impl FnOnce() -> Option<Result<(), E>>,
+    ) -> Option<Result<(), E>> {
+        let ends = self.state().unwritten.clone();
+        Some(write()?.inspect(|()| self.note_written(&ends)))
+    }
+
     /// Takes back what the checkpoints say of a partition beyond `end`. Blocks; those who wait
     /// meanwhile share the next write.
     ///
@@ -65,8 +106,8 @@ impl StartupCheckpoints {
         let _alone = root.checkpointing.lock();
         let ends = self.state().unwritten.clone();
         if ends.contains_key(key) {
-            root.cut_checkpoints(&ends)?;
-            self.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
+            root.cut_checkpoints(&ends, self.high_watermark(key).is_some())?;
+            self.note_written(&ends);
         }
         Ok(())
     }
@@ -89,6 +130,10 @@ impl StartupCheckpoints {
                 tracing::info!("{name} is younger than its checkpoints, which are not used");
             }
         }
+    }
+
+    fn note_written(&self, ends: &HashMap<PartitionKey, Offset>) {
+        self.state().unwritten.retain(|key, end| ends.get(key) != Some(end));
     }
 
     /// Whether the files have to follow.

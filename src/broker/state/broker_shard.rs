@@ -2,7 +2,7 @@
 //! the controller.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,8 +26,9 @@ use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
 use crate::broker::state::controller_calls::{ControllerCalls, PRODUCER_ID_WAIT_MAX};
-use crate::broker::state::openings::Openings;
+use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
+use crate::broker::state::replicas::Replicas;
 use crate::broker::state::replication::Replication;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
@@ -96,6 +97,8 @@ pub struct BrokerShard {
     pub(crate) large_requests: Semaphore,
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
+    /// In a cluster: the replicas that are closed or failed.
+    pub replicas: Replicas,
     /// Held while durable points of this shard are written.
     pub(crate) checkpoint_writes: Mutex<()>,
     /// Partitions that are there and could not be opened, with the reason.
@@ -138,6 +141,7 @@ impl BrokerShard {
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
             openings: Openings::new(),
+            replicas: Replicas::default(),
             checkpoint_writes: Mutex::default(),
             unopened: RefCell::default(),
         })
@@ -242,6 +246,28 @@ impl BrokerShard {
     /// Takes a topic's partitions out: clients no longer find them.
     pub(crate) fn take(&self, topic: TopicId) -> impl Iterator<Item = (PartitionId, Partition)> {
         self.partitions.borrow_mut().remove(&topic).into_iter().flatten()
+    }
+
+    /// The same for one partition.
+    pub(crate) fn take_one(&self, (topic, number): Id) -> Option<Partition> {
+        let mut partitions = self.partitions.borrow_mut();
+        let own = partitions.get_mut(&topic)?;
+        let taken = own.remove(&number);
+        if own.is_empty() {
+            partitions.remove(&topic);
+        }
+        taken
+    }
+
+    /// The open partitions that `is_wanted` picks.
+    pub(crate) fn open_partitions_where(
+        &self,
+        is_wanted: impl Fn(Id, &Partition) -> bool,
+    ) -> BTreeSet<Id> {
+        let partitions = self.partitions.borrow();
+        let all = partitions.iter().flat_map(|(topic, own)| own.iter().map(|it| (*topic, it)));
+        let named = all.map(|(topic, (number, partition))| ((topic, *number), partition));
+        named.filter(|(id, partition)| is_wanted(*id, partition)).map(|(id, _)| id).collect()
     }
 
     /// The topic that a request names.

@@ -24,6 +24,8 @@ pub mod routing;
 
 pub mod openings;
 
+pub mod replicas;
+
 pub mod write_rules;
 
 pub use broker_shard::{BrokerShard, CONTROLLER_WAIT_MAX, Links, OnEffect};

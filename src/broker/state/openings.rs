@@ -74,6 +74,11 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
+    /// One that the start waits for.
+    pub(crate) fn awaited() -> Pending {
+        Pending { is_awaited: true, ..Pending::default() }
+    }
+
     /// One that neither the start nor the controller waits for.
     pub(crate) fn unattended(topic: Arc<Topic>) -> Pending {
         Pending { unattended: Some(topic), ..Pending::default() }
@@ -247,6 +252,46 @@ impl BrokerShard {
             self.openings.enqueue(Priority::Due, id);
         }
         self.count_pending();
+    }
+
+    /// Has a replica opened in its turn.
+    pub(crate) fn enqueue_opening(&self, id: Id, pending: Pending) {
+        if pending.is_awaited {
+            self.shared.progress.expect();
+        }
+        self.openings.pending.borrow_mut().insert(id, pending);
+        self.openings.enqueue(Priority::Due, id);
+        self.count_pending();
+    }
+
+    /// The caller works on a replica's log or folder, until [`BrokerShard::end_opening`].
+    pub(crate) fn begin_opening(&self, id: Id) {
+        let pending = Pending { is_begun: true, ..Pending::default() };
+        self.openings.pending.borrow_mut().insert(id, pending);
+        self.openings.running.update(|it| it + 1);
+    }
+
+    /// An opening of a replica is over, with what was found if it has recovered a log.
+    pub(crate) fn end_opening(&self, id: Id, opened: Option<Opened>) {
+        self.openings.running.update(|it| it - 1);
+        self.openings.changed.notify_one();
+        self.remove_pending(id, opened);
+    }
+
+    /// A replica is not opened after all, unless that has begun.
+    pub(crate) fn cancel_opening(&self, id: Id) {
+        if self.openings.pending.borrow().get(&id).is_some_and(|it| !it.is_begun) {
+            self.remove_pending(id, None);
+        }
+    }
+
+    fn remove_pending(&self, id: Id, opened: Option<Opened>) {
+        let pending = self.openings.pending.borrow_mut().remove(&id).expect("it is pending");
+        if pending.is_awaited {
+            self.shared.progress.done(opened);
+        }
+        self.count_pending();
+        pending.waiters.into_iter().for_each(|waiter| waiter(self));
     }
 
     pub(crate) fn count_pending(&self) {

@@ -75,6 +75,11 @@ impl Shared {
         self.log_dir()
     }
 
+    /// See [`Membership::note_loss`].
+    pub(crate) fn note_loss(&self) {
+        self.cluster.iter().for_each(|it| it.note_loss());
+    }
+
     /// The change that gives a partition a higher leader epoch, unless it is gone or has that
     /// already.
     pub(crate) fn epoch_change(&self, id: (TopicId, PartitionId), epoch: LeaderEpoch) -> Decide {

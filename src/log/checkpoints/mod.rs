@@ -87,6 +87,15 @@ impl PartitionLog {
         })
     }
 
+    /// For a log that was just opened: whether it ends at its point, and the segments before that
+    /// are not those that it had then.
+    pub fn has_other_segments_than_its_point(&self) -> bool {
+        self.checkpoints.last.as_ref().is_some_and(|it| {
+            (it.segment, it.next) == (self.active.base, self.cursors.log_end)
+                && it.sealed != self.sealed_crc(it.segment)
+        })
+    }
+
     /// Recovery began at this point.
     pub(super) fn opened_at(&mut self, point: Arc<RecoveryCheckpoint>) {
         let is_current = point.sealed == self.sealed_crc(point.segment);

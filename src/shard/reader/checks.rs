@@ -85,7 +85,7 @@ impl Partition {
                 Err(error) if error.shows_damage() && std::mem::take(&mut is_first) => {
                     self.distrust();
                 }
-                outcome => return outcome,
+                outcome => return self.check_undamaged().and(outcome),
             }
         }
     }

@@ -1,5 +1,6 @@
 //! What a replica shows, and keeps, of records that are not known to be committed.
 
+use uringlog::disk::Disk;
 use uringlog::log::replication::UNCOMMITTED_ENDS_MAX;
 use uringlog::log::{Durability, LogConfig, LogState, Opening, TimestampSearch};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
@@ -23,9 +24,14 @@ fn assert_shows(replica: &mut Sim, end: u64) {
     assert_eq!(replica.log.cursors().high_watermark, Offset(end));
     let expected = Vec::from_iter((0..end).step_by(2).map(|base| (base, base + 1)));
     assert_eq!(replica.read_from(Offset(0)), expected);
-    let newest = match replica.log.max_timestamp_search().expect("it serves") {
-        TimestampSearch::Scan(scan) => Some(scan.timestamp),
-        _ => None,
+    let newest = loop {
+        match replica.log.max_timestamp_search().expect("it serves") {
+            TimestampSearch::Scan(scan) => break Some(scan.timestamp),
+            TimestampSearch::Load(plan) => {
+                drop(replica.log.complete(replica.disk.run(plan), START))
+            }
+            TimestampSearch::Loading | TimestampSearch::Nothing => break None,
+        }
     };
     assert_eq!(newest, end.checked_sub(2).map(time_of));
 }

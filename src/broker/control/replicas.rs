@@ -1,0 +1,258 @@
+//! How a shard of a cluster's member follows the image: it has an open log for each of this node's
+//! replicas that is placed on it, and no other.
+//!
+//! Images may be far apart, so only their difference counts. A topic that is made again has the
+//! same folder names and may be placed on other shards. So all shards retire in the first phase,
+//! and open in the second.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::broker::control::log_loader::LoadFailure;
+use crate::broker::control::replica_loader::{Loaded, ReplicaLoader};
+use crate::broker::control::strays;
+use crate::broker::files::deletion;
+use crate::broker::files::directory::{PartitionKey, deleted_name};
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::registration::Role;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::openings::{Id, Pending};
+use crate::broker::state::replicas::Past;
+use crate::disk::reserve::Need;
+use crate::disk::{DiskError, Place};
+use crate::shard::{Partition, PartitionSpec, runtime};
+use crate::units::{PartitionId, TopicId};
+
+/// The first phase: frees the folder names of all that this node no longer has.
+pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
+    let before = broker.image();
+    if !before.is_of_cluster() && broker.shard == 0 {
+        let (shared, image) = (broker.shared.clone(), image.clone());
+        broker.engine.spawn_blocking(move || strays::begin(&shared, &image)).await;
+    }
+    let mut gone = Vec::new();
+    for topic in changed(&before, image) {
+        let stays = |number| {
+            image.topic_by_id(topic.id).is_some_and(|it| is_own(broker, image, it, number))
+        };
+        let left =
+            topic.partitions().filter(|it| is_own(broker, &before, topic, *it) && !stays(*it));
+        gone.extend(left.map(|number| (topic, number)));
+    }
+    // None of them is opened while the others are waited for.
+    gone.iter().for_each(|(topic, number)| cancel(broker, (topic.id, *number)));
+    for (topic, number) in gone {
+        retire(broker, topic, number).await;
+        runtime::yield_to_reactor().await;
+    }
+    broker.replicas.journaled.borrow_mut().retain(|_, record| !broker.engine.pass_record(*record));
+}
+
+/// The second phase, once `image` is shown: has the new replicas opened. Those of the first image
+/// are waited for, because the node must know what it has before it is unfenced.
+pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) {
+    let is_start = !before.is_of_cluster();
+    for topic in changed(image, before) {
+        let (known, config) = (before.topic_by_id(topic.id), broker.config_of(topic));
+        for number in topic.partitions().filter(|it| is_own(broker, image, topic, *it)) {
+            if let Some(open) = broker.open_partition(topic.id, number) {
+                if open.config() != config {
+                    open.reconfigure(config.clone());
+                }
+                open.become_follower(topic.leader_epoch(number).expect("it is of the topic"));
+            } else if !known.is_some_and(|it| is_own(broker, before, it, number)) {
+                let past = if is_start { Past::OfLastRun } else { Past::New };
+                broker.replicas.closed.borrow_mut().insert((topic.id, number), past);
+                let pending =
+                    if is_start { Pending::awaited() } else { Pending::unattended(topic.clone()) };
+                broker.enqueue_opening((topic.id, number), pending);
+            }
+        }
+    }
+    broker.replicas.changed.notify_one();
+    if is_start {
+        broker.openings.finish(|_| true).await;
+    }
+}
+
+/// The topics of `one` that `other` lacks, or has in another state.
+fn changed<'a>(one: &'a Image, other: &'a Image) -> impl Iterator<Item = &'a Arc<Topic>> {
+    one.topics().filter(|it| other.topic_by_id(it.id).is_none_or(|same| !Arc::ptr_eq(it, same)))
+}
+
+fn is_own(broker: &BrokerShard, image: &Image, topic: &Topic, number: PartitionId) -> bool {
+    broker.location_of(topic.id, number).shard == broker.shard
+        && image.role(topic, number, broker.shared.node) != Role::None
+}
+
+/// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed.
+/// One that keeps its name becomes a stray when that is needed, or at the next start.
+async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
+    let (id, key) = ((topic.id, number), (topic.name.clone(), number));
+    cancel(broker, id);
+    while broker.is_pending(topic.id, number) {
+        broker.openings.finish(|it| it == id).await;
+        cancel(broker, id);
+    }
+    let (log_dir, open) = (broker.shared.log_dir_of(&key.0, number), broker.take_one(id));
+    broker.replicas.changed.notify_one();
+    broker.set_failure(id, None);
+    broker.note_opening(&key, None);
+    log_dir.startup_state().checkpoints.forget(&key);
+    if let Some(open) = open {
+        let place = Place { directory: log_dir.path().into(), name: deleted_name(&key).into() };
+        let retired = open.retire(place).await;
+        note_journaled(broker, id, &open);
+        if retired.is_ok() {
+            return;
+        }
+    }
+    discard(broker, key, topic.id).await;
+}
+
+/// No further attempt is made to open the replica.
+fn cancel(broker: &BrokerShard, id: Id) {
+    broker.replicas.closed.borrow_mut().remove(&id);
+    broker.cancel_opening(id);
+}
+
+async fn discard(broker: &BrokerShard, key: PartitionKey, topic: TopicId) {
+    let shared = broker.shared.clone();
+    let discard = move || {
+        let log_dir = shared.log_dir_of(&key.0, key.1);
+        if let Err(error) = deletion::discard(log_dir.path(), &key, topic) {
+            tracing::warn!(
+                "{}-{} is no replica any more, and can't be removed: {error}",
+                key.0,
+                key.1
+            );
+        }
+        log_dir.reserve.take_back();
+    };
+    broker.engine.spawn_blocking(discard).await;
+}
+
+fn note_journaled(broker: &BrokerShard, id: Id, partition: &Partition) {
+    if let Some(record) = partition.last_record().filter(|it| !broker.engine.pass_record(*it)) {
+        broker.replicas.journaled.borrow_mut().insert(id, record);
+    }
+}
+
+/// Lets go of a log that is offline, so that its folder can be recovered as after a crash.
+pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
+    let (id, key) = ((topic.id, number), (topic.name.clone(), number));
+    let Some(partition) = broker.take_one(id) else { return };
+    let checkpoints = &broker.shared.log_dir_of(&key.0, number).startup_state().checkpoints;
+    checkpoints.replace(&key, partition.cursors(), partition.first_dirty());
+    broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
+    broker.note_opening(&key, broker.replicas.cause(id).as_ref());
+    // It counts as being opened meanwhile, so that a retirement or a stop waits.
+    broker.begin_opening(id);
+    partition.abandon().await;
+    note_journaled(broker, id, &partition);
+    broker.end_opening(id, None);
+}
+
+/// Opens or makes a pending replica. One that fails stays closed, and is tried again by healing.
+pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
+    let image = broker.image();
+    let topic = image.topic_by_id(id.0).expect("a replica is retired before its topic goes");
+    let (key, mut opened) = ((topic.name.clone(), id.1), None);
+    match load_with_reserve(&broker, (topic, id.1)).await {
+        Ok((partition, Loaded { report, damaged_from })) => {
+            partition.set_damaged_from(damaged_from);
+            broker.note_opening(&key, None);
+            register(&broker, id, &partition);
+            opened = report.map(|report| (key, report));
+        }
+        Err(LoadFailure::Stopped) => {
+            // The stop counts it as not recovered, and the start never as done.
+            broker.openings.pending.borrow_mut().entry(id).and_modify(|it| it.is_awaited = false);
+            broker.end_opening(id, None);
+            broker.openings.pending.borrow_mut().insert(id, Pending::default());
+            return;
+        }
+        Err(LoadFailure::Shortage(_, reason) | LoadFailure::Failed(reason)) => {
+            if broker.unopened(&key).as_ref() != Some(&reason) {
+                tracing::error!("replica {}-{} is offline: {reason}", key.0, key.1);
+            }
+            broker.note_opening(&key, Some(&reason));
+            broker.set_failure(id, Some(reason));
+        }
+    }
+    broker.end_opening(id, opened);
+}
+
+fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partition) {
+    let image = broker.image();
+    let topic = image.topic_by_id(topic).expect("a replica is retired before its topic goes");
+    broker.replicas.closed.borrow_mut().remove(&id);
+    broker.keep(topic.id, number, partition.clone());
+    // Its settings and its epoch may have changed while it was being opened.
+    broker.reconfigure(partition, topic);
+    partition.become_follower(topic.leader_epoch(number).expect("it is of the topic"));
+    partition.set_first_dirty(partition.first_dirty());
+    partition.catch_up();
+    if let Some(offset) = partition.damaged_from() {
+        broker.set_failure(id, Some(format!("it lacks records from offset {offset} on")));
+    }
+    broker.replicas.changed.notify_one();
+}
+
+/// A replica that has records needs to be open for retention to free their space, so the reserve
+/// makes room for its first attempt.
+async fn load_with_reserve(
+    broker: &BrokerShard,
+    which @ (topic, number): (&Topic, PartitionId),
+) -> Result<(Partition, Loaded), LoadFailure> {
+    let (id, log_dir) = ((topic.id, number), broker.shared.log_dir_of(&topic.name, number));
+    let past = || broker.replicas.closed.borrow().get(&id).copied();
+    let may_borrow = past() == Some(Past::OfLastRun);
+    let mut loan = log_dir.reserve.loan(Need::Serving, "the opening of a partition");
+    loop {
+        let Some(known) = past() else { return Err("it is being retired".to_owned().into()) };
+        let loaded = load(broker, which, known).await;
+        let has_failed = !matches!(loaded, Ok(_) | Err(LoadFailure::Stopped));
+        if has_failed && past() == Some(Past::OfLastRun) {
+            broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
+            broker.shared.note_loss();
+        }
+        match loaded {
+            Err(LoadFailure::Shortage(DiskError::NoSpace, _)) if may_borrow && loan.extend() => {}
+            loaded => return loaded,
+        }
+    }
+}
+
+async fn load(
+    broker: &BrokerShard,
+    (topic, number): (&Topic, PartitionId),
+    past: Past,
+) -> Result<(Partition, Loaded), LoadFailure> {
+    if past == Past::OfLastRun && broker.shared.is_stopping.load(Ordering::Relaxed) {
+        return Err(LoadFailure::Stopped);
+    }
+    let journaled = broker.replicas.journaled.borrow().get(&(topic.id, number)).copied();
+    if let Some(record) = journaled
+        && !broker.engine.await_record(record).await
+    {
+        return Err("the commit journal still has batches of its former log".to_owned().into());
+    }
+    let spec = PartitionSpec {
+        topic: topic.name.clone(),
+        partition: number,
+        topic_id: topic.id,
+        config: broker.config_of(topic),
+        leader_epoch: topic.leader_epoch(number).expect("it is of the topic"),
+    };
+    let loader = ReplicaLoader {
+        shared: broker.shared.clone(),
+        key: (topic.name.clone(), number),
+        registration: topic.registration(number).expect("it is of the topic").clone(),
+        past,
+    };
+    let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);
+    let on = (spec, makers.unwrap_or(&broker.engine.core.workers));
+    broker.engine.bring(on, |disk, spec| loader.run(disk, spec)).await
+}

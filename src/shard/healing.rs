@@ -1,0 +1,124 @@
+//! What a shard does for a replica that has to be fetched again.
+//!
+//! A standalone log goes around its damage, and raises its epoch. A replica's leader still has the
+//! records, so no reader may skip them: all reads fail until the log is cut before the damage. Its
+//! `lost.jsonl` keeps the finding across a restart, and is removed with the cut.
+
+use crate::disk::{DiskError, errors};
+use crate::format::loss_report::{Loss, LossKind};
+use crate::shard::engine::on;
+use crate::shard::losses::LossReport;
+use crate::shard::partition::Partition;
+use crate::shard::reader::ReadError;
+use crate::units::Offset;
+
+impl Partition {
+    /// Marks a replica as damaged, and has the finding written.
+    pub(super) fn keep_until_healed(&self, loss: Loss) -> impl Future<Output = ()> + use<> {
+        let from = loss.from.unwrap_or_default();
+        let is_first = self.cell.damaged_from.get().is_none_or(|known| from < known);
+        if is_first {
+            self.cell.damaged_from.set(Some(from));
+        }
+        let (core, directory) = (self.core.clone(), self.cell.directory.clone());
+        async move {
+            if is_first {
+                let keep = move || LossReport::load(&directory).keep_until_healed(loss);
+                on(&core.reporter, keep).await;
+            }
+        }
+    }
+
+    /// A sealed segment could not be loaded. In a replica, one that is gone counts as damage.
+    pub(super) async fn note_failed_load(&self, segment: Offset, error: Option<DiskError>) {
+        if error == Some(DiskError::NotFound) && self.is_replica() {
+            let (kind, from) = (LossKind::Unreadable, Some(segment));
+            self.keep_until_healed(Loss { kind, from, ..Loss::default() }).await;
+        }
+    }
+
+    /// Fails while the replica is damaged.
+    pub(super) fn check_undamaged(&self) -> Result<(), ReadError> {
+        match self.cell.damaged_from.get() {
+            Some(_) => Err(ReadError::Disk(errors::input_output())),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(feature = "server")]
+mod server {
+    use std::time::Duration;
+
+    use super::{LossReport, Offset, Partition, on};
+    use crate::shard::engine::Engine;
+    use crate::shard::truncation::TruncateError;
+
+    /// The journal's tail is awaited in so many pauses of this length, at most.
+    const TAIL_PAUSES_MAX: u32 = 100;
+    const TAIL_PAUSE: Duration = Duration::from_millis(10);
+
+    impl Partition {
+        /// Where the replica has to be cut before it follows or serves again.
+        pub(crate) fn damaged_from(&self) -> Option<Offset> {
+            self.cell.damaged_from.get()
+        }
+
+        /// Takes what its opening has found.
+        pub(crate) fn set_damaged_from(&self, offset: Option<Offset>) {
+            self.cell.damaged_from.set(offset);
+        }
+
+        /// Cuts the replica before its damage. Nobody may count on what it has confirmed.
+        pub(crate) async fn heal(&self) -> Result<(), TruncateError> {
+            let Some(offset) = self.damaged_from() else { return Ok(()) };
+            self.truncate_to(offset).await?;
+            // An earlier finding may have come meanwhile.
+            if self.damaged_from() == Some(offset) && !self.cell.is_removed() {
+                self.set_damaged_from(None);
+                let directory = self.cell.directory.clone();
+                on(&self.core.reporter, move || LossReport::remove(&directory)).await;
+            }
+            Ok(())
+        }
+
+        /// Takes an offline log out of the engine, and leaves its folder as a crash would. What
+        /// only the journal or the write cache has of it is given up.
+        pub(crate) async fn abandon(&self) {
+            let Partition { core, cell } = self;
+            core.drained(cell).await;
+            let files = cell.log_mut().abandon();
+            core.forget(cell);
+            files.into_iter().for_each(|file| core.close_after_readers(cell, file));
+            core.enter_and_reap();
+        }
+
+        /// The newest journal record that may have batches of it.
+        pub(crate) fn last_record(&self) -> Option<u64> {
+            self.cell.log().last_record()
+        }
+    }
+
+    impl Engine {
+        /// Has the journal's tail pass a record; says whether it has, so that no replay reads it.
+        pub(crate) fn pass_record(&self, record: u64) -> bool {
+            self.core.in_turn(|logs| {
+                logs.journal_mut().is_none_or(|journal| {
+                    journal.pass(record);
+                    record < journal.tail()
+                })
+            })
+        }
+
+        /// The same, and waits a moment for it. Another log's failed sync may hold the tail.
+        pub(crate) async fn await_record(&self, record: u64) -> bool {
+            for _ in 0..TAIL_PAUSES_MAX {
+                if self.pass_record(record) {
+                    return true;
+                }
+                tokio::time::sleep(TAIL_PAUSE).await;
+            }
+            false
+        }
+    }
+}

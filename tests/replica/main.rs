@@ -5,4 +5,6 @@ mod random;
 
 mod admission;
 mod assignment;
+#[cfg(feature = "server")]
+mod image;
 mod lifecycle;

@@ -2,7 +2,8 @@
 //!
 //! - Null asks for all partitions.
 //! - Sizes of the file system from version 4 on, whether the directory is cordoned from 5 on.
-//! - In a cluster only this broker's replicas are listed.
+//! - In a cluster only this broker's replicas are listed, with their lag behind the leader's high
+//!   watermark.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -15,6 +16,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use crate::broker::api::{text, topic_name};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
+use crate::shard::Partition;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -60,19 +63,33 @@ async fn describe(broker: &BrokerShard, wanted: &Wanted) -> Vec<DescribeLogDirsT
     let image = broker.image();
     let asked: Vec<_> = image.topics().map(|topic| (&**topic, numbers(topic, wanted))).collect();
     let locations = asked.iter().flat_map(|(topic, numbers)| {
-        numbers.iter().map(|number| (broker.replica_location(Ok(topic), *number), ()))
+        let locations = numbers.iter().map(|number| broker.replica_location(Ok(topic), *number));
+        locations.map(|location| (location, location))
     });
-    let mut sizes = broker.visit(locations, async |_, partition, ()| Ok(partition.size())).await;
+    let mut found = broker
+        .visit(locations, async |broker, it, location| Ok(measure(broker, location?, &it)))
+        .await;
     let topics = asked.into_iter().map(|(topic, numbers)| {
-        let partitions = numbers.into_iter().zip(&mut sizes).filter_map(|(number, size)| {
-            let partition = DescribeLogDirsPartition::default().with_partition_index(number);
-            Some(partition.with_partition_size(i64::try_from(size.ok()?.0).unwrap_or(i64::MAX)))
-        });
+        let partitions = numbers.into_iter().zip(&mut found);
+        let partitions =
+            partitions.filter_map(|(number, it)| Some(it.ok()?.with_partition_index(number)));
         DescribeLogDirsTopic::default()
             .with_name(topic_name(&topic.name))
             .with_partitions(partitions.collect())
     });
     topics.filter(|topic| !topic.partitions.is_empty()).collect()
+}
+
+fn measure(
+    broker: &BrokerShard,
+    location: Location,
+    partition: &Partition,
+) -> DescribeLogDirsPartition {
+    let status = broker.replication.status((location.topic, location.partition));
+    let wire = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    DescribeLogDirsPartition::default()
+        .with_partition_size(wire(partition.size().0))
+        .with_offset_lag(status.and_then(|it| it.lag).map_or(0, wire))
 }
 
 /// The partitions of a topic that are asked for.

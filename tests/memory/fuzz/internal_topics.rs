@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use bytes::Bytes;
+use uringlog::broker::control::metadata_log::{Replay, State};
 use uringlog::broker::metadata::image::Image;
 use uringlog::coordinator::transactions::Record;
 use uringlog::format::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use uringlog::format::batch::HEADER_BYTES;
+use uringlog::format::batch::{Codec, HEADER_BYTES};
 use uringlog::format::consumer_protocol::{self, Assignment, Subscription};
 use uringlog::format::group_records::{
     ClassicMember, CommittedOffset, CurrentAssignment, GroupMetadata, Key, ModernMember,
@@ -16,8 +17,10 @@ use uringlog::format::group_records::{
 };
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::kraft_users::{QuotaRecord, QuotaValue};
+use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::format::schema;
 use uringlog::security::scram::Scram;
+use uringlog::units::{LeaderEpoch, Offset, Timestamp};
 use uringlog::{RecordsIter, TopicId};
 
 use super::mutate;
@@ -59,6 +62,59 @@ fn kraft_records() {
             });
         },
     );
+}
+
+/// What a controller sends, through the replay of a cluster and into a snapshot.
+#[test]
+fn cluster_records() {
+    let _alone = counting::alone();
+    let path = "tests/samples/metadata-4.4.0/data/__cluster_metadata-0/00000000000000000000.log";
+    let log = fs::read(path).expect("readable");
+    let kafkas = records::split(&log).flat_map(|(header, bytes)| {
+        let all = RecordsIter::new(&header, &bytes[HEADER_BYTES..]).flatten();
+        Vec::from_iter(
+            all.map(|it| (it.key.map(<[u8]>::to_vec), it.value.unwrap_or_default().to_vec())),
+        )
+    });
+    // A token, its removal, a config of an unknown type, ClearElr and UnregisterBroker.
+    let others = [
+        [&b"\x01\x0a\x00\x02o\x02r\x02\x02n"[..], &[0; 24], b"\x02t\x00"].concat(),
+        b"\x01\x1a\x00\x02t\x00".to_vec(),
+        b"\x01\x04\x00\x40\x02r\x02n\x02v\x00".to_vec(),
+        b"\x01\x1c\x00\x01\x00".to_vec(),
+        [&[1, 1, 0, 0, 0, 0, 2][..], &[0; 9]].concat(),
+    ];
+    let (mut state, mut by_kind) = (Replay::of_cluster().state, BTreeMap::new());
+    for (key, value) in kafkas.chain(others.map(|it| (None, it))) {
+        let sample = (key.clone(), value.clone(), state.clone());
+        by_kind.insert((key.clone(), value[1], value.len() / 16), sample);
+        // The end of a transaction is refused, since each record gets a replay of its own.
+        state = after(state.clone(), key.as_deref(), &value).unwrap_or(state);
+    }
+    assert_eq!(state.image.brokers().count(), 1);
+    let samples = Vec::from_iter(by_kind.into_values());
+    Target { name: "cluster_records", slice: 6_000, long: 3_000_000, heap: PARSER_HEAP }.run(
+        |case| {
+            let (key, valid, before) = case.dice.among(&samples);
+            case.mutants(valid, mutate::bytes, |bytes| {
+                after(before.clone(), key.as_deref(), bytes).map(|it| it.snapshot()).is_some()
+            });
+        },
+    );
+}
+
+/// The state after one more record, which is a control record if it has a key.
+fn after(state: State, key: Option<&[u8]>, value: &[u8]) -> Option<State> {
+    let mut builder = BatchBuilder::new(Codec::None);
+    if key.is_some() {
+        builder = builder.control();
+    }
+    builder.push(&NewRecord { key, ..NewRecord::value(Timestamp(0), value) });
+    let mut batch = builder.build();
+    batch.assign(Offset(0), LeaderEpoch(1));
+    let mut replay = Replay::of_cluster();
+    replay.state = state;
+    replay.take(&batch).ok().map(|()| replay.state)
 }
 
 #[test]

@@ -27,7 +27,7 @@ use crate::units::{ByteCount, LeaderEpoch, Offset};
 const REPLAY_BYTES: ByteCount = ByteCount(1 << 20);
 
 /// Most bytes of the records of one metadata transaction in a cluster.
-const TRANSACTION_BYTES_MAX: usize = 256 << 20;
+const METADATA_TRANSACTION_BYTES_MAX: usize = 256 << 20;
 
 /// What the batches read so far say.
 #[derive(Default)]
@@ -250,7 +250,9 @@ impl Replay {
             MetadataRecord::End | MetadataRecord::Abort if !is_open => {
                 Err("a transaction ends that has not begun")
             }
-            _ if TRANSACTION_BYTES_MAX < self.put_off_bytes => Err("its transaction is too large"),
+            _ if METADATA_TRANSACTION_BYTES_MAX < self.put_off_bytes => {
+                Err("its transaction is too large")
+            }
             _ => Ok(()),
         }
     }

@@ -16,8 +16,11 @@ use crate::client::{
 ///
 /// # Errors
 /// [`CommandError`].
-pub async fn run(action: &args::Cluster, out: &mut impl Write) -> Result<(), CommandError> {
-    use args::Cluster as Action;
+pub async fn run(
+    action: &args::admin::LiveCluster,
+    out: &mut impl Write,
+) -> Result<(), CommandError> {
+    use args::admin::LiveCluster as Action;
     let (Action::Describe { server }
     | Action::Features { server }
     | Action::ApiVersions { server, .. }

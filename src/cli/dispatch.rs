@@ -4,12 +4,13 @@ use std::io;
 use std::process::ExitCode;
 
 use super::args::clients::{AssignorChoice, ProtocolChoice};
-use super::args::{self, Command, Config};
+use super::args::{self, Cluster, Command, Config};
 use super::command::{self, CommandError};
 use super::consume::{Start, Style};
 use super::{
-    Version, acl, bench, cluster, config, config_check, consume, doctor, group, health, logging,
-    manual, offsets, output, produce, recover, serve, top, topic, transaction, user, wire_number,
+    Version, acl, bench, cluster, cluster_image, config, config_check, consume, doctor, group,
+    health, logging, manual, offsets, output, produce, recover, serve, top, topic, transaction,
+    user, wire_number,
 };
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::client::member::Protocol;
@@ -40,7 +41,8 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
         Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
         Command::Acl(own) => run_client(acl::run(&own, &mut out())),
-        Command::Cluster(own) => run_client(cluster::run(&own, &mut out())),
+        Command::Cluster(Cluster::Live(own)) => run_client(cluster::run(&own, &mut out())),
+        Command::Cluster(Cluster::Image(own)) => exit_advised(cluster_image::run(&own, &mut out())),
         Command::User(own) => run_client(user::run(&own, &mut out())),
         Command::Health(own) => run_client(health::run(&own, &mut out())),
         Command::Top(own) => run_client(top::run(&own, &mut out())),

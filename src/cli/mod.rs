@@ -44,6 +44,8 @@ pub mod config_check;
 
 pub mod cluster;
 
+pub mod cluster_image;
+
 pub mod produce;
 
 pub mod consume;

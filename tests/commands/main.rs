@@ -6,6 +6,8 @@ mod acls;
 #[path = "../support/archives.rs"]
 mod archives;
 mod backup;
+mod cluster_image;
+mod cluster_settings;
 mod configuration;
 mod consuming;
 mod container_variables;

@@ -244,8 +244,8 @@ impl ServerConfig {
         self.listeners.iter().any(|it| it.name.to_lowercase() == name)
     }
 
-    /// The settings with what was set for all brokers and for this one at run time. What a controller or
-    /// a former version took and this one doesn't has no effect.
+    /// The settings with what was set for all brokers and for this one at run time. What a
+    /// controller or a former version took and this one doesn't has no effect.
     pub fn changed(
         &self,
         all: &BTreeMap<String, String>,

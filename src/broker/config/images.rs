@@ -3,10 +3,12 @@
 
 mod bitnami;
 mod jaas_file;
+mod logins;
 mod secrets;
 
 use std::path::Path;
 
+use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::value::items;
 use super::{Notes, Sources, file, listeners, prefixed};
@@ -42,7 +44,10 @@ struct Variable {
 pub(super) fn reads(variable: &str) -> bool {
     let direct = variable.strip_suffix("_FILE").unwrap_or(variable);
     [variable, direct].iter().any(|it| {
-        CLUSTER_ID_VARIABLES.contains(it) || secrets::reads(it) || bitnami::VARIABLES.contains(it)
+        CLUSTER_ID_VARIABLES.contains(it)
+            || secrets::reads(it)
+            || logins::reads(it)
+            || bitnami::VARIABLES.contains(it)
     })
 }
 
@@ -64,8 +69,11 @@ pub(super) fn apply(
     image.leave_out_mechanisms();
     let users = bitnami::apply(&mut image);
     let path = bitnami::jaas_file(&mut image).or_else(|| jaas_file::named_in(sources));
-    if let Some(path) = path {
-        jaas_file::apply(&mut image, &path);
+    if let Some(path) = &path {
+        jaas_file::apply(&mut image, path);
+    }
+    if Mode::of(image.given) == Mode::Cluster {
+        logins::apply(&mut image, path.as_ref());
     }
     users
 }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use super::clients::{Server, parse_partition, parse_topic};
 use super::{Overrides, parse_pair};
 use crate::cli::config::Target;
+use crate::cli::output::{ColourChoice, Output};
 use crate::format::names::TopicName;
 use crate::inspect::time::{Span, When};
 use crate::units::PartitionId;
@@ -123,6 +124,43 @@ pub enum LiveConfig {
 /// `uringlog cluster`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Cluster {
+    /// What a cluster that runs says.
+    #[command(flatten)]
+    Live(LiveCluster),
+    /// Show features, brokers and partitions as a metadata log on disk has them.
+    ///
+    /// Reads the files of a controller or a broker, Apache Kafka's or ours, and changes nothing.
+    Image(ClusterImage),
+}
+
+/// `uringlog cluster image`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct ClusterImage {
+    /// A data directory, its __cluster_metadata-0, a snapshot, or the last segment to read.
+    #[arg(value_name = "DIR")]
+    pub path: PathBuf,
+    /// Print JSON instead of tables.
+    #[arg(long)]
+    pub json: bool,
+    /// Colours; without one, on a terminal unless NO_COLOR is set.
+    #[arg(long, value_enum, default_value_t = ColourChoice::Auto, value_name = "WHEN")]
+    pub color: ColourChoice,
+    /// Show all columns in full, however narrow the terminal is.
+    #[arg(long)]
+    pub wide: bool,
+}
+
+impl ClusterImage {
+    /// How to print.
+    pub fn output(&self) -> Output {
+        let output = Output::of_process(self.json, self.color);
+        Output { width: output.width.filter(|_| !self.wide), ..output }
+    }
+}
+
+/// `uringlog cluster describe`, `features`, `api-versions` and `log-dirs`.
+#[derive(Clone, PartialEq, Debug, Subcommand)]
+pub enum LiveCluster {
     /// Show the cluster's id, its controller and its brokers.
     #[command(visible_alias = "brokers")]
     Describe {

@@ -28,6 +28,7 @@ fn commands_of_the_manual() {
         "config unset brokers log.retention.ms",
         "cluster describe --color never",
         "cluster features",
+        "cluster image data --json",
         "cluster api-versions --broker 1",
         "cluster log-dirs --partitions --json",
         "group list --state empty",

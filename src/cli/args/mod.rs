@@ -131,7 +131,7 @@ pub enum Command {
     /// List, add and remove ACLs: who may do what.
     #[command(subcommand, alias = "acls")]
     Acl(Acl),
-    /// Show brokers, features, API versions and log directories.
+    /// Show brokers, features, API versions and log directories, or read a metadata log.
     #[command(subcommand)]
     Cluster(Cluster),
     /// Add, list and delete the users who log in with SCRAM.

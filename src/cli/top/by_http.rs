@@ -13,7 +13,7 @@ use super::Query;
 use crate::broker::config::HostPort;
 use crate::broker::monitor::lock::{TOKEN_VARIABLE, Token};
 use crate::cli::command::CommandError;
-use crate::client::{Client, Cluster, Resource};
+use crate::client::{Broker, Client, Cluster, Resource};
 use crate::security::tls::{self, TlsSettings};
 
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
@@ -28,14 +28,21 @@ pub struct ByHttp {
 }
 
 impl ByHttp {
-    /// The port in the broker's settings, at the host that clients reach the broker by.
+    /// The port in the settings of the broker at the bootstrap address, at the host that clients
+    /// reach that broker by.
     pub async fn named_by(
         client: &Client,
         of: &Cluster,
         token: Option<Token>,
         tls: Box<TlsSettings>,
     ) -> Option<ByHttp> {
-        let broker = of.brokers.first()?;
+        let asked: HostPort = client.any_connection().await.ok()?.address().parse().ok()?;
+        // A host may go by several names.
+        let unlikeness = |broker: &&Broker| {
+            let own = broker.address.parse::<HostPort>().ok();
+            own.map_or((true, true), |it| (it.port != asked.port, it.host != asked.host))
+        };
+        let broker = of.brokers.iter().min_by_key(unlikeness)?;
         let settings = client.settings(&Resource::Broker(Some(broker.id))).await.ok()?;
         let value = |name| settings.iter().find(|it| it.name == name)?.value.as_deref();
         let tls = (value("uringlog.metrics.tls") == Some("true")).then_some(tls);

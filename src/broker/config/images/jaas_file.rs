@@ -61,7 +61,11 @@ pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Va
     let modules = text.map_err(|it| it.to_string()).and_then(|text| {
         let file = text.parse::<JaasFile>()?;
         let modules = wanted.iter().map(|(listener, mechanism, _)| {
-            module(&file, listener, *mechanism)?.map(|it| expand(image.sources, it)).transpose()
+            let section = section(&file, listener)?;
+            match mechanism {
+                Mechanism::Scram(_) => Ok(None),
+                _ => expand(image.sources, module(section, listener, *mechanism)?).map(Some),
+            }
         });
         modules.collect::<Result<Vec<_>, _>>()
     });
@@ -77,8 +81,25 @@ pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Va
     }
 }
 
-/// The modules of a mechanism as one. As in Kafka, the first that has an option decides it.
-fn module(file: &JaasFile, listener: &str, mechanism: Mechanism) -> Result<Option<Jaas>, String> {
+/// Sets `name` to the module with which this broker logs in to that listener of other nodes.
+pub(super) fn apply_login(
+    image: &mut Image<'_>,
+    Variable { origin, value: path }: &Variable,
+    (listener, mechanism): (&str, Mechanism),
+    name: &str,
+) {
+    let found = file::text(Path::new(path)).map_err(|it| it.to_string()).and_then(|text| {
+        let file = text.parse::<JaasFile>()?;
+        expand(image.sources, module(section(&file, listener)?, listener, mechanism)?)
+    });
+    match found {
+        Ok(module) => image.set(name, module.to_setting(), origin),
+        Err(why) => image.notes.refuse(origin, format!("the JAAS file {path:?}: {why}")),
+    }
+}
+
+/// The modules that count for a listener.
+fn section<'a>(file: &'a JaasFile, listener: &str) -> Result<&'a [Jaas], String> {
     let own = file.0.get(&format!("{}.{SECTION}", listener.to_lowercase()));
     let section = own.or(file.0.get(SECTION)).map(Vec::as_slice).unwrap_or_default();
     let built_in = [Mechanism::Plain, Mechanism::Scram(Scram::Sha256), Mechanism::OAuthBearer];
@@ -86,14 +107,16 @@ fn module(file: &JaasFile, listener: &str, mechanism: Mechanism) -> Result<Optio
     if let Some(Jaas { class, .. }) = section.iter().find(|it| !is_known(&it.class)) {
         return Err(format!("Java plugins can't be loaded; remove {class}"));
     }
+    Ok(section)
+}
+
+/// The modules of a mechanism as one. As in Kafka, the first that has an option decides it.
+fn module(section: &[Jaas], listener: &str, mechanism: Mechanism) -> Result<Jaas, String> {
     let class = mechanism.login_module();
     let modules = Vec::from_iter(section.iter().filter(|it| it.class == class));
-    match mechanism {
-        Mechanism::Scram(_) => Ok(None),
-        _ if modules.is_empty() => Err(format!("{listener} needs {class} in its {SECTION} entry")),
-        _ => {
-            let options = modules.iter().rev().flat_map(|it| it.options.clone()).collect();
-            Ok(Some(Jaas { class: class.to_owned(), options }))
-        }
+    if modules.is_empty() {
+        return Err(format!("{listener} needs {class} in its {SECTION} entry"));
     }
+    let options = modules.iter().rev().flat_map(|it| it.options.clone()).collect();
+    Ok(Jaas { class: class.to_owned(), options })
 }

@@ -1,0 +1,197 @@
+//! The image that a metadata log on disk amounts to, for `uringlog cluster image`.
+//!
+//! Everything in the files is applied. The last records of a controller that runs or was killed may
+//! not be committed, and no file says so.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bytes::BytesMut;
+
+use crate::broker::control::metadata_log::{MetadataError, Replay};
+use crate::broker::metadata::image::Image;
+use crate::format::batch::RecordBatch;
+use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
+use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, Suffix};
+use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
+use crate::inspect::places::{parent, partition_of};
+use crate::units::{LeaderEpoch, Offset};
+
+/// Why there is no image.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// A file can't be read, or is damaged.
+    #[error(transparent)]
+    File(#[from] LogFileError),
+    /// The path names something else.
+    #[error(
+        "{}: no metadata log is here; name a {CLUSTER_METADATA}-0 folder, the data directory that \
+         has it, or a .log or .checkpoint file in it", .0.display()
+    )]
+    NoLog(PathBuf),
+}
+
+/// What the files say.
+pub struct Found {
+    /// The state after their last record.
+    pub image: Image,
+    /// What was passed over, a line each.
+    pub warnings: Vec<String>,
+}
+
+/// The files of a metadata log, each list in the order of the offsets.
+#[derive(Default)]
+struct Files {
+    snapshots: Vec<(SnapshotId, PathBuf)>,
+    segments: Vec<(Offset, PathBuf)>,
+}
+
+/// Reads a metadata log's folder, the data directory that has it, a snapshot, or the log up to the
+/// end of one segment. Changes nothing, and takes no lock.
+///
+/// # Errors
+/// [`ReadError`].
+pub fn read(path: &Path) -> Result<Found, ReadError> {
+    let is_folder = fs::metadata(path).map_err(LogFileError::read(path))?.is_dir();
+    let inner = path.join(format!("{CLUSTER_METADATA}-0"));
+    let is_of_a_topic = |folder: &Path| {
+        partition_of(folder).is_some_and(|it| it.topic.as_str() != CLUSTER_METADATA)
+    };
+    let files = match path.extension().and_then(|it| it.to_str()) {
+        _ if inner.is_dir() => Files::of_folder(&inner)?,
+        _ if is_folder && !is_of_a_topic(path) => Files::of_folder(path)?,
+        Some("checkpoint") if !is_folder => return Ok(of_snapshot_alone(path)?),
+        Some("log") if !is_folder && !is_of_a_topic(&parent(path)) => Files::up_to(path)?,
+        _ => Files::default(),
+    };
+    if files.snapshots.is_empty() && files.segments.is_empty() {
+        return Err(ReadError::NoLog(path.to_owned()));
+    }
+    Ok(files.replay()?)
+}
+
+impl Files {
+    fn of_folder(folder: &Path) -> Result<Files, LogFileError> {
+        let mut files = Files::default();
+        for entry in fs::read_dir(folder).map_err(LogFileError::read(folder))? {
+            let path = entry.map_err(LogFileError::read(folder))?.path();
+            files.snapshots.extend(SnapshotId::parse(name_of(&path)).map(|id| (id, path.clone())));
+            files.segments.extend(base_of(&path).map(|base| (base, path)));
+        }
+        files.snapshots.sort();
+        files.segments.sort();
+        Ok(files)
+    }
+
+    /// A segment with what comes before it. A copy under another name stands alone.
+    fn up_to(segment: &Path) -> Result<Files, LogFileError> {
+        let Some(own) = base_of(segment) else {
+            return Ok(Files { segments: vec![(Offset(0), segment.into())], ..Files::default() });
+        };
+        let mut files = Files::of_folder(&parent(segment))?;
+        let next = files.segments.iter().map(|it| it.0).find(|base| own < *base);
+        files.segments.retain(|(base, _)| *base <= own);
+        files.snapshots.retain(|(id, _)| next.is_none_or(|next| id.end <= next));
+        Ok(files)
+    }
+
+    fn replay(&self) -> Result<Found, LogFileError> {
+        let mut warnings = Vec::new();
+        let mut replay = self.newest_snapshot(&mut warnings)?;
+        let from = replay.image().log_end;
+        let first = self.segments.iter().rposition(|(base, _)| *base <= from);
+        if let (None, Some((base, path))) = (first, self.segments.first()) {
+            let what = format!("the log begins at {base}, and no sound snapshot reaches that far");
+            return Err(LogFileError::corrupt(path, what));
+        }
+        for (_, path) in &self.segments[first.unwrap_or(0)..] {
+            warnings.extend(take_segment(&mut replay, path, from)?);
+        }
+        if replay.is_in_transaction() {
+            warnings.push("the log ends inside a metadata transaction, which is left out".into());
+        }
+        Ok(Found { image: replay.image().clone(), warnings })
+    }
+
+    /// A damaged one is passed over, unless there is nothing else.
+    fn newest_snapshot(&self, warnings: &mut Vec<String>) -> Result<Replay, LogFileError> {
+        for (at, (id, path)) in self.snapshots.iter().enumerate().rev() {
+            match decode_snapshot(path) {
+                Ok(snapshot) => return begin(path, *id, snapshot),
+                Err(error) if at == 0 && self.segments.is_empty() => return Err(error),
+                Err(error) => warnings.push(format!("{error}; it is passed over")),
+            }
+        }
+        Ok(Replay::of_cluster())
+    }
+}
+
+fn of_snapshot_alone(path: &Path) -> Result<Found, LogFileError> {
+    let named = SnapshotId::parse(name_of(path)).filter(|it| Offset(0) < it.end);
+    // A replay passes over the records of a snapshot at 0, since the log repeats them.
+    let id = named.unwrap_or(SnapshotId { end: Offset(1), epoch: LeaderEpoch(0) });
+    let mut image = begin(path, id, decode_snapshot(path)?)?.image().clone();
+    image.log_end = named.unwrap_or_default().end;
+    Ok(Found { image, warnings: Vec::new() })
+}
+
+fn decode_snapshot(path: &Path) -> Result<Snapshot, LogFileError> {
+    let bytes = read_whole(path).map_err(LogFileError::read(path))?;
+    Snapshot::decode(&bytes).map_err(|error| LogFileError::corrupt(path, error))
+}
+
+fn begin(path: &Path, id: SnapshotId, snapshot: Snapshot) -> Result<Replay, LogFileError> {
+    Replay::of_cluster_snapshot(id, snapshot).map_err(|error| refused(path, error))
+}
+
+/// Applies the batches from the offset `from` on. Gives a warning if the last one is incomplete.
+fn take_segment(
+    replay: &mut Replay,
+    path: &Path,
+    from: Offset,
+) -> Result<Option<String>, LogFileError> {
+    let (mut log, mut at) = (LogFile::open(path)?, 0);
+    while !is_unwritten(&mut log, at)? {
+        let Some(found) = log.batch(at, log.length())? else {
+            return Ok(Some(format!(
+                "{}: the batch at position {at} is cut short",
+                path.display()
+            )));
+        };
+        let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?));
+        let batch =
+            batch.map_err(|why| LogFileError::corrupt(path, format!("position {at}: {why}")))?;
+        if batch.header().last_offset().is_none_or(|last| from <= last) {
+            replay.take(&batch).map_err(|error| refused(path, error))?;
+        }
+        at = found.end();
+    }
+    Ok(None)
+}
+
+/// Whether the file ends here, or goes on with the zeros of a preallocation.
+fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
+    const SAMPLE_BYTES: u64 = 64;
+    let count = SAMPLE_BYTES.min(log.length() - at);
+    Ok(count == 0 || log.bytes(at, count)?.iter().all(|byte| *byte == 0))
+}
+
+/// In words that suit any node's log: the remedies of a start don't.
+fn refused(path: &Path, error: MetadataError) -> LogFileError {
+    let what = match error {
+        MetadataError::Batch { offset, error } => format!("the batch at offset {offset}: {error}"),
+        MetadataError::Record { offset, error } => format!("record {offset}: {error}"),
+        MetadataError::Image { offset, error } => format!("record {offset}: {error}"),
+        other => other.to_string(),
+    };
+    LogFileError::corrupt(path, what)
+}
+
+fn base_of(path: &Path) -> Option<Offset> {
+    let file = SegmentFile::parse(name_of(path))?;
+    (file.kind == FileKind::Log && file.suffix == Suffix::None).then_some(file.base)
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|it| it.to_str()).unwrap_or_default()
+}

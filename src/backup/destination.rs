@@ -20,6 +20,7 @@ use super::error::{BackupError, failed};
 use super::files;
 use super::manifest::{self, Manifest};
 use super::source::ROOT_NAMES;
+use crate::broker::files::member;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::checksums::COPY_NAME;
 use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
@@ -33,8 +34,9 @@ const WORK_SUFFIX: &str = ".uringlog-partial";
 const BOOT_ID: &str = "boot-id";
 
 /// What a server or a backup makes at the root, beside [`ROOT_NAMES`] and the journals.
-const OWN_NAMES: [&str; 16] = [
+const OWN_NAMES: [&str; 17] = [
     LOCK_FILE,
+    member::FILE_NAME,
     BOOT_ID,
     KAFKA_GUARD_NAME,
     manifest::FILE_NAME,

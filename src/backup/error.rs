@@ -29,6 +29,12 @@ pub enum BackupError {
          repair` with --to makes a usable copy", .0.display()
     )]
     NoMetadata(PathBuf),
+    /// A replica may be truncated while it is copied, and only the cluster can recover one.
+    #[error(
+        "{} belongs to a broker of a cluster, which is backed up only after a stop in order; stop \
+         it with SIGTERM, after a start if it was killed", .0.display()
+    )]
+    Member(PathBuf),
     /// Source and backup share files.
     #[error(
         "{} and {} are the same, or one lies inside the other: name a place apart from the data",
@@ -133,6 +139,7 @@ impl BackupError {
         matches!(
             self,
             BackupError::Stranger(_)
+                | BackupError::Member(_)
                 | BackupError::OtherCluster { .. }
                 | BackupError::Served(..)
                 | BackupError::Unreachable { .. }

@@ -53,9 +53,10 @@ use source::Source;
 pub use source::SourceState;
 
 use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::member;
 use crate::format::properties::{self, MetaProperties};
 use crate::shard::now;
-use crate::units::Timestamp;
+use crate::units::{Offset, Timestamp};
 
 /// How often the backup begins anew because the source has changed under it.
 const ATTEMPTS_MAX: usize = 20;
@@ -104,6 +105,8 @@ pub struct Summary {
 struct Job<'a> {
     options: &'a BackupOptions,
     identity: &'a MetaProperties,
+    /// Whether the source belongs to a broker of a cluster.
+    is_member: bool,
     destination: &'a Destination,
     meter: Meter,
     warnings: Mutex<Vec<String>>,
@@ -125,6 +128,7 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
             let job = Job {
                 options,
                 identity: &identity,
+                is_member: member::is_member(&options.directory),
                 destination: &destination,
                 meter: Meter::new(options),
                 warnings: Mutex::default(),
@@ -153,9 +157,14 @@ fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
 
 impl Job<'_> {
     fn run(self) -> Result<Summary, BackupError> {
+        let refusal = || BackupError::Member(self.options.directory.clone());
+        if self.is_member && live::holder(&self.options.directory)?.is_some() {
+            return Err(refusal());
+        }
         self.destination.clear()?;
         let pool = Pool::load(self.destination)?;
         let Source { state, time, partitions, root_files } = match live::connect(&self)? {
+            Some(_) if self.is_member => return Err(refusal()),
             Some(socket) => live::open(&self, &pool, &socket)?,
             None => stopped::open(&self, &pool)?,
         };
@@ -210,6 +219,12 @@ impl Job<'_> {
         }
         reports.sort_by(|one, other| one.key.cmp(&other.key));
         let root = DataDirectory::open(&stage, self.identity.node_id, None, now())?;
+        if self.is_member {
+            // A replica's last records may not be committed, and too low a line does no harm.
+            reports.iter_mut().for_each(|it| it.high_watermark = Offset(0));
+            let files = source::SmallFile::read_all(&self.options.directory, &[member::FILE_NAME])?;
+            files.iter().try_for_each(|it| it.write_to(&stage))?;
+        }
         root.write_checkpoints(&reports)?;
         root.mark_clean()?;
         manifest.write(&stage)?;

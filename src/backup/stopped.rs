@@ -74,6 +74,8 @@ fn read(job: &Job<'_>) -> Result<(SourceState, Vec<Partition>, Vec<SmallFile>), 
             partitions.extend(partition(job, key, (root, &checkpoints), &[])?);
         }
         SourceState::Stopped
+    } else if job.is_member {
+        return Err(BackupError::Member(root.to_owned()));
     } else {
         recover_copy(job, keys, &checkpoints)?;
         let recovered = read_checkpoints()?;
@@ -82,8 +84,10 @@ fn read(job: &Job<'_>) -> Result<(SourceState, Vec<Partition>, Vec<SmallFile>), 
         }
         SourceState::Killed
     };
-    // The marker has the epoch that Kafka stopped with.
-    let names = [&ROOT_NAMES[..], &[clean_shutdown::FILE_NAME]].concat();
+    // The marker has the epoch that Kafka stopped with. In a cluster that would promise the
+    // controllers that the copy lacks nothing, whenever it is restored.
+    let mut names = ROOT_NAMES.to_vec();
+    names.extend((!job.is_member).then_some(clean_shutdown::FILE_NAME));
     Ok((state, partitions, SmallFile::read_all(&scratch, &names)?))
 }
 

@@ -90,7 +90,12 @@ class OutsideTools(unittest.TestCase):
             self.assertEqual(named - exported, set())
 
     def test_every_alert_fires(self):
-        rules, cases = SHIPPED / "alerts.yml", HERE / "alerts_test.yml"
+        self.check_alerts(SHIPPED / "alerts.yml", HERE / "alerts_test.yml")
+
+    def test_every_alert_of_a_cluster_fires(self):
+        self.check_alerts(SHIPPED / "cluster-alerts.yml", HERE / "cluster_alerts_test.yml")
+
+    def check_alerts(self, rules, cases):
         run("promtool", "check", "rules", rules)
         run("promtool", "test", "rules", cases)
         for alert in re.findall(r"alert: (\w+)", rules.read_text()):

@@ -13,11 +13,11 @@ use std::sync::{Arc, mpsc};
 
 use crate::broker::monitor::census::State;
 use crate::broker::monitor::exposition::Exposition;
-use crate::broker::monitor::survey::{Row, Survey, Topics};
+use crate::broker::monitor::survey::{Row, Survey, Topics, row_of};
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::coordinator::group::progress::LoadedOffset;
-use crate::units::{Offset, PartitionId, TopicId, usize_of};
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// Findings that one survey logs, and that `/status` names; the others are counted.
 const LOGGED_MAX: usize = 1_000;
@@ -116,7 +116,7 @@ impl Tracker {
         }
         self.waiting.extend(self.arrivals.try_iter());
         let mut waits = |it: &LoadedOffset| {
-            let row = topics.get(&*it.topic).and_then(|rows| rows.get(index(it.partition)));
+            let row = topics.get(&*it.topic).and_then(|rows| row_of(rows, it.partition));
             // A coordinator that is loaded again after a failed write has newer offsets too.
             let Some(row) = row.filter(|_| it.committed_at < survey.started) else { return false };
             let Some(end) = row.figures.opened_end else { return !is_open(row) };
@@ -194,7 +194,7 @@ fn visit(
         for topic in &group.topics {
             let Some(rows) = topics.get(&*topic.topic) else { continue };
             for &(number, committed) in &topic.committed {
-                if let Some(row) = rows.get(index(number)) {
+                if let Some(row) = row_of(rows, number) {
                     visit((&group.group, &topic.topic), row, committed);
                 }
             }
@@ -204,10 +204,6 @@ fn visit(
 
 fn is_open(row: &Row<'_>) -> bool {
     matches!(row.state, State::Serving | State::ReadOnly)
-}
-
-fn index(number: PartitionId) -> usize {
-    usize_of(number.0.into())
 }
 
 fn finding((group, topic, number): &Key, committed: Offset, end: Offset) -> BeyondEnd {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::registration::Role;
+use crate::broker::monitor::cluster::{Counts, Replica};
 use crate::broker::monitor::limits::{self, Usage};
 use crate::broker::monitor::mismatches::Mismatches;
 use crate::broker::monitor::segments::Segments;
@@ -13,7 +15,7 @@ use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;
 use crate::shard::{Partition, ShardStats, Traffic, now, runtime};
-use crate::units::{Offset, PartitionId, Timestamp, TopicId, u64_of};
+use crate::units::{BrokerId, Offset, PartitionId, Timestamp, TopicId, u64_of};
 
 /// A census lets clients have their turn after so long.
 const SLICE: Duration = Duration::from_micros(500);
@@ -41,6 +43,7 @@ pub struct Census {
     pub transactions: Vec<Unfinished>,
     /// How often a client lacked a right.
     pub denials: u64,
+    pub replication: Counts,
 }
 
 /// What a partition does; the worst first.
@@ -77,6 +80,8 @@ pub struct Figures {
     pub bytes: Option<u64>,
     pub segments: Option<Segments>,
     pub traffic: Traffic,
+    /// In a cluster.
+    pub replica: Option<Box<Replica>>,
 }
 
 impl State {
@@ -113,6 +118,7 @@ impl Figures {
         bytes: None,
         segments: None,
         traffic: Traffic { records_in: 0, bytes_in: 0, bytes_out: 0 },
+        replica: None,
     };
 }
 
@@ -125,8 +131,8 @@ pub async fn take(broker: &BrokerShard) -> Census {
     for topic in image.topics() {
         let is_own =
             |number: &PartitionId| broker.location_of(topic.id, *number).shard == broker.shard;
-        for number in topic.partitions().filter(is_own) {
-            let figures = match broker.open_partition(topic.id, number) {
+        for number in held(&image, topic, broker.shared.node).filter(is_own) {
+            let mut figures = match broker.open_partition(topic.id, number) {
                 Some(partition) => {
                     let is_old = broker.openings.is_old((topic.id, number));
                     let opened_end = is_old.then(|| partition.opened_end());
@@ -134,6 +140,8 @@ pub async fn take(broker: &BrokerShard) -> Census {
                 }
                 None => of_closed(broker, topic, number),
             };
+            let replica = |it| Replica::of(broker, (topic.id, number), it);
+            figures.replica = topic.registration(number).and_then(replica).map(Box::new);
             partitions.push((topic.id, number, figures));
             pace.keep().await;
         }
@@ -155,7 +163,13 @@ pub async fn take(broker: &BrokerShard) -> Census {
         transaction_coordinators_loading: broker.coordinators.transactions.loading(),
         transactions: unfinished,
         denials: broker.denials.borrow().total,
+        replication: Counts::of(broker),
     }
+}
+
+/// The partitions of a topic that this broker has.
+pub fn held(image: &Image, topic: &Topic, node: BrokerId) -> impl Iterator<Item = PartitionId> {
+    topic.partitions().filter(move |number| image.role(topic, *number, node) != Role::None)
 }
 
 async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize) {
@@ -197,6 +211,7 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         bytes: Some(segments.all.bytes),
         segments: Some(segments),
         traffic: partition.cell.meter.read(),
+        replica: None,
     }
 }
 
@@ -227,8 +242,9 @@ async fn mismatches(broker: &BrokerShard, pace: &mut Pace) -> Vec<Mismatches> {
 }
 
 fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {
-    if broker.image().topic_by_id(topic.id).is_none() {
-        // Deleted during this census.
+    let (image, node) = (broker.image(), broker.shared.node);
+    if image.topic_by_id(topic.id).is_none_or(|it| image.role(it, number, node) == Role::None) {
+        // Deleted or moved away during this census.
         return Figures::NONE;
     }
     let (key, startup_state) = (

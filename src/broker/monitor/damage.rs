@@ -22,7 +22,8 @@ fn damaged<'a>(topics: &'a Topics<'a>) -> impl Iterator<Item = &'a Row<'a>> {
 }
 
 fn not_served(topics: &Topics<'_>) -> Option<String> {
-    let mut damaged = damaged(topics);
+    // A damaged replica heals from its leader.
+    let mut damaged = damaged(topics).filter(|row| row.figures.replica.is_none());
     let Row { topic, number, .. } = damaged.next()?;
     let others = match damaged.count() {
         0 => String::new(),

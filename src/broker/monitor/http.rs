@@ -62,6 +62,13 @@ pub struct Sources {
     pub tls: Option<Arc<ServerTls>>,
 }
 
+impl Sources {
+    fn is_fenced(&self) -> bool {
+        let membership = self.monitor.get().and_then(|it| it.shared.cluster.as_ref());
+        membership.is_some_and(|it| !it.status().is_unfenced)
+    }
+}
+
 /// Serves until `stop` is told. Blocks: it is a thread's whole work.
 ///
 /// # Errors
@@ -128,7 +135,7 @@ async fn scrape(
     let format = Format::accepted(accept.unwrap_or_default());
     let mut out = Exposition::new(format);
     metrics::write_version(&mut out, &sources.version);
-    let is_ready = sources.ready.load(Ordering::Acquire);
+    let is_ready = sources.ready.load(Ordering::Acquire) && !sources.is_fenced();
     out.single("uringlog_ready", "1 while clients are served.", Some(u8::from(is_ready)));
     if let Some(monitor) = sources.monitor.get() {
         let series_max = match access {
@@ -174,11 +181,14 @@ async fn alive(State(sources): State<Sources>) -> Response {
 }
 
 async fn ready(State(sources): State<Sources>) -> Response {
-    if sources.ready.load(Ordering::Acquire) {
-        "ready\n".into_response()
-    } else {
-        let counts = sources.monitor.get().map(|it| it.shared.progress.counts());
-        let counts = counts.map_or(String::new(), |(done, total)| format!(": {done} of {total}"));
-        (StatusCode::SERVICE_UNAVAILABLE, format!("opening partitions{counts}\n")).into_response()
-    }
+    let why = match (sources.ready.load(Ordering::Acquire), sources.monitor.get()) {
+        (true, _) if sources.is_fenced() => "fenced by the controller".to_owned(),
+        (true, _) => return "ready\n".into_response(),
+        (false, None) => "starting; the log says what it waits for".to_owned(),
+        (false, Some(monitor)) => {
+            let (done, total) = monitor.shared.progress.counts();
+            format!("opening partitions: {done} of {total}")
+        }
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response()
 }

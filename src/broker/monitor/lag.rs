@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use crate::broker::coordinators::Kind;
 use crate::broker::monitor::census::State;
 use crate::broker::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
-use crate::broker::monitor::survey::{Row, Survey, Topics};
+use crate::broker::monitor::survey::{Row, Survey, Topics, row_of};
 use crate::coordinator::group::progress::{Progress, TopicProgress};
-use crate::units::{Offset, Timestamp, usize_of};
+use crate::units::{Offset, Timestamp};
 
 /// A group with its lag.
 pub struct GroupLag<'a> {
@@ -95,7 +95,7 @@ impl<'a> TopicLag<'a> {
     /// Those with a committed offset: that offset, and the lag.
     pub fn partitions(&self) -> impl Iterator<Item = (&'a Row<'a>, Offset, Option<u64>)> {
         self.progress.committed.iter().filter_map(|&(number, committed)| {
-            let row = self.rows.get(usize_of(number.0.into()))?;
+            let row = row_of(self.rows, number)?;
             let from = row.figures.log_start.map_or(committed, |start| start.max(committed));
             Some((row, committed, row.figures.high_watermark.map(|it| it.0.saturating_sub(from.0))))
         })
@@ -114,9 +114,11 @@ impl<'a> TopicLag<'a> {
             let place = |row: &Row<'_>| committed.binary_search_by_key(&row.number, |it| it.0).ok();
             all.extend(rows.iter().map(|row| partition(row, place(row))));
         } else {
-            all.extend(committed.iter().enumerate().filter_map(|(at, (number, _))| {
-                Some(partition(rows.get(usize_of(number.0.into()))?, Some(at)))
-            }));
+            all.extend(
+                committed.iter().enumerate().filter_map(|(at, (number, _))| {
+                    Some(partition(row_of(rows, *number)?, Some(at)))
+                }),
+            );
         }
     }
 

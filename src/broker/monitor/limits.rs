@@ -201,8 +201,9 @@ impl Usages {
         out.family(("uringlog_limit_max", "The limit there."), &series, |it| Some(it.max));
     }
 
+    /// In a cluster the controllers decide what the metadata may hold.
     fn add_metadata(&mut self, survey: &Survey) {
-        let images = survey.censuses().map(|(.., it)| &it.image);
+        let images = survey.censuses().map(|(.., it)| &it.image).filter(|it| !it.is_of_cluster());
         let Some(image) = images.max_by_key(|it| it.version) else { return };
         let partitions = (image.partition_count(), survey.shared.config.partitions_max.into());
         self.add(PARTITIONS, partitions, || Place::Broker);

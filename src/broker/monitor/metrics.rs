@@ -11,7 +11,7 @@ use crate::broker::monitor::exposition::{Exposition, Labels};
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
-use crate::broker::monitor::{beyond_end, mismatches};
+use crate::broker::monitor::{beyond_end, cluster, mismatches};
 use crate::shard::{ShardStats, Traffic};
 
 /// From this age on, an open transaction keeps its partition's series within the bound. Younger
@@ -39,6 +39,7 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     mismatches::write(out, survey);
     of_transactions(out, survey, &topics);
     of_broker(out, survey, &topics, &groups);
+    cluster::write(out, survey, &topics);
     let omitted = [
         ("topic", of_topics(out, &topics, series_max)),
         ("partition", of_partitions(out, &topics, series_max)),
@@ -147,7 +148,7 @@ fn of_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
 fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
     let rank = |row: &&Row<'_>| {
         let is_held = row.transaction.is_some_and(|it| LONG_TRANSACTION <= it.age);
-        (row.state.has_failed(), is_held, magnitude(row.figures.bytes))
+        (row.is_troubled(), is_held, magnitude(row.figures.bytes))
     };
     let (listed, omitted) = highest(topics.values().flatten(), limit, rank);
     let series = labelled(listed, |row| with_partition(&Labels::default(), row));
@@ -176,6 +177,11 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
     for (name, help, count) in TRAFFIC {
         let name = format!("uringlog_partition_{name}");
         out.family((&name, help), &series, |row| Some(count(row.figures.traffic)));
+    }
+    if series.iter().any(|(_, row)| row.figures.replica.is_some()) {
+        let help = "How far the replica is behind its leader's high watermark.";
+        let family = ("uringlog_partition_replica_lag_records", help);
+        out.family(family, &series, |row| row.figures.replica.as_ref()?.lag);
     }
     omitted
 }

@@ -4,7 +4,8 @@
 //! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
 //! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
-//! from which `diagnosis` tells why one lags.
+//! from which `diagnosis` tells why one lags. In a `cluster` only this broker's replicas count as
+//! partitions.
 
 mod segments;
 
@@ -15,6 +16,8 @@ mod census;
 mod host;
 
 mod survey;
+
+mod cluster;
 
 mod limits;
 

@@ -18,7 +18,7 @@ use crate::broker::monitor::listing::highest;
 use crate::broker::monitor::segments::{Outlook, Run, Segments};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::broker::monitor::window::{Rates, Window};
-use crate::broker::monitor::{beyond_end, mismatches};
+use crate::broker::monitor::{beyond_end, cluster, mismatches};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -101,7 +101,7 @@ impl Query {
     fn rank(&self, (row, rates): &Rated<'_>) -> impl Ord + use<> {
         let rates = rates.filter(|_| self.is_by_rate).unwrap_or_default();
         // Floats that aren't negative are in the order of their bits.
-        (row.state.has_failed(), (rates.bytes_in + rates.bytes_out).to_bits(), row.figures.bytes)
+        (row.is_troubled(), (rates.bytes_in + rates.bytes_out).to_bits(), row.figures.bytes)
     }
 }
 
@@ -154,6 +154,9 @@ pub(super) fn of(
         "partitions_omitted": more_partitions,
         "next_deletions": Value::from_iter(deletions.into_iter().map(|it| partition(it.0))),
     });
+    if let Some(cluster) = cluster::json(survey, &topics) {
+        status["cluster"] = cluster;
+    }
     add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);
     status
 }
@@ -201,6 +204,7 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
     if !is_ready {
         problems.push("Starting: partitions are still being opened or recovered.".to_owned());
     }
+    problems.extend(cluster::problems(survey, topics));
     for (state, word) in [(State::Offline, "Offline"), (State::ReadOnly, "Read-only")] {
         let mut failed = topics.values().flatten().filter(|row| row.state == state);
         let Some(Row { topic, number, figures, .. }) = failed.next() else { continue };
@@ -259,7 +263,7 @@ fn deleted_in((row, rates): &Rated<'_>, now: Timestamp) -> Option<Duration> {
 
 fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> Value {
     let segments = figures.segments.as_ref();
-    json!({
+    let mut row = json!({
         "topic": topic.name.as_str(),
         "partition": number.0,
         "state": state.name(),
@@ -275,7 +279,11 @@ fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> 
         "segments": segments.map(|it| Value::from_iter(it.runs.iter().map(run))),
         "compacted": segments.map(|it| it.is_compacted),
         "deletes_next": segments.and_then(deletion),
-    })
+    });
+    if let Some(replica) = &figures.replica {
+        row["replica"] = replica.json();
+    }
+    row
 }
 
 fn run(Run { segments, base, end, bytes }: &Run) -> Value {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::broker::metadata::image::Topic;
-use crate::broker::monitor::census::{Census, Figures, State};
+use crate::broker::monitor::census::{self, Census, Figures, State};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::Usages;
 use crate::broker::monitor::transactions::{Oldest, Unfinished};
 use crate::broker::state::Shared;
 use crate::coordinator::group::beyond_end::BeyondEnd;
-use crate::units::{PartitionId, Timestamp, usize_of};
+use crate::units::{PartitionId, Timestamp};
 
 /// What the shards and the host have said.
 pub struct Survey {
@@ -47,8 +47,15 @@ pub struct Row<'a> {
     pub transactional_id: Option<&'a str>,
 }
 
-/// Each topic by name, with all its partitions by number.
+/// Each topic by name, with those of its partitions that this broker has, by number.
 pub type Topics<'a> = BTreeMap<&'a str, Vec<Row<'a>>>;
+
+impl Row<'_> {
+    /// Whether it is listed before the others.
+    pub fn is_troubled(&self) -> bool {
+        self.state.has_failed() || self.figures.replica.as_ref().is_some_and(|it| it.is_troubled())
+    }
+}
 
 impl Survey {
     /// Each with the number of its shard, and whether it is of now.
@@ -60,7 +67,9 @@ impl Survey {
     pub fn topics(&self) -> Topics<'_> {
         let image = self.censuses().map(|(.., it)| &it.image).max_by_key(|it| it.version);
         let mut by_id = HashMap::new();
-        for topic in image.into_iter().flat_map(|image| image.topics()) {
+        for (image, topic) in
+            image.into_iter().flat_map(|it| it.topics().map(move |topic| (it, topic)))
+        {
             let row = |number| Row {
                 topic,
                 number,
@@ -69,15 +78,18 @@ impl Survey {
                 transaction: None,
                 transactional_id: None,
             };
-            let rows = Vec::from_iter(topic.partitions().map(row));
-            by_id.insert(topic.id, (topic.name.as_str(), rows));
+            let rows = Vec::from_iter(census::held(image, topic, self.shared.node).map(row));
+            if !rows.is_empty() || !image.is_of_cluster() {
+                by_id.insert(topic.id, (topic.name.as_str(), rows));
+            }
         }
         let unfinished: HashMap<_, _> =
             self.transactions().map(|it| (it.producer_id, it)).collect();
         for (_, is_up, census) in self.censuses() {
             for (id, number, figures) in &census.partitions {
-                let at = usize_of(number.0.into());
-                let Some(row) = by_id.get_mut(id).and_then(|it| it.1.get_mut(at)) else { continue };
+                let Some((_, rows)) = by_id.get_mut(id) else { continue };
+                let Ok(at) = rows.binary_search_by_key(number, |it| it.number) else { continue };
+                let row = &mut rows[at];
                 row.figures = figures;
                 row.state = if is_up { figures.state } else { State::Unknown };
                 let Some(oldest) = figures.transaction else { continue };
@@ -111,6 +123,11 @@ impl Survey {
     pub fn transaction_coordinators_loading(&self) -> usize {
         self.censuses().map(|(.., it)| it.transaction_coordinators_loading).sum()
     }
+}
+
+/// The row of a partition among those of its topic.
+pub fn row_of<'a, 'b>(rows: &'a [Row<'b>], number: PartitionId) -> Option<&'a Row<'b>> {
+    rows.binary_search_by_key(&number, |it| it.number).ok().map(|at| &rows[at])
 }
 
 /// Their size together; `None` while a part is yet to be learnt, or a restart would look like a

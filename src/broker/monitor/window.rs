@@ -8,9 +8,8 @@ use tokio::sync::Mutex;
 
 use crate::broker::monitor::Monitor;
 use crate::broker::monitor::census::State;
-use crate::broker::monitor::survey::{Row, Survey, Topics};
+use crate::broker::monitor::survey::{Row, Survey, Topics, row_of};
 use crate::shard::ShardStats;
-use crate::units::usize_of;
 
 /// However many people watch, the shards are asked no more often than this.
 const LENGTH_MIN: Duration = Duration::from_secs(1);
@@ -61,7 +60,7 @@ impl Window {
 
     /// `None` unless the partition is known at both ends.
     pub fn rates(&self, before: &Topics<'_>, row: &Row<'_>) -> Option<Rates> {
-        let old = before.get(row.topic.name.as_str())?.get(usize_of(row.number.0.into()))?;
+        let old = row_of(before.get(row.topic.name.as_str())?, row.number)?;
         let is_known = ![old.state, row.state].contains(&State::Unknown);
         let (from, to) = (old.figures.traffic, row.figures.traffic);
         (is_known && old.topic.id == row.topic.id).then(|| Rates {

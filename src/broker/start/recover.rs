@@ -1,17 +1,22 @@
 //! Recovery without serving: what a start does to a directory, and then what a stop does.
+//!
+//! Of a cluster's member only the journals are replayed. Which of its records count is for the
+//! cluster to say, so its logs are left to the next start.
 
-use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
-use crate::broker::files::capacity;
-use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::directory::{DataDirectory, DirectoryError};
+use crate::broker::files::{capacity, member};
 use crate::broker::start::ports::Ports;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
 use crate::broker::state::commands::Opened;
+use crate::disk::lock::DirectoryLock;
 use crate::format::properties;
 use crate::log::JournalReplay;
-use crate::shard::journals::{Journals, are_journals_retired, replay_journals};
+use crate::shard::journals::{Journals, are_journals_retired, replay_journals, retire_journals};
 use crate::shard::now;
+use crate::units::BrokerId;
 
 /// Retention is nothing that recovery should run into.
 const NEVER_MS: u64 = u64::MAX;
@@ -52,6 +57,9 @@ pub enum RecoverError {
 pub enum Recovery {
     /// The last stop was in order: nothing was changed.
     Clean,
+    /// The directory of a cluster's member: its segments have what the journals had, and it claims
+    /// no clean stop.
+    Member(JournalReplay),
     /// The directory is now as a stop in order leaves it.
     Done {
         /// What the journals had.
@@ -65,7 +73,11 @@ impl Recovery {
     /// Whether something that was stored could not be kept. A torn tail alone is what nobody was
     /// told to be stored, also one that was set aside because it has a hole.
     pub fn is_lossy(&self) -> bool {
-        let Recovery::Done { journals, partitions } = self else { return false };
+        let (journals, partitions) = match self {
+            Recovery::Clean => return false,
+            Recovery::Member(journals) => return journals.is_lossy(),
+            Recovery::Done { journals, partitions } => (journals, partitions),
+        };
         let has_lost = |(_, it): &Opened| {
             let is_torn = it.damages.iter().all(|damage| damage.was_unsynced);
             !(is_torn && it.gaps.is_empty() && it.kept.is_empty())
@@ -76,13 +88,20 @@ impl Recovery {
 
 impl fmt::Display for Recovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Recovery::Done { journals, partitions } = self else {
+        let (Recovery::Done { journals, .. } | Recovery::Member(journals)) = self else {
             return writeln!(f, "clean: the last stop was in order, nothing was changed");
         };
         match journals.journals.is_empty() {
             true => writeln!(f, "no journal")?,
             false => writeln!(f, "{journals}")?,
         }
+        let Recovery::Done { partitions, .. } = self else {
+            return writeln!(
+                f,
+                "cluster member: the segments have all that the journals had. The next start, of \
+                 uringlog or Apache Kafka, checks the logs and claims no clean stop"
+            );
+        };
         for ((topic, partition), report) in partitions {
             writeln!(f, "{topic}-{partition}: {report}")?;
         }
@@ -102,6 +121,9 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     server::check(&options)?;
     if !options.directory.join(properties::FILE_NAME).is_file() {
         return Err(RecoverError::NoData(options.directory));
+    }
+    if options.config.cluster.is_some() || member::is_member(&options.directory) {
+        return Ok(of_member(&options.directory, options.config.node_id)?);
     }
     let chosen = server::choose(options.engine)?;
     capacity::fit(&mut options.config, chosen.kind, options.shards);
@@ -136,4 +158,17 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
     server.stop()?;
     Ok(Recovery::Done { journals: replayed, partitions })
+}
+
+/// `node` counts only if `meta.properties` is damaged.
+fn of_member(root: &Path, node: BrokerId) -> Result<Recovery, StartError> {
+    let lock = DirectoryLock::acquire(root).map_err(DirectoryError::from)?;
+    let bytes = fs::read(root.join(properties::FILE_NAME)).unwrap_or_default();
+    let node = properties::parse(&bytes).map_or(node, |it| it.node_id);
+    let directory = DataDirectory::open_locked((root, lock), node, None, now())?;
+    directory.begin()?;
+    let replayed = replay_journals(root, directory.id(), u32::MAX)?;
+    // That lets Apache Kafka start on the directory.
+    retire_journals(root)?;
+    Ok(Recovery::Member(replayed))
 }

@@ -84,6 +84,9 @@ fn head(status: &Value) -> [String; 3] {
     if let Some(percent) = status["disk_used_percent"].as_u64() {
         stored += &format!(", {percent}% used");
     }
+    if let Some(in_sync) = status["cluster"]["replicas"]["in_sync"].as_u64() {
+        stored += &format!("; {in_sync} of {} in sync", status["cluster"]["replica_count"]);
+    }
     let Some(uptime_ms) = status["uptime_ms"].as_i64() else {
         return [
             format!("cluster {}", text(&status["cluster_id"])),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use checkpoints::Repaired;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
-use crate::broker::files::metadata_segments;
+use crate::broker::files::{member, metadata_segments};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
@@ -146,6 +146,11 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     if let Some(held) = held {
         writeln!(report, "{}: {held}", source.display())?;
     }
+    if let Some(lock) = lock.as_ref().filter(|_| member::is_member(&root)) {
+        // Its epoch would promise the controllers that no replica has lost anything.
+        let failed = |error| RepairError::Io { what: "mark as changed", path: root.clone(), error };
+        lock.take_clean_marker().map_err(failed)?;
+    }
     let replayed = match options.to {
         None => prepare_in_place(&root, &folders)?,
         Some(_) if journals::are_live(&root) == Ok(false) => JournalReplay::default(),
@@ -175,10 +180,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
             writeln!(report, "{what}")?;
         }
     }
-    let (count, Outcome { lossy, failed }) = (folders.len(), outcome);
-    let partitions = if count == 1 { "partition" } else { "partitions" };
-    let more = if replayed.is_lossy() { "; a commit journal has losses" } else { "" };
-    writeln!(report, "{count} {partitions}: {lossy} with losses, {failed} not repaired{more}")?;
+    writeln!(report, "{}", summary(folders.len(), outcome, &replayed))?;
     out.write_all(&report)?;
     let beside = backups.or_else(|| options.to.clone()).unwrap_or_default();
     let path = beside.join(REPORT_FILE);
@@ -186,7 +188,13 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     std::fs::write(&path, &report).map_err(failed)?;
     writeln!(out, "the same stands in {}", path.display())?;
     drop(lock);
-    Ok(Outcome { lossy: lossy + usize::from(replayed.is_lossy()), ..outcome })
+    Ok(Outcome { lossy: outcome.lossy + usize::from(replayed.is_lossy()), ..outcome })
+}
+
+fn summary(count: usize, Outcome { lossy, failed }: Outcome, replayed: &JournalReplay) -> String {
+    let partitions = if count == 1 { "partition" } else { "partitions" };
+    let more = if replayed.is_lossy() { "; a commit journal has losses" } else { "" };
+    format!("{count} {partitions}: {lossy} with losses, {failed} not repaired{more}")
 }
 
 /// Makes the copy that is to be repaired.

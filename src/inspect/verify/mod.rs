@@ -30,6 +30,7 @@ use finding::{Finding, Kind};
 use look::Look;
 use partition::Walked;
 
+use crate::broker::files::member;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
 use crate::inspect::words::plural;
@@ -111,8 +112,9 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
     let mut findings = Vec::new();
     // Before the logs are listed, which may roll meanwhile: what it promises must be there.
     let at_root = root::Root::read(&options.directory, &mut findings);
-    let committed =
-        at_root.as_ref().and_then(|_| Committed::read(&options.directory, &mut findings));
+    // In a cluster, offsets may well be ahead of a replica that lags.
+    let alone = at_root.as_ref().filter(|_| !member::is_member(&options.directory));
+    let committed = alone.and_then(|_| Committed::read(&options.directory, &mut findings));
     let mut looks = looks(&options.directory, &mut findings)?;
     walk(&mut looks, options);
     let mut counts = Counts { partitions: looks.len(), ..Counts::default() };

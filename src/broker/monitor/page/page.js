@@ -12,6 +12,8 @@ const STATES = {
   unknown: "its shard does not answer",
 };
 
+const REPLICA_STATES = { out_of_sync: "not in sync", given_up: "given up", healing: "healing" };
+
 const trends = new Map();
 let limit = 10;
 let paused = false;
@@ -105,8 +107,11 @@ function tiles(status) {
   const meter = Object.assign(element("meter", ""), { value: percent / 100, high: 0.9, title: "Part of the disk in use" });
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
   const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
+  const { cluster } = status;
+  const lag = cluster && `largest lag ${count(cluster.max_replica_lag)}, ${plural(cluster.truncations, "truncation")}`;
   return [
-    tile("In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
+    ...(cluster ? [tile("Replicas in sync", `${count(cluster.replicas.in_sync)} of ${count(cluster.replica_count)}`, lag, trend("lag", cluster.max_replica_lag))] : []),
+    tile(cluster ? "In, from leaders" : "In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
     tile("Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
     tile("Disk", `${bytes(free)} free`, disk, meter),
@@ -197,9 +202,12 @@ function segmentLine(partition, now) {
 }
 
 function partitionRow(partition, now) {
-  const failure = [STATES[partition.state], partition.cause].filter(Boolean).join(": ");
+  const { replica } = partition;
+  const words = [STATES[partition.state] ?? REPLICA_STATES[replica?.state], partition.cause ?? replica?.cause];
+  const failure = words.filter(Boolean).join(": ");
+  const lag = replica?.lag ? [note(`${plural(replica.lag, "record")} behind its leader`)] : [];
   return row(
-    named(`${partition.topic}-${partition.partition}`, element("div", "note bad", failure)),
+    named(`${partition.topic}-${partition.partition}`, element("div", "note bad", failure), ...lag),
     figure(bytes(partition.size_bytes)),
     figure(byteRate(partition.bytes_in_per_second)),
     figure(byteRate(partition.bytes_out_per_second)),
@@ -251,6 +259,11 @@ function verdict(status) {
   return problems.length ? problems : [element("p", "good", `Healthy: serving ${served}.`)];
 }
 
+function membership({ fenced, broker_epoch: epoch, metadata_offset: offset, controller, heartbeat_age_seconds: age }) {
+  const contact = `controller ${controller ?? UNKNOWN}, heartbeat ${ago(age === null ? null : age * 1000)}`;
+  return [`${fenced ? "fenced" : "unfenced"} in epoch ${epoch}`, `metadata offset ${count(offset)}`, contact];
+}
+
 function listener({ protocol, address, listen_port: port }) {
   return `${address} (${protocol}${port === null ? "" : `, listening on port ${port}`})`;
 }
@@ -270,6 +283,7 @@ function drawGroup(group) {
 function draw(status) {
   const now = status.time_ms;
   const identity = [`broker ${status.broker}`, status.version, plural(status.shards, "shard")];
+  if (status.cluster) identity.push(...membership(status.cluster));
   const served = `${plural(status.topic_count, "topic")} with ${plural(status.partition_count, "partition")}`;
   const internal = status.internal_topic_count ? `, and ${count(status.internal_topic_count)} internal` : "";
   update("identity", [...identity, `up ${span(status.uptime_ms)}`, served + internal].join(" · "));
@@ -281,9 +295,12 @@ function draw(status) {
   byId("tiles").replaceChildren(...tiles(status));
   byId("stages").replaceChildren(...status.stages.map(stageRow));
   const unmatched = byId("match").value && "Nothing matches.";
-  fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || "No consumer groups yet.");
+  const noGroups = status.cluster ? "Other brokers coordinate the groups." : "No consumer groups yet.";
+  fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || noGroups);
   const partitions = status.partitions.map((it) => partitionRow(it, now));
-  const hint = "No topics yet. Try: echo hello | uringlog produce greetings";
+  const hint = status.cluster
+    ? "No replicas yet. Add this broker to partitions by a reassignment."
+    : "No topics yet. Try: echo hello | uringlog produce greetings";
   fill("partitions", partitions, status.partitions_omitted, unmatched || hint);
   update("retention", `Retention deletes whole segments, oldest first. It checks every ${span(status.retention_check_ms)}.`);
   fill("deletions", status.next_deletions.map((it) => deletionRow(it, now)), 0, unmatched || "No open partition has anything to delete.");

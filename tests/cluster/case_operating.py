@@ -76,10 +76,14 @@ def no_copy_and_no_repair_claims_a_clean_stop(cluster):
     assert json.loads((copy / MARKER).read_text())["brokerEpoch"] == -1
     assert replicas.batches(copy / f"{topic}-0") == replicas.batches(node.folder(topic))
     cluster.command("verify", copy)
-    for tool in [("recover", node.data), ("repair", "--in-place", node.folder(topic))]:
-        (node.data / MARKER).write_text(marker)
-        cluster.command(*tool)
-        assert not (node.data / MARKER).exists(), tool
+    cluster.command("recover", node.data)
+    assert not (node.data / MARKER).exists()
+    (node.data / MARKER).write_text(marker)
+    assert "no record was changed" in refusal(cluster, "repair", "--in-place", node.folder(topic))
+    assert not (node.data / MARKER).exists()
+    cluster.command("repair", node.data, "--to", node.work / "repaired")
+    node.flags["dir"] = node.work / "repaired"
+    assert "standalone" in node.refusal()
 
 
 @case(quick=True)

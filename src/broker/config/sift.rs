@@ -123,10 +123,7 @@ fn judge(
     }
     let own = match prefixed::split(name) {
         None => mode.own_name(name),
-        Some(parts) => match (listeners::is_opened(all, parts.listener), parts.setting(mode)) {
-            (Some(false), Some(_)) if is_towards_controllers(&parts, all, mode) => {
-                prefixed::setting(name, mode).map(|it| it.name)
-            }
+        Some(parts) => match (is_in_use(&parts, all, mode), parts.setting(mode)) {
             (None | Some(false), _) if listeners::is_cut_short(all, name) => {
                 return Err(refused(CUT_SHORT));
             }
@@ -179,11 +176,13 @@ fn judge(
     }
 }
 
-/// The controllers' listener is not opened, but in a cluster it is connected to.
-fn is_towards_controllers(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> bool {
-    mode == Mode::Cluster
+/// Whether a listener's setting has a use; `None` when no listener has the name. That of the
+/// controllers is not opened, but in a cluster it is connected to.
+fn is_in_use(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> Option<bool> {
+    let is_connected_to = mode == Mode::Cluster
         && name.listener.eq_ignore_ascii_case(&listeners::of_controllers(all))
-        && cluster_security::is_of_clients(name.base)
+        && cluster_security::is_of_clients(name.base);
+    is_connected_to.then_some(true).or_else(|| listeners::is_opened(all, name.listener))
 }
 
 /// Why a setting is left to others, though a server that had to obey it would refuse it.

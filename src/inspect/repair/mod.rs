@@ -77,6 +77,13 @@ pub enum RepairError {
         .0.display()
     )]
     Inside(PathBuf),
+    /// Its replicas heal from their leaders.
+    #[error(
+        "{} belongs to a broker of a cluster, so no record was changed; only its claim of a clean \
+         stop is withdrawn. Remove the folder of a damaged partition that another broker has in \
+         sync, and start: it is fetched again. For the last copy, repair with --to", .0.display()
+    )]
+    Member(PathBuf),
     /// A server runs on the directory.
     #[error(transparent)]
     Lock(#[from] LockError),
@@ -146,10 +153,8 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     if let Some(held) = held {
         writeln!(report, "{}: {held}", source.display())?;
     }
-    if let Some(lock) = lock.as_ref().filter(|_| member::is_member(&root)) {
-        // Its epoch would promise the controllers that no replica has lost anything.
-        let failed = |error| RepairError::Io { what: "mark as changed", path: root.clone(), error };
-        lock.take_clean_marker().map_err(failed)?;
+    if member::is_member(&root) {
+        keep_out_of_cluster((&root, &target), lock.as_ref(), &mut report)?;
     }
     let replayed = match options.to {
         None => prepare_in_place(&root, &folders)?,
@@ -189,6 +194,24 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     writeln!(out, "the same stands in {}", path.display())?;
     drop(lock);
     Ok(Outcome { lossy: outcome.lossy + usize::from(replayed.is_lossy()), ..outcome })
+}
+
+/// A replica has to equal its leader's log, and a repair leaves gaps and markers of its own. So
+/// only a copy is repaired, and that can't join. `lock` is held for a repair in place.
+fn keep_out_of_cluster(
+    (root, copy): (&Path, &Path),
+    lock: Option<&DirectoryLock>,
+    report: &mut Vec<u8>,
+) -> Result<(), RepairError> {
+    if let Some(lock) = lock {
+        // Whoever repairs doubts the records, and its epoch would promise that none is lost.
+        let failed = |error| RepairError::Io { what: "write to", path: root.to_owned(), error };
+        lock.take_clean_marker().map_err(failed)?;
+        return Err(RepairError::Member(root.to_owned()));
+    }
+    remove(&copy.join(member::FILE_NAME))?;
+    let what = "a cluster's member: the copy may differ from the other replicas, and must not join";
+    Ok(writeln!(report, "{}: {what}", root.display())?)
 }
 
 fn summary(count: usize, Outcome { lossy, failed }: Outcome, replayed: &JournalReplay) -> String {

@@ -19,6 +19,7 @@ const SETTINGS_PAGE: &str = "docs/configuration.md";
 /// Programs that examples may use beside our own.
 const FOREIGN: &[&str] = &[
     "kcat",
+    "kafka-reassign-partitions.sh",
     "curl",
     "openssl",
     "grep",

@@ -3,6 +3,8 @@
 
 pub mod observer;
 
+pub(super) mod fetcher;
+
 pub(super) mod healing;
 
 pub(super) mod forwarding;

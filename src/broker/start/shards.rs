@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{Barrier, Notify, oneshot};
 
 use crate::broker::background::{syncs, truncations};
-use crate::broker::cluster::healing;
+use crate::broker::cluster::{fetcher, healing};
 use crate::broker::config::ServerConfig;
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
@@ -205,6 +205,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
     if let Some(shards) = start.cluster_shards {
         truncations::record(&broker, shards);
+        runtime::spawn(fetcher::run(broker.clone()));
         runtime::spawn(healing::run(broker.clone()));
     }
     let stop = Rc::new(Notify::new());

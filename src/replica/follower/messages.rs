@@ -51,7 +51,7 @@ impl Ends {
     /// Those of a log, if it takes appends.
     pub fn of(log: &PartitionLog) -> Option<Ends> {
         let Cursors { log_start, high_watermark, next, .. } = log.cursors();
-        (log.state() == LogState::Serving).then(|| Ends {
+        (log.state() == LogState::Serving && !log.is_truncating()).then(|| Ends {
             log_start,
             high_watermark,
             stored_end: log.stored_end(),

@@ -1,0 +1,157 @@
+//! Carries out the follower's tasks on the partitions, and logs its reports.
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use super::Driver;
+use crate::replica::follower::{Action, Append, Key, Reason, Task, Ticket};
+use crate::shard::{Partition, runtime};
+use crate::units::{ByteCount, Offset};
+use crate::wire::error::ErrorCode;
+
+/// Starts all that the follower has decided. It does not wait, so all appends of an answer are in
+/// one turn, and share one journal record.
+pub(super) fn start_all(driver: &Rc<Driver>) {
+    let next_task = || driver.follower.borrow_mut().pop_task();
+    while let Some(task) = next_task() {
+        start(driver, task);
+    }
+    report_all(driver);
+}
+
+fn start(driver: &Rc<Driver>, Task { ticket, action }: Task) {
+    let Some(partition) = driver.broker.open_partition(ticket.key.0, ticket.key.1) else {
+        return end(driver, ticket, Err("it is closed".to_owned()));
+    };
+    let key = ticket.key;
+    match action {
+        Action::Append(append) if append.batches.is_empty() => {
+            partition.follow_high_watermark(append.high_watermark);
+            partition.follow_log_start(append.log_start);
+            end(driver, ticket, Ok(()));
+        }
+        Action::Append(append) if append.restart_at.is_none() => {
+            spawn(driver, ticket, store(driver, partition, append));
+        }
+        action => {
+            let own = driver.clone();
+            spawn(driver, ticket, async move { cut(&own, (key, partition), action).await });
+        }
+    }
+}
+
+/// Appends now; the future waits until that is stored.
+fn store(
+    driver: &Driver,
+    partition: Partition,
+    append: Append,
+) -> impl Future<Output = Result<(), String>> + use<> {
+    let Append { batches, high_watermark, log_start, throttled_bytes, .. } = append;
+    if ByteCount(0) < throttled_bytes {
+        driver.membership.throttle().record(throttled_bytes, driver.now());
+    }
+    let stored = partition.append_replicated(batches).map(|end| {
+        partition.follow_high_watermark(high_watermark);
+        partition.follow_log_start(log_start);
+        partition.wait_until_stored(end)
+    });
+    async move {
+        stored.map_err(|error| error.to_string())?.await.map_err(|error| error.to_string())?;
+        // A log start inside these batches had to wait for the high watermark.
+        partition.follow_log_start(log_start);
+        Ok(())
+    }
+}
+
+async fn cut(
+    driver: &Driver,
+    (key, partition): (Key, Partition),
+    action: Action,
+) -> Result<(), String> {
+    let before = partition.cursors();
+    let cut = match &action {
+        Action::Truncate(to) => partition.truncate_to(*to).await,
+        Action::Restart(at) => partition.restart_at(*at).await,
+        Action::Append(append) => {
+            partition.restart_at(append.restart_at.unwrap_or(before.next)).await
+        }
+    };
+    let end = cut.map_err(|error| error.to_string())?;
+    match action {
+        Action::Append(append) => return store(driver, partition, append).await,
+        _ if end < before.next => {
+            // An empty log has nothing to lose.
+            let committed = Some(before.high_watermark).filter(|it| before.log_start < *it);
+            log_truncation(driver, key, (before.next, end), committed);
+        }
+        _ if before.next < end => {
+            let name = driver.name(key);
+            tracing::info!("{name} begins anew at offset {end}, where its leader's log starts");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn log_truncation(
+    driver: &Driver,
+    key: Key,
+    (from, to): (Offset, Offset),
+    high_watermark: Option<Offset>,
+) {
+    let (name, above) = (driver.name(key), high_watermark.filter(|it| to < *it));
+    driver.broker.replication.count_truncation(above.is_some());
+    match above {
+        None => tracing::info!("truncated {name} from offset {from} to {to} to match its leader"),
+        Some(high_watermark) => tracing::error!(
+            "truncated {name} from offset {from} to {to}, below the high watermark \
+             {high_watermark}: its leader lacks committed records, as after an unclean election"
+        ),
+    }
+}
+
+fn spawn(
+    driver: &Rc<Driver>,
+    ticket: Ticket,
+    work: impl Future<Output = Result<(), String>> + 'static,
+) {
+    let driver = driver.clone();
+    runtime::spawn(async move {
+        end(&driver, ticket, work.await);
+        report_all(&driver);
+    });
+}
+
+fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
+    let mut follower = driver.follower.borrow_mut();
+    let leader = match outcome {
+        Ok(()) => follower.done(ticket),
+        Err(why) => follower.failed(ticket, why, driver.now()),
+    };
+    if let Some(link) = leader.and_then(|it| driver.links.borrow().get(&it).cloned()) {
+        link.wake();
+    }
+}
+
+fn report_all(driver: &Driver) {
+    let next_report = || driver.follower.borrow_mut().pop_report();
+    while let Some((key, reason)) = next_report() {
+        // The logs of a shard that stops refuse appends.
+        let is_of_log = matches!(reason, Reason::Log(_) | Reason::NotStored);
+        if !(is_of_log && driver.broker.shared.is_stopping.load(Ordering::Relaxed)) {
+            tracing::warn!("{} is not being replicated: {}", driver.name(key), explain(&reason));
+        }
+    }
+}
+
+/// The follower knows error codes only by number.
+fn explain(reason: &Reason) -> String {
+    let Reason::Error(number) = reason else { return reason.to_string() };
+    match ErrorCode::from_wire(*number).unwrap_or(ErrorCode::UnknownServerError) {
+        code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
+            let name = code.name();
+            format!("{reason} ({name}); grant this broker's principal ClusterAction on the cluster")
+        }
+        code => format!("{reason} ({})", code.name()),
+    }
+}

@@ -5,6 +5,8 @@ mod random;
 
 mod admission;
 mod assignment;
+mod follower;
 #[cfg(feature = "server")]
 mod image;
 mod lifecycle;
+mod simulation;

@@ -1,6 +1,8 @@
-//! The validator of what producers send, and the reader of what old logs hold.
+//! The validator of what producers send, the follower's choice of what leaders send, and the reader
+//! of what old logs hold.
 
 use std::io::Write;
+use std::path::Path;
 
 use bytes::BytesMut;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
@@ -8,7 +10,9 @@ use uringlog::format::batch::{self, BatchHeader};
 use uringlog::format::codec::{CodecError, decompress};
 use uringlog::format::stored;
 use uringlog::log::validate::validate;
-use uringlog::log::{CleanupPolicy, TimestampType};
+use uringlog::log::{CleanupPolicy, LogSpec, PartitionLog, TimestampType};
+use uringlog::replica::follower::{Ends, select};
+use uringlog::units::{LeaderEpoch, Offset, TopicId};
 use uringlog::{BatchBuilder, ByteCount, Codec, Durability, LogConfig, RecordBatch, RecordsIter};
 
 use super::mutate;
@@ -77,6 +81,43 @@ fn old_messages() {
             case.execute(&outer, |_| read(&outer));
         }
     });
+}
+
+/// What the follower takes of an answer, its log takes too.
+#[test]
+fn fetched_batches() {
+    let _alone = counting::alone();
+    let target =
+        Target { name: "fetched_batches", slice: 10_000, long: 5_000_000, heap: PARSER_HEAP };
+    target.run(|case| {
+        let (mut valid, mut next) = (Vec::new(), Offset(0));
+        for epoch in 0..3 {
+            let mut batch = records::filled(&mut case.dice, BatchBuilder::new(Codec::None));
+            batch.assign(next, LeaderEpoch(epoch));
+            next = next + batch.offsets();
+            valid.extend_from_slice(batch.as_bytes());
+        }
+        case.mutants(&valid, records::spoil_log, follow);
+    });
+}
+
+fn follow(records: &[u8]) -> bool {
+    let spec = LogSpec {
+        number: 1,
+        directory: Path::new("/topic-0").into(),
+        topic_id: TopicId([7; 16]),
+        config: LogConfig::defaults(Durability::Device),
+        leader_epoch: LeaderEpoch(2),
+        jitter_seed: 0,
+    };
+    let (mut log, _) = PartitionLog::create_replica(spec, THEN);
+    let ends = Ends::of(&log).expect("it is new");
+    let Ok(selected) = select(BytesMut::from(records), LeaderEpoch(2), ends) else { return false };
+    let taken = Vec::from_iter(selected.batches.iter().map(RecordBatch::as_bytes)).concat();
+    assert!(records.starts_with(&taken));
+    assert_eq!(log.append_replicated(selected.batches, THEN), Ok(selected.next));
+    assert!(log.last_epoch() <= Some(LeaderEpoch(2)));
+    true
 }
 
 fn produce(case: &mut Case, codec: Codec, compression: Option<Codec>) {

@@ -1,0 +1,103 @@
+//! What is on its way between the node and the leaders. It is delayed, dropped, repeated and
+//! damaged.
+
+use bytes::BytesMut;
+use uringlog::format::batch::HEADER_BYTES;
+use uringlog::replica::follower::{Answer, Ask, Fetch, Key, Lookup, RequestId, Row};
+use uringlog::units::{Offset, Timestamp};
+
+use super::apache::{Apache, Reading};
+use super::log::{self, Batch};
+use super::sessions::Fetched;
+use crate::random::Random;
+
+/// The CRC covers a batch from here on, and is itself checked. No check covers the base offset and
+/// the leader epoch before it.
+const CHECKED_FROM: usize = 16;
+
+#[derive(Clone, Debug)]
+pub enum Message {
+    Fetch(Fetch),
+    Lookup(Lookup),
+    Fetched(Fetched),
+    Listed(RequestId, Result<Offset, i16>),
+}
+
+#[derive(Clone, Debug)]
+pub struct Packet {
+    due: Timestamp,
+    /// Of the node's incarnation that has asked.
+    pub broker_epoch: i64,
+    pub message: Message,
+}
+
+#[derive(Default)]
+pub struct Network {
+    /// One message in so many meets each kind of fault; 0 is none.
+    pub faults_one_in: u64,
+    pub packets: Vec<Packet>,
+}
+
+impl Network {
+    pub fn send(
+        &mut self,
+        (broker_epoch, message): (i64, Message),
+        now: Timestamp,
+        random: &mut Random,
+    ) {
+        let copies = 1 + u64::from(self.is_faulty(random)) - u64::from(self.is_faulty(random));
+        for _ in 0..copies {
+            let delay_ms =
+                if self.is_faulty(random) { random.of(&[60, 150, 350, 1500]) } else { 0 };
+            let due = Timestamp(now.0 + delay_ms);
+            self.packets.push(Packet { due, broker_epoch, message: message.clone() });
+        }
+    }
+
+    pub fn receive(&mut self, now: Timestamp, random: &mut Random) -> Option<Packet> {
+        let due = Vec::from_iter((0..self.packets.len()).filter(|it| self.packets[*it].due <= now));
+        (!due.is_empty()).then(|| self.packets.remove(random.of(&due)))
+    }
+
+    /// The bytes of an answer. A leader sends them from its file, which may have changed since.
+    pub fn encode(
+        &self,
+        fetched: Fetched,
+        leader: &Apache,
+        random: &mut Random,
+    ) -> Answer<Vec<Row>> {
+        let Fetched { request, error, session_id, rows } = fetched;
+        let row = |(key, ask, reading): (Key, Ask, Reading)| {
+            let Reading { error, high_watermark, log_start, diverging, batches } = reading;
+            let (batches, is_torn) = read_again(batches, leader, (key, ask));
+            let mut records = BytesMut::new();
+            batches.iter().for_each(|it| records.extend_from_slice(it.encode().as_bytes()));
+            if !records.is_empty() && (is_torn || self.is_faulty(random)) {
+                let at = CHECKED_FROM + random.size_below(HEADER_BYTES - CHECKED_FROM);
+                records[at] ^= 1 << random.below(8);
+            }
+            if !records.is_empty() && self.is_faulty(random) {
+                records.truncate(random.size_below(records.len()));
+            }
+            Row { key, error, high_watermark, log_start, diverging, records }
+        };
+        Answer { request, error, session_id, rows: rows.into_iter().map(row).collect() }
+    }
+
+    fn is_faulty(&self, random: &mut Random) -> bool {
+        self.faults_one_in != 0 && random.one_in(self.faults_one_in)
+    }
+}
+
+/// What stands in the place of these batches now, and whether it is torn. Whole batches of a later
+/// epoch may stand there (KAFKA-18723). No follower could tell those of an earlier one.
+fn read_again(sent: Vec<Batch>, leader: &Apache, (key, ask): (Key, Ask)) -> (Vec<Batch>, bool) {
+    let Some(log) = leader.logs.get(&key) else { return (sent, false) };
+    let present =
+        Vec::from_iter(log::from(&log.batches, ask.offset).iter().take(sent.len()).copied());
+    let is_told_apart = |it: &Batch| sent.contains(it) || ask.leader_epoch < it.epoch;
+    match !present.is_empty() && present.iter().all(is_told_apart) {
+        true => (present, false),
+        false => (sent, true),
+    }
+}

@@ -1,4 +1,4 @@
-"""Leaders change: uringlog truncates what the new one lacks, and gives up what it is elected for."""
+"""Elections: uringlog truncates what a new leader lacks, and gives up what it is elected for."""
 
 import lib
 import replicas

@@ -149,7 +149,7 @@ def report(loop, seen, truncations):
     outcomes = Counter(it.outcome for it in seen.transactions)
     print(
         f"  {loop.counts.total()} faults ({faults}), {truncations} truncations at {loop.node}\n"
-        f"  {sum(it.acked_at is not None for it in seen.writes)} records acknowledged with acks=all, "
+        f"  {sum(it.acked_at is not None for it in seen.writes)} records acknowledged, "
         f"{outcomes[history.COMMITTED]} commits, {outcomes[history.ABORTED]} aborts, "
         f"{sum(map(len, seen.reads.values()))} records read by {len(seen.reads)} readers"
     )

@@ -1,5 +1,6 @@
 """The metadata log: failovers of the controllers, snapshots, and other versions of Kafka."""
 
+import json
 import shutil
 
 import lib
@@ -33,6 +34,18 @@ def wait_for_the_same_view(cluster, node):
     lib.wait_until(lambda: view(cluster, node) == view(cluster, apache), "equal metadata")
 
 
+def image_of(cluster, node):
+    """Without its offset, which the controller raises twice a second."""
+    return json.loads(cluster.command("cluster", "image", node.data, "--json")) | {"end_offset": 0}
+
+
+def wait_for_the_same_image(cluster, node):
+    controller = cluster.node(cluster.admin.quorum().LeaderId)
+    lib.wait_until(
+        lambda: image_of(cluster, node) == image_of(cluster, controller), "equal images", pause=0.5
+    )
+
+
 def check_following(cluster, node):
     """Creates the topic through the node."""
     topic = lib.topic_name("topic")
@@ -48,7 +61,12 @@ def check_following(cluster, node):
 @case(quick=True)
 def its_metadata_log_equals_the_controllers(cluster):
     node = cluster.join()
-    cluster.topics.append(check_following(cluster, node))
+    topic = check_following(cluster, node)
+    cluster.topics.append(topic)
+    image = image_of(cluster, cluster.controllers[0])
+    (shown,) = next(it["partitions"] for it in image["topics"] if it["name"] == topic)
+    told = cluster.admin.partitions(topic)[0]
+    assert [shown[it] for it in ("leader", "leader_epoch", "replicas", "isr")] == list(told[:4])
     observers = cluster.admin.through(node.address).quorum().Observers
     assert node.id in [it.ReplicaId for it in observers]
     assert node.stop() == 0
@@ -69,6 +87,7 @@ def it_follows_through_two_failovers_and_a_deleted_log(cluster):
             three.restore()
         miss_a_part_of_the_log(three, node, doomed)
         check_following(three, node)
+        wait_for_the_same_image(three, node)
         lib.wait_until(lambda: not node.folder(doomed).exists(), "the deleted replica to go")
         assert node.stop() == 0
         shutil.rmtree(node.folder(METADATA))

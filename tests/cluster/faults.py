@@ -14,7 +14,7 @@ from cluster import SESSION_MS
 from workload import Workload, name_of
 
 BELOW_HIGH_WATERMARK = "below the high watermark"
-TRUNCATED = "truncated"
+TRUNCATED = "to match its leader"
 # The controller looks for silent brokers about once a second.
 PAUSE_S = SESSION_MS / 1000 + 1.5
 # What happens to an Apache node, and what to the follower meanwhile. Every run begins with these.

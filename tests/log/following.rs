@@ -1,7 +1,10 @@
 //! A log as a replica: the leader's batches as they are, and a high watermark that follows.
 
+mod damage;
 mod engine;
 mod high_watermark;
+mod readers;
+mod truncation;
 
 use std::path::Path;
 

@@ -1,0 +1,139 @@
+//! A replica is opened only up to its first damage or hole.
+
+use std::path::Path;
+
+use uringlog::disk::sim::SimDisk;
+use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
+use uringlog::format::names::{FileKind, SegmentFile};
+use uringlog::log::{
+    Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport, ReplicaOpening,
+};
+use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
+
+use super::truncation::{SEGMENT, committed, pairs};
+use super::{Sim, TIERS, copies, leader, spec_of, stamped};
+use crate::support::{CLEAN, KILLED, START, Store, config};
+
+/// So many batches of [`pairs`] fill a segment.
+const PER_SEGMENT: u64 = 14;
+const FILE: FileId = FileId { owner: 99, number: 0 };
+
+fn stopped(tier: Durability) -> SimDisk {
+    let mut replica = committed(config(tier), pairs(4 * PER_SEGMENT));
+    assert!(replica.log.segments().map(|it| it.base.0).eq((0..4).map(|it| it * 2 * PER_SEGMENT)));
+    replica.close();
+    replica.disk.reopen()
+}
+
+fn open(
+    disk: &mut SimDisk,
+    (tier, how): (Durability, Opening),
+    is_last_copy: bool,
+) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+    let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(Offset::MAX) };
+    PartitionLog::recover_replica(disk, spec_of(config(tier)), (how, &[], replica), START)
+}
+
+fn place(name: &str) -> Place {
+    Place { directory: Path::new("/topic-0").into(), name: name.into() }
+}
+
+fn segment(number: u64) -> Place {
+    place(&SegmentFile::new(Offset(number * 2 * PER_SEGMENT), FileKind::Log).to_string())
+}
+
+fn run(disk: &mut SimDisk, steps: impl IntoIterator<Item = Step>) {
+    let tag = PlanTag { owner: FILE.owner, lane: Lane::Append, number: 0 };
+    assert_eq!(disk.run(Plan { tag, steps: steps.into_iter().collect() }).result, Ok(()));
+}
+
+fn shorten(disk: &mut SimDisk, place: Place, length: ByteCount) {
+    let file = FILE;
+    run(disk, [Step::Open { file, place }, Step::Truncate { file, length }, Step::Close { file }]);
+}
+
+/// The last copy is left as it is. Another replica keeps so many batches, and says so.
+fn assert_cut(mut disk: SimDisk, known: (Durability, Opening), batches: u64) -> Sim {
+    let logs = |disk: &SimDisk| {
+        let mut tree = disk.tree(Path::new("/topic-0")).expect("it is there");
+        tree.retain(|path, _| path.extension().is_some_and(|it| it == "log"));
+        tree
+    };
+    let before = logs(&disk);
+    let refused = open(&mut disk, known, true).expect_err("records would be lost");
+    assert!(matches!(refused, OpenError::Unusable { .. }), "{refused}");
+    assert!(logs(&disk) == before);
+    let (log, report) = open(&mut disk, known, false).expect("it opens");
+    assert!(report.is_lossy() && report.cut_at_damage.is_some(), "{report}");
+    assert_eq!(log.leader_epoch(), LeaderEpoch(9));
+    let mut replica = Store { log, disk, now: START };
+    assert_eq!(u64::try_from(replica.read_from(Offset(0)).len()), Ok(batches));
+    assert_eq!(logs(&replica.disk).len(), replica.log.segments().count());
+    replica
+}
+
+#[test]
+fn nothing_is_kept_after_a_damaged_batch() {
+    let size = stamped(0, 0, 2).size().0;
+    for tier in TIERS {
+        let mut disk = stopped(tier);
+        disk.flip_bit(Path::new(SEGMENT), 7 * size + 100, 1);
+        let replica = assert_cut(disk, (tier, Opening { leader_epoch_bump: true, ..KILLED }), 7);
+        assert_eq!(replica.log.cursors().log_end, Offset(14));
+        assert_eq!(replica.log.last_epoch(), Some(LeaderEpoch(1)));
+    }
+}
+
+#[test]
+fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
+    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    for how in [CLEAN, KILLED] {
+        let mut disk = stopped(tier);
+        run(&mut disk, [Step::Remove { place: segment(2) }]);
+        assert_cut(disk, (tier, how), 2 * PER_SEGMENT);
+        for length in [0, 3 * size, 3 * size + 20, (PER_SEGMENT - 1) * size] {
+            let mut disk = stopped(tier);
+            shorten(&mut disk, segment(1), ByteCount(length));
+            assert_cut(disk, (tier, how), PER_SEGMENT + length / size);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_marker_is_not_written_anew() {
+    let (tier, batches) = (Durability::Device, leader().batches_from(Offset(0)));
+    let marker = batches.iter().position(|it| it.header().is_control()).expect("there is one");
+    let at: u64 = batches[..=marker].iter().map(|it| it.size().0).sum();
+    let mut disk = committed(config(tier), copies(&batches)).disk.reopen();
+    disk.flip_bit(Path::new(SEGMENT), at - 2, 0);
+    assert_cut(disk, (tier, KILLED), u64::try_from(marker).expect("small"));
+}
+
+#[test]
+fn the_last_copy_is_opened_without_its_torn_tail() {
+    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    let mut disk = stopped(tier);
+    shorten(&mut disk, segment(3), ByteCount(2 * size + 20));
+    let (log, report) = open(&mut disk, (tier, KILLED), true).expect("it opens");
+    assert_eq!((log.cursors().log_end, report.cut_at_damage), (Offset(6 * PER_SEGMENT + 4), None));
+}
+
+/// KAFKA-16541: a power cut left the file of epochs broken or old.
+#[test]
+fn epochs_that_their_file_lacks_are_taken_from_the_batches() {
+    for text in ["", "\0\0\0\0", "0\n0\n", "0\n2\n0 0\n1 10\n", "0\n2\n0 0\n8 10\n"] {
+        let (mut disk, file) = (stopped(Durability::Device), FILE);
+        let place = || place("leader-epoch-checkpoint");
+        shorten(&mut disk, place(), ByteCount(0));
+        let parts = [text.as_bytes().into()].into_iter().collect();
+        let write = Step::Write { file, at: Position(0), parts };
+        run(&mut disk, [Step::Open { file, place: place() }, write, Step::Close { file }]);
+        let spec = LogSpec { leader_epoch: LeaderEpoch(20), ..spec_of(config(Durability::Device)) };
+        let opened = PartitionLog::open_replica(&mut disk, spec, (CLEAN, &[], Offset(0)), START);
+        let (log, _) = opened.expect("it opens");
+        for offset in 0..log.cursors().log_end.0 {
+            let epoch = LeaderEpoch(i32::try_from(offset / 10).expect("small"));
+            assert_eq!(log.epoch_of(Offset(offset)), Some(epoch), "{text:?}");
+        }
+    }
+}

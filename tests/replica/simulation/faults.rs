@@ -1,6 +1,6 @@
 //! What goes wrong in a history, what operators do, and how it all ends.
 
-use uringlog::replica::follower::Key;
+use uringlog::replica::follower::{Fetch, Key};
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
 use super::controller::{APACHES, NODE};
@@ -167,8 +167,10 @@ fn delete_records(world: &mut World, key: Key) {
 
 /// Cuts a failed replica back, once the cluster no longer counts on it.
 fn heal(world: &mut World, key: Key) {
-    let is_asking = world.network.packets.iter().any(|it| matches!(&it.message,
-        Message::Fetch(fetch) if fetch.session_epoch != 0 || fetch.partitions.iter().any(|it| it.0 == key)));
+    let may_count =
+        |it: &Fetch| it.session_epoch != 0 || it.partitions.iter().any(|it| it.0 == key);
+    let mut messages = world.network.packets.iter().map(|it| &it.message);
+    let is_asking = messages.any(|it| matches!(it, Message::Fetch(fetch) if may_count(fetch)));
     let mut leaderships = world.apaches.values().filter_map(|it| it.leading.get(&key));
     let is_counted = is_asking
         || leaderships.any(|it| it.pending.is_some())

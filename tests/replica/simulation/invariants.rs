@@ -47,6 +47,7 @@ pub fn check_fetch(node: &Node, leader: BrokerId) {
         let facts = node.facts(key);
         let followed = (facts.leader, facts.leader_epoch);
         assert_eq!((Some(leader), ask.leader_epoch), followed, "ValidFetcherState");
+        assert_eq!(ask.last_epoch, ends.last_epoch, "ValidFetcherState: the last fetched epoch");
         assert!(!facts.is_offline, "ValidFetcherState: the replica is offline");
         assert!(facts.is_in_isr || !facts.is_shutting_down, "ValidFetcherState: it is leaving");
         assert!(ask.offset <= ends.stored_end, "FetchOffset <= stored end: {ask:?}, {ends:?}");

@@ -23,7 +23,9 @@ use controller::{APACHES, NODE};
 use faults::Fault;
 use world::World;
 
-const HISTORIES: u64 = 20;
+/// Of each test, at 100 percent.
+const HISTORIES: u64 = 1000;
+const PERCENT_DEFAULT: u64 = 2;
 const STEPS: u64 = 2000;
 /// Looks at whether the cluster has settled, with so many steps before each.
 const SETTLING: (u64, u64) = (400, 50);
@@ -50,7 +52,7 @@ fn a_follower_in_the_page_cache_tier_with_unclean_elections() {
 
 fn histories(durability: Durability, is_unclean: bool) {
     let variable = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
-    let count = (HISTORIES * variable("REPLICA_PERCENT").unwrap_or(100)).div_ceil(100);
+    let count = (HISTORIES * variable("REPLICA_PERCENT").unwrap_or(PERCENT_DEFAULT)).div_ceil(100);
     let first =
         1_000_000 * (2 * u64::from(is_unclean) + u64::from(durability == Durability::Device));
     for seed in variable("REPLICA_SEED").map_or(first..first + count, |it| it..it + 1) {

@@ -48,7 +48,7 @@ fn a_brokers_file_joins_and_a_combined_one_does_not() {
     assert_eq!((cluster.rack.as_deref(), cluster.fetch.partition_bytes_max), (Some("a"), 77));
     let new = cluster.new_topics;
     assert_eq!((new.partitions, new.replication_factor), (None, Some(3)));
-    assert_eq!(new.offsets_replication_factor, 3);
+    assert_eq!(new.offsets_replication_factor, None);
     let combined = BROKER.replace("=broker", "=broker,controller");
     let alone = load(&format!("{combined}replica.fetch.max.bytes=x"), &[]).expect("ignored");
     assert_eq!(alone.cluster, None);

@@ -14,6 +14,7 @@ mod session;
 // Targets.
 mod batches;
 mod broker;
+mod cluster;
 mod configuration;
 mod files;
 mod ingest;

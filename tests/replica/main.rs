@@ -9,4 +9,6 @@ mod follower;
 #[cfg(feature = "server")]
 mod image;
 mod lifecycle;
+#[cfg(feature = "server")]
+mod observer;
 mod simulation;

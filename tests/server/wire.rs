@@ -6,6 +6,7 @@
 
 mod allocations;
 mod client;
+mod cluster;
 mod control;
 mod fetch;
 mod hostile;

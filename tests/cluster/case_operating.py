@@ -37,7 +37,7 @@ def with_a_replica(cluster):
 def monitoring_counts_only_the_replicas_that_are_here(cluster):
     port = lib.free_port(1)
     node = cluster.join(http=f"127.0.0.1:{port}", shards=2)
-    topic = cluster.topic([[1, 2], [2, 1, node.id], [1, 2, node.id]])
+    topic = cluster.topic([[1, 2], [2, node.id], [1, node.id]])
     cluster.topic([[1, 2]])
     cluster.admin.produce(topic, 2, [b"one"])
 

@@ -49,6 +49,7 @@ fn a_brokers_file_joins_and_a_combined_one_does_not() {
     let new = cluster.new_topics;
     assert_eq!((new.partitions, new.replication_factor), (None, Some(3)));
     assert_eq!(new.offsets_replication_factor, None);
+    member("retention.ms=5\nlog.segment.byte=1").expect("Kafka passes over slips");
     let combined = BROKER.replace("=broker", "=broker,controller");
     let alone = load(&format!("{combined}replica.fetch.max.bytes=x"), &[]).expect("ignored");
     assert_eq!(alone.cluster, None);

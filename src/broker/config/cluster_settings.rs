@@ -127,7 +127,21 @@ pub(super) const CLUSTER: &[Setting] = &[
          for num.partitions.",
     ),
     positive("min.insync.replicas", "1", "Accepted: it is the leaders that enforce it."),
-    of("offsets.topic.replication.factor", FACTOR, Some("3"), "If this broker creates the topic."),
-    of("transaction.state.log.replication.factor", FACTOR, Some("3"), "Likewise."),
-    positive("transaction.state.log.min.isr", "2", "Likewise."),
+    of(
+        "offsets.topic.replication.factor",
+        FACTOR,
+        None,
+        "Of `__consumer_offsets`. Not set: this broker leaves its creation to another. Kafka: 3.",
+    ),
+    of(
+        "transaction.state.log.replication.factor",
+        FACTOR,
+        None,
+        "The same of `__transaction_state`.",
+    ),
+    positive(
+        "transaction.state.log.min.isr",
+        "2",
+        "Its min.insync.replicas, if it is created here.",
+    ),
 ];

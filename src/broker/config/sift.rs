@@ -171,7 +171,7 @@ fn judge(
         _ => match (of_others(name, mode), refusals::remedy(name, value)) {
             (Some(why), _) => Ok(Verdict::Ignored(why)),
             (None, Some(remedy)) => Err(refused(remedy)),
-            (None, None) => judge_foreign(setting),
+            (None, None) => judge_foreign(setting, mode),
         },
     }
 }
@@ -234,7 +234,7 @@ fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
     if let Some(remedy) = refusals::remedy(base, &setting.value) {
         return Err(remedy.to_owned());
     }
-    match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }) {
+    match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }, Mode::Standalone) {
         Ok(ignored @ Verdict::Ignored(_)) => Ok(ignored),
         Ok(Verdict::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
         | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
@@ -258,7 +258,7 @@ fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static
 }
 
 /// A name that is neither ours nor refused.
-fn judge_foreign(setting: &Given) -> Result<Verdict, ConfigFault> {
+fn judge_foreign(setting: &Given, mode: Mode) -> Result<Verdict, ConfigFault> {
     let Given { name, origin, is_kafkas, .. } = setting.clone();
     // Whole families are ignored by their prefix; a slip must not vanish among them.
     let lower = name.to_lowercase();
@@ -268,10 +268,12 @@ fn judge_foreign(setting: &Given) -> Result<Verdict, ConfigFault> {
             && strsim::osa_distance(&lower, known) <= 2
     });
     let is_slip = meant.is_some() || table::topic_setting(&name).is_some();
-    if name.starts_with("uringlog.") || (is_slip && !origin.is_kafka_variable()) {
+    // Compose files are copied with their slips, and so is the file of a cluster's other brokers.
+    let is_copied = origin.is_kafka_variable() || (is_kafkas && mode == Mode::Cluster);
+    if name.starts_with("uringlog.") || (is_slip && !is_copied) {
         return Err(not_a_setting(name, origin));
     }
-    // Compose files are copied with their slips, and Kafka starts with them.
+    // Kafka starts with them.
     if is_slip {
         return Ok(Verdict::Strange(not_a_setting(name, origin), meant));
     }

@@ -6,12 +6,15 @@ use super::finding::{Finding, Limited};
 use super::index::{Indexes, Passing};
 use super::partition::{Partition, Walked, is_being_renamed};
 use super::transactions::Event;
+use crate::broker::files::member;
 use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
+use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
 use crate::inspect::dump;
 use crate::inspect::holder;
 use crate::inspect::log_file::{Found, LogFile, LogFileError};
+use crate::inspect::places::{partition_of, root_of};
 
 /// Offsets of a segment, counted from its base, at most.
 const RELATIVE_OFFSET_MAX: i64 = (1 << 31) - 1;
@@ -55,13 +58,19 @@ pub fn walk(partition: &Partition, number: usize, is_deep: bool, progress: &Prog
             [(has_offsets, &segment.paths.offsets), (has_times, &segment.paths.times)]
         {
             let was_seen = walked.findings.iter().any(|it| it.path == *path);
-            if !is_there && !was_seen && !is_being_renamed(path) {
+            if !is_there && !was_seen && !is_being_renamed(path) && !is_observed(&partition.path) {
                 let what = "the index is missing; it is built anew at the next start";
                 walked.findings.push(Finding::damage(path, None, what));
             }
         }
     }
     walked
+}
+
+/// A cluster's member reads its copy of the metadata log only from the start, and keeps no indexes.
+fn is_observed(folder: &Path) -> bool {
+    partition_of(folder).is_some_and(|it| it.topic.as_str() == CLUSTER_METADATA)
+        && member::is_member(&root_of(folder))
 }
 
 struct Walk<'a> {

@@ -1,5 +1,7 @@
 //! One segment from its first batch to its last.
 
+use std::path::Path;
+
 use indicatif::ProgressBar;
 
 use super::finding::{Finding, Limited};

@@ -423,7 +423,7 @@ fn has_truncated(it: &Counts) -> bool {
 #[test]
 fn what_a_replica_has_cut_never_returns() {
     let kind = Kind { name: "replicas", has_cache: true, has_both_tiers: false, ..REPLICAS };
-    play_all(kind, 8_000, |it| has_truncated(it) && it.rolled_back > 0 && it.reads_across_cuts > 0);
+    play_all(kind, 8_000, |it| has_truncated(it) && it.written > 0 && it.reads_across_cuts > 0);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! truncation, and recovered again.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::cut::Cut;
@@ -23,6 +24,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::Boundary;
 use crate::log::partition::{LogSpec, PartitionLog};
+use crate::log::segment::relative;
 use crate::units::{Offset, Position, Timestamp, u64_of};
 
 /// What is known of a replica beyond its [`Opening`].
@@ -147,7 +149,8 @@ impl Examination<'_, '_> {
         let cut = Cut { segment: base, end: Boundary { at: walked.end, offset: walked.next } };
         let is_complete = walked.next == self.limit || next_base == Some(walked.next);
         if walked.end == window.length {
-            let is_hole = !is_complete && next_base.is_some_and(|it| self.is_hole(it, segment));
+            let is_hole =
+                !is_complete && next_base.is_some_and(|it| self.is_hole(walked.next..it, segment));
             return if is_hole { Err(self.damaged(cut)) } else { Ok(Left::Batches(())) };
         }
         if !is_complete && (next_base.is_some() || !self.is_tail(broken, window, replica)?) {
@@ -161,10 +164,12 @@ impl Examination<'_, '_> {
     }
 
     /// Whether offsets that are missing before the next segment are lost. The cleaner leaves such
-    /// gaps too, but so does a power cut in the page-cache tier.
-    fn is_hole(&self, next_base: Offset, segment: Seen) -> bool {
-        let is_durable = self.config.durability() == Durability::Device || next_base <= self.synced;
-        !self.config.cleanup_policy.compact || !is_durable || segment.is_emptied()
+    /// gaps too, but so does a power cut in the page-cache tier. An append leaves one only where
+    /// the leader's log has a gap that no index can span.
+    fn is_hole(&self, gap: Range<Offset>, segment: Seen) -> bool {
+        let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;
+        let is_cleaned = self.config.cleanup_policy.compact && is_durable;
+        segment.is_emptied() || !(is_cleaned || relative(gap.start, gap.end).is_none())
     }
 
     /// Whether the rest of the last segment has no batch that was ever stored, and may be cut in

@@ -211,7 +211,15 @@ impl Applicant<'_> {
         }
     }
 
-    fn check_cluster_id(&self, directory: &DirectoryFacts, id: &str) -> Result<(), NotAdmitted> {
+    /// What can be told before the cluster's metadata is read.
+    ///
+    /// # Errors
+    /// The settings or the directory name another cluster.
+    pub fn check_cluster_id(
+        &self,
+        directory: &DirectoryFacts,
+        id: &str,
+    ) -> Result<(), NotAdmitted> {
         let found = id.to_owned();
         if let Some(wanted) = self.cluster_id.filter(|it| *it != id) {
             return Err(NotAdmitted::OtherClusterWanted { wanted: wanted.to_owned(), found });

@@ -14,6 +14,7 @@ from replicas import tree_hash
 
 SHORT_WAIT = "initial.broker.registration.timeout.ms=500"
 MARKER = ".kafka_cleanshutdown"
+VERBOSE = {"log-level": "info"}
 OTHER_CLUSTER = "4L6g3nShT-eMCtK--X86sw"
 
 
@@ -59,14 +60,15 @@ def wrong_settings_are_refused_and_make_no_directory(cluster):
 
 @case(quick=True)
 def a_directory_that_is_not_the_nodes_own_is_refused(cluster):
-    node = cluster.join(shards=2)
+    node = cluster.join(shards=2, **VERBOSE)
     assert cluster.admin.brokers()[node.id].Port == node.port
     assert node.stop() == 0
     assert clean_epoch(node) == registered_epoch(node)
 
     def copy(**flags):
         other = cluster.uringlog(**flags)
-        shutil.copytree(node.data, other.data, ignore=shutil.ignore_patterns("reserve*"))
+        large = shutil.ignore_patterns("uringlog-reserve*", "commit-journal-*")
+        shutil.copytree(node.data, other.data, ignore=large)
         return other
 
     other = copy()
@@ -118,7 +120,7 @@ def an_unregistered_node_stops_and_says_so(cluster):
 
 @case()
 def a_restart_waits_for_the_old_session_and_keeps_its_claim(cluster):
-    node = cluster.join()
+    node = cluster.join(**VERBOSE)
     assert node.stop() == 0
     node.launch().wait_to_say("until its session ends")
     assert node.stop() == 0
@@ -130,7 +132,7 @@ def a_restart_waits_for_the_old_session_and_keeps_its_claim(cluster):
 
 @case()
 def an_apache_broker_and_uringlog_take_each_others_directory_as_clean(cluster):
-    node = cluster.join()
+    node = cluster.join(**VERBOSE)
     topic = cluster.topic([[1, 2, node.id]])
     cluster.admin.produce(topic, 0, [b"first"])
     cluster.wait_until_equal(topic, node)
@@ -182,7 +184,7 @@ def a_shard_that_hangs_ends_the_process(cluster):
 
 @case(needs=OWN)
 def a_stop_without_controllers_ends_clean(cluster):
-    node = cluster.join("uringlog.controlled.shutdown.timeout.ms=500")
+    node = cluster.join("uringlog.controlled.shutdown.timeout.ms=500", **VERBOSE)
     cluster.controllers[0].pause()
     assert node.stop() == 0
     assert "no controller has agreed" in node.said()

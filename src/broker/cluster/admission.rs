@@ -9,7 +9,7 @@ use crate::broker::config::{ClusterConfig, ServerConfig};
 use crate::broker::metadata::features::SUPPORTED;
 use crate::broker::metadata::image::Image;
 use crate::format::kraft::BrokerRegistration;
-use crate::replica::admission::{Applicant, BrokerFacts, ClusterFacts};
+use crate::replica::admission::{Applicant, BrokerFacts, ClusterFacts, DirectoryFacts};
 
 /// How long the node waits before it says why.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -61,12 +61,17 @@ pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
 /// Reads the metadata log up to its high watermark, and waits for controllers if it has to.
 pub(super) async fn observe(
     observer: &mut Observer,
-    cluster: &ClusterConfig,
+    (applicant, directory): (&Applicant<'_>, &DirectoryFacts),
+    ms: u64,
 ) -> Result<Observed, ClusterFault> {
-    let (began, ms, mut reasons) =
-        (Instant::now(), cluster.registration_timeout_ms, Reasons::default());
+    let (began, mut reasons) = (Instant::now(), Reasons::default());
     loop {
-        let reason = match observer.observe_once(SILENT_WAIT_MAX).await {
+        let outcome = observer.observe_once(SILENT_WAIT_MAX).await;
+        // Another cluster's metadata log in the directory fails in ways that would mislead.
+        if let Some(id) = observer.cluster_id() {
+            applicant.check_cluster_id(directory, id)?;
+        }
+        let reason = match outcome {
             Ok(observed) => return Ok(observed),
             Err(error) if error.is_permanent() => {
                 return Err(ClusterFault::Controllers(error.to_string()));

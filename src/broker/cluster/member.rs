@@ -97,15 +97,17 @@ impl Member {
     ) -> Result<(Member, DataDirectory), ClusterFault> {
         let Joining { config, cluster, directory, endpoints, .. } = joining;
         let candidate = Candidate::read(directory, config.node_id)?;
-        admission::applicant(config, cluster).check_directory(&candidate.facts)?;
+        let applicant = admission::applicant(config, cluster);
+        applicant.check_directory(&candidate.facts)?;
         let controllers = controllers(joining)?;
         let own_id = candidate.facts.identity.as_ref().map(|it| it.cluster_id.clone());
         let known_id = config.cluster_id.clone().or(own_id);
         let mut observer = Observer::new(controllers.clone(), config, directory, known_id);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(ClusterFault::Thread)?;
-        let observed =
-            runtime.block_on(unless(gives_up, admission::observe(&mut observer, cluster)))?;
+        let (own, limit_ms) = ((&applicant, &candidate.facts), cluster.registration_timeout_ms);
+        let observing = admission::observe(&mut observer, own, limit_ms);
+        let observed = runtime.block_on(unless(gives_up, observing))?;
         admit(joining, &candidate, &observed)?;
         let request =
             registration::request(config, endpoints, &observed.cluster_id, vec![candidate.id]);

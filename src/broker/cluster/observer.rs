@@ -133,6 +133,11 @@ impl Observer {
         }
     }
 
+    /// Once a controller has said it.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.controller_ids.as_ref().map(|_| self.link.cluster_id.as_str())
+    }
+
     /// Follows the log as this node, keeps it in the data directory, and publishes each time the
     /// high watermark has been reached. Returns only with a fault that the node can't outlast.
     ///

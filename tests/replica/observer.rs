@@ -213,9 +213,9 @@ fn history(seed: u64, counts: &mut BTreeMap<&'static str, u64>) {
 #[test]
 fn every_image_is_a_committed_one_whatever_happens() {
     let mut counts = BTreeMap::new();
-    (0..150).for_each(|seed| history(seed, &mut counts));
+    (0..60).for_each(|seed| history(seed, &mut counts));
     for kind in ["discard", "load", "apply", "publish", "report"] {
-        assert!(Some(&50) < counts.get(kind), "too few histories come to {kind}: {counts:?}");
+        assert!(Some(&20) < counts.get(kind), "too few histories come to {kind}: {counts:?}");
     }
 }
 

@@ -173,31 +173,37 @@ impl Leader {
         (end.epoch == self.epoch).then_some(end.offset)
     }
 
-    fn snapshot(&self) -> Option<(SnapshotId, Vec<u8>)> {
-        let Entry { end, topics, .. } = &self.log[self.deleted.checked_sub(1)?];
+    fn snapshot_id(&self) -> Option<SnapshotId> {
+        let end = self.log[self.deleted.checked_sub(1)?].end;
+        Some(SnapshotId { end: end.offset, epoch: end.epoch })
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let Entry { end, topics, .. } = &self.log[self.deleted - 1];
         let records = [level()].into_iter().chain(topics.iter().map(|it| topic(*it)));
         let values = records.map(|it| it.encode()).collect();
-        let bytes = Snapshot { values, ..Snapshot::default() }.encode(end.epoch, Timestamp(0));
-        Some((SnapshotId { end: end.offset, epoch: end.epoch }, bytes))
+        Snapshot { values, ..Snapshot::default() }.encode(end.epoch, Timestamp(0))
     }
 
     fn serve(&self, request: &Request, batches_max: usize) -> Answer {
-        match (request.wanted, self.snapshot()) {
-            (Wanted::Log { from, .. }, snapshot) => {
+        match request.wanted {
+            Wanted::Log { from, .. } => {
                 assert!(from.epoch <= request.epoch, "a controller would call that invalid");
-                self.fetch(from, snapshot.map(|it| it.0), batches_max)
+                self.fetch(from, batches_max)
             }
-            (Wanted::Snapshot { id, position }, Some((newest, bytes))) if id == newest => {
+            Wanted::Snapshot { id, position } if Some(id) == self.snapshot_id() => {
+                let bytes = self.snapshot();
                 let rest = &bytes[position.0 as usize..];
                 let part = BytesMut::from(&rest[..rest.len().min(100 * batches_max)]);
                 Answer::Piece(Piece { id, size: bytes.len() as u64, position, bytes: part })
             }
-            (Wanted::Snapshot { .. }, _) => Answer::Failed,
+            Wanted::Snapshot { .. } => Answer::Failed,
         }
     }
 
     /// Every entry has one offset.
-    fn fetch(&self, from: LogEnd, snapshot: Option<SnapshotId>, batches_max: usize) -> Answer {
+    fn fetch(&self, from: LogEnd, batches_max: usize) -> Answer {
+        let snapshot = self.snapshot_id();
         if let Some(id) = snapshot.filter(|it| from.offset < it.end || from.epoch < it.epoch) {
             return Answer::Snapshot(id);
         }

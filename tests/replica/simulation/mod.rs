@@ -2,7 +2,7 @@
 //! brokers, a controller and the network. The invariants hold after every step, and once the faults
 //! end, the node has its leaders' bytes and is in the ISR.
 //!
-//! `REPLICA_PERCENT` scales the number of histories, and `REPLICA_SEED` runs one.
+//! docs/dev/testing.md has the variables that choose the histories.
 
 mod apache;
 mod controller;

@@ -44,7 +44,8 @@ def alike(node, apache, api, version, **fields):
 def follow(cluster):
     """A node, and a topic of which it and broker 2 follow partition 0 and lack partition 1."""
     node = cluster.join(shards=2)
-    topic = cluster.topic([[1, 2, node.id], [1]], {"min.insync.replicas": 1})
+    topic = cluster.topic([[1], [1]], {"min.insync.replicas": 1})
+    cluster.admin.move(topic, [[1, 2, node.id], [1]])
     cluster.admin.produce(topic, 0, [b"one", b"two"])
     followers = (node, cluster.brokers[1])
     lib.wait_until(

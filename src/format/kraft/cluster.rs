@@ -72,7 +72,7 @@ pub struct BrokerRegistration {
     pub epoch: i64,
     /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The features that it supports: name, lowest and highest level.
+    /// The features that it supports, in order: name, lowest and highest level.
     pub features: Vec<(String, i16, i16)>,
     /// Its `broker.rack`.
     pub rack: Option<String>,
@@ -226,6 +226,8 @@ fn take_registration(reader: &mut Reader<'_>, version: u32) -> Result<ClusterRec
         directories: Vec::new(),
         cordoned: None,
     };
+    // Kafka's snapshots have them in the order of a hash map.
+    broker.features.sort_unstable();
     reader.tagged(|tag, mut field| {
         match tag {
             DIRECTORIES_TAG => {

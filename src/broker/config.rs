@@ -58,7 +58,7 @@ pub use describe::{
 };
 pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
-    validate_dynamic,
+    validate_dynamic, validate_in_cluster,
 };
 pub use file::{read_client_properties, read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};

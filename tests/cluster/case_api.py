@@ -1,16 +1,18 @@
 """What clients are told by a node, beside what an Apache broker tells them."""
 
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import confluent_kafka
 import lib
+import raw
 import replicas
 from admin import BROKER, TOPIC, checked, fetch
 from cases import NOTHING, OWN, case
-from protocol import ask
+from protocol import Codec, ask
 
 BROKER_LOGGER = 8
-OFFSET_OUT_OF_RANGE, TIMED_OUT, LOAD_IN_PROGRESS, NOT_COORDINATOR = 1, 7, 14, 16
+OFFSET_OUT_OF_RANGE, NOT_LEADER, TIMED_OUT, LOAD_IN_PROGRESS, NOT_COORDINATOR = 1, 6, 7, 14, 16
 TOPIC_DENIED, INVALID_REQUEST = 29, 42
 
 
@@ -41,6 +43,15 @@ def alike(node, apache, api, version, **fields):
     return ask(node.address, api, version, **fields)
 
 
+def undecoded(node, api, version, **fields):
+    """The bytes of an answer, for its tagged fields."""
+    request, connection = Codec(f"{api}Request", version), raw.Connection(node.address)
+    body = request.write_struct(request.spec["fields"], fields)
+    answer = connection.ask(request.spec["apiKey"], version, body, request.is_flexible)
+    connection.close()
+    return answer.data
+
+
 def follow(cluster):
     """A node, and a topic of which it and broker 2 follow partition 0 and lack partition 1."""
     node = cluster.join(shards=2)
@@ -64,6 +75,7 @@ def the_cluster_is_described_as_by_an_apache_broker(cluster):
         same("Metadata", version, Topics=names[:1], AllowAutoTopicCreation=False)
     same("DescribeTopicPartitions", 0, Topics=names)
     same("DescribeCluster", 2, IncludeFencedBrokers=True)
+    same("ListConfigResources", 1, ResourceTypes=[BROKER])
     for key_type, version in [(0, 3), (0, 6), (1, 6)]:
         find = {"Key": "a", "CoordinatorKeys": ["a", "b"], "KeyType": key_type}
 
@@ -79,6 +91,8 @@ def the_cluster_is_described_as_by_an_apache_broker(cluster):
         for one in (node, cluster.brokers[1])
     )
     assert all(ours[key] == theirs[key] for key in (19, 20, 44, 55, 57, 64, 80, 81))
+    software = {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}
+    assert b"share.version" in undecoded(node, "ApiVersions", 4, **software)
 
 
 @case(quick=True)
@@ -101,7 +115,14 @@ def partitions_are_served_as_by_an_apache_follower(cluster):
     assert fetch(node.address, topic, 0, 3).ErrorCode == OFFSET_OUT_OF_RANGE
     same("DescribeProducers", 0, Topics=[{"Name": topic, "PartitionIndexes": [0, 1, 2]}])
     data = [{"Index": it, "Records": replicas.batch_of([b"x"])} for it in range(3)]
-    same("Produce", 9, Acks=1, TimeoutMs=5000, TopicData=[{"Name": topic, "PartitionData": data}])
+    topic_id = same("Metadata", 12, Topics=[{"Name": topic}]).Topics[0].TopicId
+    wanted = [{"Partition": 1, "PartitionMaxBytes": 1 << 20}]
+    for api, version, fields in [
+        ("Produce", 11, {"Acks": 1, "TopicData": [{"Name": topic, "PartitionData": data}]}),
+        ("Fetch", 16, {"Topics": [{"TopicId": topic_id, "Partitions": wanted}]}),
+    ]:
+        ours, theirs = (undecoded(it, api, version, **fields) for it in (node, cluster.brokers[1]))
+        assert ours == theirs and b"rack-1" in ours, f"{api} names the leader: {ours} {theirs}"
     wanted = [{"PartitionIndex": it, "Offset": 1} for it in range(3)]
     same("DeleteRecords", 2, Topics=[{"Name": topic, "Partitions": wanted}])
     marker = {"ProducerId": 9, "Topics": [{"Name": topic, "PartitionIndexes": [0]}]}
@@ -110,6 +131,15 @@ def partitions_are_served_as_by_an_apache_follower(cluster):
     assert [(it.Name, len(it.Partitions)) for it in directory.Topics] == [(topic, 1)]
     assert directory.IsCordoned
     assert fetch(node.address, topic, 0, 0).Records == fetch(leader, topic, 0, 0).Records
+    # A fetch waits for the leader's next records, and no longer than the replica is here.
+    waiting = {"MinBytes": 1, "MaxWaitMs": 600_000, "timeout": lib.DEADLINE_S}
+    with ThreadPoolExecutor() as pool:
+        answer = pool.submit(fetch, node.address, topic, 0, 2, **waiting)
+        cluster.admin.produce(topic, 0, [b"three"])
+        assert b"three" in answer.result().Records
+        answer = pool.submit(fetch, node.address, topic, 0, 3, **waiting)
+        cluster.admin.move(topic, [[1, 2], [1]])
+        assert answer.result().ErrorCode == NOT_LEADER
 
 
 @case(quick=True)
@@ -153,6 +183,9 @@ def administration_reaches_the_controller(cluster):
     lib.wait_until(lambda: shows("123456"), "the new retention")
     checked(ask(node.address, "AlterConfigs", 0, Resources=whole).Responses[0])
     lib.wait_until(lambda: shows("654321") and not shows("123456"), "the replaced configs")
+    for key, value in [("broker.id", "2"), ("log.cleaner.threads", "2"), ("unknown", "2")]:
+        for_all = [resource(BROKER, "", key, value)]
+        same("IncrementalAlterConfigs", 1, Resources=for_all, ValidateOnly=True)
     same("AlterConfigs", 2, Resources=[resource(TOPIC, topic, "segment.ms", "soon")])
 
     givers = (node, node, cluster.brokers[0])

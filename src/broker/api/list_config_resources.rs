@@ -58,7 +58,10 @@ fn names(broker: &BrokerShard, kind: i8) -> Vec<String> {
         | ConfigResource::Broker(_)
         | ConfigResource::Topic(_) => None,
     };
-    let brokers = || vec![broker.shared.node.0.to_string()];
+    let brokers = || match image.is_of_cluster() {
+        true => image.brokers().map(|it| it.id.to_string()).collect(),
+        false => vec![broker.shared.node.to_string()],
+    };
     match kind {
         kind::TOPIC => image.topics().map(|topic| topic.name.to_string()).collect(),
         kind::BROKER => brokers(),

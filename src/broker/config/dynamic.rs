@@ -145,6 +145,33 @@ pub fn validate_dynamic(
     }
 }
 
+/// Checks one setting that a member of a cluster is to forward, for itself or for all brokers.
+/// Names that it doesn't know are left to the controller.
+///
+/// # Errors
+/// A value that doesn't fit, or a setting that is fixed at the start.
+pub fn validate_in_cluster(
+    server: &ServerConfig,
+    name: &str,
+    value: &str,
+    is_for_all: bool,
+) -> Result<(), DynamicError> {
+    let is_dynamic_in_kafka =
+        name.starts_with("log.cleaner.") || name.ends_with(".assignment.interval.ms");
+    match (check_one(server, name, value), server.setting(name)) {
+        (Err(DynamicError::Fixed(_)), Some(setting)) if is_for_all && is_dynamic_in_kafka => {
+            let checked = setting.kind.check(value).map(drop);
+            checked.map_err(|why| DynamicError::Value {
+                name: name.into(),
+                value: value.into(),
+                why,
+            })
+        }
+        (Err(DynamicError::Unsupported { .. } | DynamicError::Unknown { .. }), _) => Ok(()),
+        (checked, _) => checked,
+    }
+}
+
 fn check_one(server: &ServerConfig, name: &str, value: &str) -> Result<(), DynamicError> {
     let invalid = |why: String| {
         let (name, value) = (name.to_owned(), value.to_owned());

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::config::{self, DynamicError, ServerConfig, TopicConfigs};
+use crate::broker::config::{self, ServerConfig, TopicConfigs};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::RESOURCES_MAX;
@@ -210,7 +210,14 @@ fn validate(
             Ok(())
         }
         ConfigResource::Broker(name) if image.is_of_cluster() => {
-            validate_in_cluster(server, !name.is_empty(), &current(image, resource), after)
+            // What is set already has passed an Apache Kafka broker, which knows more.
+            let before = current(image, resource);
+            let mut changed = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
+            changed
+                .try_for_each(|(key, value)| {
+                    config::validate_in_cluster(server, key, value, name.is_empty())
+                })
+                .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))
         }
         ConfigResource::Broker(_) => config::validate_dynamic(server, after)
             .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
@@ -219,31 +226,6 @@ fn validate(
             config::validate_group(server, after).map_err(|error| invalid(error.to_string()))
         }
     }
-}
-
-/// A cluster's settings are Apache Kafka's too, so only what changes is looked at, and what this
-/// broker doesn't know is passed on. Other brokers may change at run time what it can't.
-fn validate_in_cluster(
-    server: &ServerConfig,
-    is_own: bool,
-    before: &Overrides,
-    after: &Overrides,
-) -> Result<(), Refusal> {
-    for (name, value) in after.iter().filter(|(name, value)| before.get(*name) != Some(*value)) {
-        let one = Overrides::from([(name.clone(), value.clone())]);
-        let Err(error) = config::validate_dynamic(server, &one) else { continue };
-        let is_refused = match error {
-            DynamicError::Value { .. } => true,
-            DynamicError::Fixed(_) => is_own,
-            DynamicError::Unsupported { .. }
-            | DynamicError::Unknown { .. }
-            | DynamicError::Contradiction(_) => false,
-        };
-        if is_refused {
-            return Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string()));
-        }
-    }
-    Ok(())
 }
 
 /// What a client may be told from others by (`ClientMetricsConfigs`).

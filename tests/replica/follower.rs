@@ -109,7 +109,7 @@ impl Rig {
         let last = append.batches.last().expect("it has batches").header();
         let (next, last_epoch) = (last.last_offset().expect("valid") + 1, last.leader_epoch);
         self.logs.0.insert(task.ticket.key, Ends { next, stored_end: next, last_epoch, ..ENDS });
-        self.follower.done(task.ticket);
+        self.follower.done(task.ticket, Ok(()), self.moment.now);
     }
 }
 
@@ -341,8 +341,21 @@ fn a_bad_batch_is_told_once_and_fetched_again_after_a_delay() {
     }
     let bad = BadBatch::OutOfOrder { at: Offset(22), base: 20 };
     assert_eq!((rig.reports(), rig.follower.refused_answers()), (vec![Reason::Refused(bad)], 3));
-    assert_eq!(rig.round(vec![row(0, &[(20, 9)])]).len(), 1);
+    let tasks = rig.round(vec![row(0, &[(20, 9)])]);
+    rig.store(&tasks[0]);
     assert_eq!(rig.follower.status(key(0)).and_then(|it| it.reason), None);
+}
+
+#[test]
+fn a_log_that_refuses_again_and_again_is_told_once() {
+    let mut rig = Rig::new(1);
+    for _ in 0..3 {
+        let tasks = rig.round(vec![row(0, &[(20, 9)])]);
+        rig.follower.done(tasks[0].ticket, Err("no space".to_owned()), rig.moment.now);
+        assert!(matches!(rig.next(), Next::Wait(Some(_))));
+        rig.moment.now.0 += BACKOFF_MS;
+    }
+    assert_eq!(rig.reports(), [Reason::Log("no space".to_owned())]);
 }
 
 #[test]

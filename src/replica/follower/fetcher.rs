@@ -177,13 +177,25 @@ impl Fetcher {
     }
 
     /// Says whether the next request may have become possible.
-    pub fn done(&mut self, ticket: Ticket) -> bool {
-        let is_ours = self.replicas.get_mut(&ticket.key).is_some_and(|it| it.finish(ticket));
+    pub fn end_task(
+        &mut self,
+        (ticket, failure): (Ticket, Option<Reason>),
+        now: Timestamp,
+        context: &mut Context,
+    ) -> bool {
+        let Some(replica) = self.replicas.get_mut(&ticket.key) else { return false };
+        if !replica.finish(ticket) {
+            return false;
+        }
+        match failure {
+            None => replica.succeed(),
+            Some(reason) => self.delay((ticket.key, reason), now, context),
+        }
         self.changed.insert(ticket.key);
-        is_ours && self.tasks.end(ticket.key)
+        self.tasks.end(ticket.key)
     }
 
-    pub fn delay(&mut self, (key, why): (Key, Reason), now: Timestamp, context: &mut Context) {
+    fn delay(&mut self, (key, why): (Key, Reason), now: Timestamp, context: &mut Context) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
         context.refused_answers += u64::from(why.is_bad_answer());
         let is_final = why.needs_new_epoch();
@@ -329,7 +341,7 @@ impl Fetcher {
         let replica = self.replicas.get_mut(&key).expect("a verdict is about a followed replica");
         match verdict {
             Verdict::Append { append, lag } => {
-                replica.succeed(lag);
+                replica.lag = Some(lag);
                 if !append.batches.is_empty() {
                     replica.served = context.serial;
                 }

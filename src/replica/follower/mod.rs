@@ -197,7 +197,7 @@ impl Follower {
     }
 
     /// The next thing to do to a log. Each has to be started before the logs are changed in any
-    /// other way, and ends with [`Follower::done`] or [`Follower::failed`].
+    /// other way, and ends with [`Follower::done`].
     pub fn pop_task(&mut self) -> Option<Task> {
         self.context.tasks.pop_front()
     }
@@ -207,23 +207,20 @@ impl Follower {
         self.context.reports.pop_front()
     }
 
-    /// A task is over, and what it appended is stored. Names the leader for which
-    /// [`Follower::next`] may have something new.
-    pub fn done(&mut self, ticket: Ticket) -> Option<BrokerId> {
+    /// A task is over: what it appended is stored, or the log says why not. Names the leader for
+    /// which [`Follower::next`] may have something new.
+    pub fn done(
+        &mut self,
+        ticket: Ticket,
+        outcome: Result<(), String>,
+        now: Timestamp,
+    ) -> Option<BrokerId> {
         if let Some(replica) = self.unfollowed.get_mut(&ticket.key) {
             replica.finish(ticket);
         }
-        let fetcher = self.fetcher_of(ticket.key)?;
-        fetcher.done(ticket).then(|| fetcher.leader())
-    }
-
-    /// The same for a task that the log refused or could not store.
-    pub fn failed(&mut self, ticket: Ticket, why: String, now: Timestamp) -> Option<BrokerId> {
-        self.done(ticket);
         let leader = *self.leaders.get(&ticket.key)?;
-        let fetcher = self.fetchers.get_mut(&leader)?;
-        fetcher.delay((ticket.key, Reason::Log(why)), now, &mut self.context);
-        Some(leader)
+        let (fetcher, failure) = (self.fetchers.get_mut(&leader)?, outcome.err().map(Reason::Log));
+        fetcher.end_task((ticket, failure), now, &mut self.context).then_some(leader)
     }
 
     /// How a replica fares.

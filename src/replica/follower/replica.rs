@@ -61,7 +61,7 @@ pub(super) struct Replica {
     /// The serial number of the last request that brought records.
     pub served: u64,
     pub lag: Option<u64>,
-    /// Errors since the last good answer.
+    /// Errors since the last success.
     failures: u32,
     reason: Option<Reason>,
     is_reported: bool,
@@ -119,9 +119,8 @@ impl Replica {
         self.facts.is_throttled && !self.facts.is_in_isr && self.lag != Some(0)
     }
 
-    /// The leader has sent something usable.
-    pub fn succeed(&mut self, lag: u64) {
-        self.lag = Some(lag);
+    /// The leader has sent something usable, and the log has taken it.
+    pub fn succeed(&mut self) {
         (self.failures, self.reason, self.is_reported) = (0, None, false);
     }
 

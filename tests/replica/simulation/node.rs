@@ -198,7 +198,7 @@ impl Node {
             }
             None => store.settle(),
         }
-        self.done(ticket);
+        self.done(ticket, now);
     }
 
     fn answered(&mut self, request: RequestId) {
@@ -218,7 +218,7 @@ impl Node {
                     self.throttle.record(append.throttled_bytes, now);
                     self.stores.0.get_mut(&ticket.key).expect("it is followed").append(append);
                     match is_empty {
-                        true => self.done(ticket),
+                        true => self.done(ticket, now),
                         false => self.tasks.push((ticket, None)),
                     }
                 }
@@ -228,8 +228,9 @@ impl Node {
         while self.follower.pop_report().is_some() {}
     }
 
-    fn done(&mut self, ticket: Ticket) {
-        if let Some(link) = self.follower.done(ticket).and_then(|it| self.links.get_mut(&it)) {
+    fn done(&mut self, ticket: Ticket, now: Timestamp) {
+        let leader = self.follower.done(ticket, Ok(()), now);
+        if let Some(link) = leader.and_then(|it| self.links.get_mut(&it)) {
             link.is_woken = true;
         }
     }

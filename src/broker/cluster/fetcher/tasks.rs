@@ -123,11 +123,7 @@ fn spawn(
 }
 
 fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
-    let mut follower = driver.follower.borrow_mut();
-    let leader = match outcome {
-        Ok(()) => follower.done(ticket),
-        Err(why) => follower.failed(ticket, why, driver.now()),
-    };
+    let leader = driver.follower.borrow_mut().done(ticket, outcome, driver.now());
     if let Some(link) = leader.and_then(|it| driver.links.borrow().get(&it).cloned()) {
         link.wake();
     }

@@ -53,7 +53,9 @@ def monitoring_counts_only_the_replicas_that_are_here(cluster):
     assert metrics['uringlog_replicas{state="in_sync"}'] == "2"
     assert metrics['uringlog_partitions{state="offline"}'] == "0"
     assert (metrics["uringlog_topics"], metrics["uringlog_cluster_fenced"]) == ("1", "0")
-    assert metrics[f'uringlog_partition_replica_lag_records{{topic="{topic}",partition="2"}}'] == "0"
+    assert (
+        metrics[f'uringlog_partition_replica_lag_records{{topic="{topic}",partition="2"}}'] == "0"
+    )
     exported = {it.split("{")[0] for it in metrics}
     assert set(re.findall(r"uringlog_\w+", ALERTS.read_text())) <= exported
     shown = json.loads(cluster.command("top", "--json", "--bootstrap", node.address))

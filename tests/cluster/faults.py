@@ -4,7 +4,9 @@ uringlog does not lead, so it must never be left as the only complete replica. H
 one Apache node at most, and begins only when both Apache brokers are in every ISR.
 """
 
+import contextlib
 import random
+import re
 import time
 from collections import Counter
 
@@ -14,7 +16,10 @@ from cluster import SESSION_MS
 from workload import Workload, name_of
 
 BELOW_HIGH_WATERMARK = "below the high watermark"
-TRUNCATED = "to match its leader"
+# As uringlog says it, and as Apache Kafka does.
+TRUNCATED = "to match its leader|Truncating to offset"
+# Most of these faults make the follower truncate. A run in which so many did not has tested little.
+DIVERGENCES_WITHOUT_TRUNCATION_MAX = 10
 # The controller looks for silent brokers about once a second.
 PAUSE_S = SESSION_MS / 1000 + 1.5
 # What happens to an Apache node, and what to the follower meanwhile. Every run begins with these.
@@ -32,6 +37,7 @@ class Loop:
         # In the last partition the follower is elected when broker 1 fails.
         self.assignment = [[1, 2, node.id], [2, 1, node.id], [1, node.id, 2]]
         self.topic = cluster.topic(self.assignment, {"segment.bytes": 1 << 20})
+        self.workload = Workload(cluster, self.topic, node, seed)
         self.counts = Counter()
 
     def rounds(self, seconds):
@@ -94,8 +100,12 @@ class Loop:
     def diverge(self, node):
         """Elects a broker that has just missed some records, which the other two must give up."""
         self.prefer(3 - node.id)
+        self.workload.wait_for_progress()
         node.pause()
-        time.sleep(0.7)
+        # The first records may still reach it, as the answer to a fetch that it has left behind.
+        with contextlib.suppress(TimeoutError):
+            for _ in range(3):
+                self.workload.wait_for_progress(["unsafe"], seconds=1)
         self.prefer(node.id)
         time.sleep(0.2)
         node.resume()
@@ -119,7 +129,7 @@ class Loop:
 def run(cluster, node, seconds, seed):
     """`node` has joined the cluster. Raises an error if anything does not hold."""
     loop = Loop(cluster, node, seed)
-    with Workload(cluster, loop.topic, node, seed) as workload:
+    with loop.workload as workload:
         workload.wait_for_progress()
         for faults in loop.rounds(seconds):
             loop.play(*faults)
@@ -138,9 +148,10 @@ def run(cluster, node, seconds, seed):
         records = (it for batch in log if not batch.is_control for it in batch.records())
         logs[index] = {offset: name_of(value) for offset, _, value in records}
     found += history.violations(workload.history, logs)
-    said = node.said(0).splitlines()
-    found += [line for line in said if BELOW_HIGH_WATERMARK in line]
-    report(loop, workload.history, sum(TRUNCATED in line for line in said))
+    found += [line for line in node.said(0).splitlines() if BELOW_HIGH_WATERMARK in line]
+    truncations = len(re.findall(TRUNCATED, node.said(0)))
+    report(loop, workload.history, truncations)
+    assert truncations or loop.counts["diverge"] <= DIVERGENCES_WITHOUT_TRUNCATION_MAX
     assert not found, "\n".join([f"{len(found)} violations, seed {seed}:", *found[:20]])
 
 

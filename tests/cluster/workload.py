@@ -66,14 +66,14 @@ class Workload:
         except Exception:  # noqa: BLE001 - the main thread reports it
             self.failures.append(traceback.format_exc())
 
-    def wait_for_progress(self):
-        """Waits until every writer has had another acknowledgement."""
-        since, writers = time.monotonic(), len(WRITERS) * len(self.indexes) + 1
+    def wait_for_progress(self, kinds=(*WRITERS, "transactional"), seconds=lib.DEADLINE_S):
+        """Waits until each kind of writer has had another acknowledgement from each partition."""
+        since, writers = time.monotonic(), list(itertools.product(kinds, self.indexes))
 
         def have_gone_on():
-            return sum(it > since for it in list(self.acked_at.values())) == writers
+            return all(self.acked_at.get(it, 0) > since for it in writers)
 
-        lib.wait_until(lambda: self.failures or have_gone_on(), "every writer to go on")
+        lib.wait_until(lambda: self.failures or have_gone_on(), "every writer to go on", seconds)
         assert not self.failures, self.failures[0]
 
     def writer(self):
@@ -107,7 +107,7 @@ class Workload:
             for name in transaction.names:
                 writer.write(chance.choice(self.indexes), [value_of(name, chance)])
             writer.end_transaction(outcome == COMMITTED)
-            self.acked_at["transactional"] = time.monotonic()
+            self.acked_at |= {("transactional", it): time.monotonic() for it in self.indexes}
 
     def watch(self):
         """Follows the leaders, and notes their high watermarks. Like any client it never goes back

@@ -187,6 +187,21 @@ def a_reader_skips_no_damage_and_has_it_healed(cluster):
 
 
 @case()
+def segments_that_retention_took_just_before_a_kill_are_no_loss(cluster):
+    retention = ["log.initial.task.delay.ms=0", "log.retention.check.interval.ms=100"]
+    node = cluster.join(*retention, "replica.high.watermark.checkpoint.interval.ms=2000")
+    topic = filled(cluster, node)
+    starts = node.data / "log-start-offset-checkpoint"
+    lib.wait_until(lambda: starts.exists() and topic in starts.read_text(), "a checkpoint")
+    cluster.admin.delete_records(topic, 0, 4)
+    lib.wait_until(lambda: len(segments(node, topic)) == 2, "retention")
+    node.kill()
+    node.start()
+    cluster.wait_until_equal(topic, node, start=4)
+    assert "fetched again" not in node.said()
+
+
+@case()
 def the_last_copy_is_not_cut(cluster):
     admin, node = cluster.admin, cluster.join()
     topic = filled(cluster, node)
@@ -209,7 +224,7 @@ def a_replica_whose_write_fails_leaves_the_isr_and_is_recovered(cluster):
     unlimited = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (2 << 20, unlimited[1]))
     for value in VALUES:
-        admin.produce(topic, 0, [value])
+        admin.produce(topic, 0, [value], acks=1)
     node.wait_to_say(f"{topic}-0 leaves the ISR")
     admin.wait_for_isr(topic, [1, 2])
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, unlimited)
@@ -231,7 +246,7 @@ def a_replica_on_a_full_disk_leaves_the_isr_and_comes_back(cluster):
         while filler.write(bytes(1 << 20)):
             pass
     for value in VALUES[1:]:
-        admin.produce(topic, 0, [value])
+        admin.produce(topic, 0, [value], acks=1)
     node.wait_to_say(f"{topic}-0 leaves the ISR")
     admin.wait_for_isr(topic, [1, 2])
     (node.data / "filler").unlink()

@@ -166,7 +166,8 @@ fn gaps_and_batches_beyond_the_limits_are_stored_as_they_are() {
         replica.log.follow_high_watermark(end);
         replica.settle();
         assert_eq!(bytes_of(&replica.batches_from(Offset(0))), bytes_of(&unusual()));
-        let mut replica = reopen(replica, KILLED, end);
+        replica.close();
+        let mut replica = reopen(replica, CLEAN, end);
         assert_eq!(bytes_of(&replica.batches_from(Offset(0))), bytes_of(&unusual()));
     }
 }

@@ -109,6 +109,8 @@ impl Healer {
             tracing::error!("replica {name} leaves the ISR: {cause}; {remedy}");
         }
         match fault {
+            // A cut needs space.
+            Fault::Damaged(_) if partition.state() != LogState::Serving => {}
             Fault::Damaged(offset) if self.may_cut(topic, number) && self.is_due(id, true) => {
                 if let Err(error) = partition.heal().await {
                     tracing::warn!("replica {name} can't be cut at offset {offset} yet: {error}");
@@ -178,11 +180,11 @@ impl Fault {
             Fault::ReadOnly(cause) => (cause.clone(), "it comes back when there is space"),
             Fault::Offline(cause) => (
                 cause.clone(),
-                "it is recovered and fetches what it lacks while another broker leads; check the disk",
+                "it is recovered and catches up once another broker leads; check the disk",
             ),
             Fault::Damaged(offset) => (
                 format!("it lacks records from offset {offset} on"),
-                "it is cut there and fetches them again while another broker leads; check the disk",
+                "it is cut there and fetches them again once another broker leads; check the disk",
             ),
         }
     }

@@ -62,8 +62,11 @@ impl StartupCheckpoints {
     }
 
     /// A replica's log is closed while the server runs, and will be opened from where it stands.
+    /// The files may say more, if a truncation has failed to rewrite them.
     pub fn replace(&self, key: &PartitionKey, cursors: Cursors, first_dirty: Option<Offset>) {
-        let all = &mut self.state().checkpoints;
+        let mut state = self.state();
+        state.unwritten.insert(key.clone(), cursors.log_end);
+        let all = &mut state.checkpoints;
         all.recovery_points.insert(key.clone(), cursors.recovery_point);
         all.log_starts.insert(key.clone(), cursors.log_start);
         all.high_watermarks.get_or_insert_default().insert(key.clone(), cursors.high_watermark);

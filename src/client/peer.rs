@@ -62,7 +62,8 @@ impl Peer {
         let version = self.version(&ApiRange { max: call.version_max(), ..C::API })?;
         let header = self.0.header_in(C::API.key, version);
         let frame = cluster::encode(&header, call).map_err(ClientError::Encode)?;
-        let (request, has_tags) = (Encoded::whole(header, frame), C::API.key != api::API_VERSIONS);
+        let (request, has_tags) =
+            (Encoded::whole(header, frame), C::API.answer_header_has_tags(version));
         let exchange = async {
             self.0.send_limited(request, has_tags, call.answer_bytes_max()).await?.body().await
         };

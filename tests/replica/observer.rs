@@ -191,7 +191,7 @@ fn history(seed: u64, counts: &mut BTreeMap<&'static str, u64>) {
         let request = node.request();
         let mut answer = quorum.answer(&request, 1 + random.size_below(4));
         if let Some((number, answer)) = late.pop_if(|_| random.one_in(3)) {
-            node.take(&quorum, number, answer);
+            assert!(node.observer.answered(number, answer, 0).is_empty(), "a late one counts");
         }
         late.extend(random.one_in(4).then(|| (request.number, answer.clone())));
         match random.below(12) {

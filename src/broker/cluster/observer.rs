@@ -168,8 +168,14 @@ impl Observer {
 
     /// Learns which cluster this is, and reads what an earlier run has left.
     async fn begin(&mut self, limit: Duration) -> Result<(), ObserverError> {
+        // A silent controller may use up a short limit each time, so the later tries have time for
+        // all controllers. The first one has not, so that the reason for waiting is said soon.
+        let controllers = &self.link.controllers;
+        let count = u32::try_from(controllers.addresses().len() + 1).unwrap_or(u32::MAX);
+        let round = controllers.request_timeout().saturating_mul(count);
+        let limit = if self.began.elapsed() < limit { limit } else { limit.max(round) };
         let known = self.known_cluster_id.clone();
-        let (cluster_id, ids) = identity::ask(&self.link.controllers, known, limit).await?;
+        let (cluster_id, ids) = identity::ask(controllers, known, limit).await?;
         let directory = self.directory.clone();
         if let Ok(Some((applier, last))) = spawn_blocking(move || local_log::read(&directory)).await
         {

@@ -39,9 +39,6 @@ pub const METADATA_VERSION_MIN: i16 = 21;
 /// The highest: that of Kafka 4.4.
 pub const METADATA_VERSION_MAX: i16 = 33;
 
-/// From this `metadata.version` on brokers know Fetch 18.
-pub const FETCH_18_SINCE: i16 = 27;
-
 /// From this one on a broker can cordon its directories (KIP-1066).
 pub const CORDON_SINCE: i16 = 30;
 

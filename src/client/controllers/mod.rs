@@ -76,11 +76,6 @@ impl Controllers {
         Controllers { bootstrap, security, options, active, learnt }
     }
 
-    /// The addresses that were given.
-    pub fn bootstrap(&self) -> &[String] {
-        &self.bootstrap
-    }
-
     /// The addresses that were given, then those that controllers have named.
     pub fn addresses(&self) -> Vec<String> {
         self.bootstrap.iter().chain(&self.learnt().addresses).cloned().collect()

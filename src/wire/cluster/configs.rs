@@ -1,11 +1,11 @@
 //! The part of a client's AlterConfigs or IncrementalAlterConfigs that is the controller's.
 
+use super::forwarding::enclosed;
 use super::{Body, Call, Envelope, Origin, api};
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};
-use crate::wire::frame::{FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES};
+use crate::wire::frame::FRAME_BYTES_MAX;
 use crate::wire::guard::REQUEST_ELEMENTS_MAX;
-use crate::wire::read::Reader;
 use crate::wire::versions::ApiRange;
 use crate::wire::versions::api::{ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
 use crate::wire::write::Writer;
@@ -61,44 +61,35 @@ impl Call for AlterConfigs<'_> {
         FRAME_BYTES_MAX
     }
 
-    fn encode(&self, writer: &mut Writer, version: i16) {
+    fn encode(&self, writer: &mut Writer, _: i16) {
         let api = if self.is_incremental { INCREMENTAL } else { WHOLE };
-        let client_id = Some(env!("CARGO_PKG_NAME").into());
-        let header =
-            RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
-        let mut inner = header.start(&api, 0);
-        inner.list(self.resources, |writer, resource| {
-            writer.i8(resource.kind);
-            writer.text(Some(&resource.name));
-            writer.list(&resource.changes, |writer, (name, operation, value)| {
-                writer.text(Some(name));
-                if self.is_incremental {
-                    writer.i8(*operation);
-                }
-                writer.text(value.as_deref());
+        self.origin.enclose(writer, &api, |inner| {
+            inner.list(self.resources, |writer, resource| {
+                writer.i8(resource.kind);
+                writer.text(Some(&resource.name));
+                writer.list(&resource.changes, |writer, (name, operation, value)| {
+                    writer.text(Some(name));
+                    if self.is_incremental {
+                        writer.i8(*operation);
+                    }
+                    writer.text(value.as_deref());
+                });
             });
+            inner.flag(self.is_trial);
+            inner.no_tags();
         });
-        inner.flag(self.is_trial);
-        inner.no_tags();
-        let request = &inner.into_bytes()[SIZE_BYTES..];
-        Envelope { request, origin: self.origin }.encode(writer, version);
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
-        let mut inner: Body = match Envelope::decode(body, version)? {
-            Ok(answer) => Reader::new(answer.into(), true),
-            Err(error) => return Ok(Err(error)),
-        };
-        inner.i32("correlation id")?;
-        inner.skip_tags("header tags")?;
-        inner.i32("throttle time")?;
-        let outcomes = inner.list(("resources", REQUEST_ELEMENTS_MAX), |body| {
-            let error = body.error_code()?;
-            let message = body.nullable_text("error message")?.unwrap_or_default();
-            let resource = (body.i8("resource type")?, body.text("resource name")?);
-            Ok(ConfigsOutcome { resource, error, message })
-        })?;
-        Ok(Ok(outcomes))
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        enclosed(body, |inner| {
+            inner.i32("throttle time")?;
+            inner.list(("resources", REQUEST_ELEMENTS_MAX), |body| {
+                let error = body.error_code()?;
+                let message = body.nullable_text("error message")?.unwrap_or_default();
+                let resource = (body.i8("resource type")?, body.text("resource name")?);
+                Ok(ConfigsOutcome { resource, error, message })
+            })
+        })
     }
 
     fn is_misdirected(answer: &Self::Answer) -> bool {

@@ -1,12 +1,12 @@
-//! What any controller says about the cluster: its id, its controllers and its feature levels.
+//! What any controller says about the cluster: its id, its controllers and its voters.
 
-use super::{Body, Call, NAMES_MAX, SupportedFeature, api};
+use super::{Body, Call, NAMES_MAX, api};
 use crate::format::names::CLUSTER_METADATA;
 use crate::units::BrokerId;
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::topics::NodeEndpoint;
 use crate::wire::versions::ApiRange;
-use crate::wire::versions::api::{API_VERSIONS, DESCRIBE_CLUSTER, DESCRIBE_QUORUM};
+use crate::wire::versions::api::{DESCRIBE_CLUSTER, DESCRIBE_QUORUM};
 use crate::wire::write::Writer;
 
 const FENCED_FROM: i16 = 2;
@@ -96,59 +96,4 @@ fn voters(body: &mut Body) -> Result<Vec<BrokerId>, WireError> {
     let voters = body.list(("voters", NAMES_MAX), replica)?;
     body.list(("observers", NAMES_MAX), replica)?;
     Ok(voters)
-}
-
-/// ApiVersions, for the features.
-#[derive(Clone, Copy, Debug)]
-pub struct DescribeFeatures;
-
-/// The answer to [`DescribeFeatures`].
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Features {
-    /// What the node that answers can work with.
-    pub supported: Vec<SupportedFeature>,
-    /// The cluster's levels. A controller that has just started may know none yet.
-    pub finalized: Vec<(String, i16)>,
-}
-
-impl Call for DescribeFeatures {
-    type Answer = Result<Features, ErrorCode>;
-    const API: ApiRange = api(API_VERSIONS, "ApiVersions", 3, 4);
-
-    fn encode(&self, writer: &mut Writer, _: i16) {
-        writer.text(Some(env!("CARGO_PKG_NAME")));
-        writer.text(Some(env!("CARGO_PKG_VERSION")));
-        writer.no_tags();
-    }
-
-    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
-        let error = body.error_code()?;
-        if !error.is_none() {
-            // The rest may be in version 0.
-            return Ok(Err(error));
-        }
-        body.list(("APIs", NAMES_MAX), |body| body.skip(3 * size_of::<i16>(), "API"))?;
-        body.i32("throttle time")?;
-        let mut features = Features::default();
-        body.each_tag(|number, field| {
-            match number {
-                0 => features.supported = field.list(("features", NAMES_MAX), supported)?,
-                2 => features.finalized = field.list(("features", NAMES_MAX), finalized)?,
-                _ => {}
-            }
-            Ok(())
-        })?;
-        Ok(Ok(features))
-    }
-}
-
-fn supported(body: &mut Body) -> Result<SupportedFeature, WireError> {
-    let name = body.name("feature")?;
-    Ok(SupportedFeature { name, min: body.i16("lowest level")?, max: body.i16("highest level")? })
-}
-
-fn finalized(body: &mut Body) -> Result<(String, i16), WireError> {
-    let feature = (body.name("feature")?, body.i16("level")?);
-    body.i16("lowest level")?;
-    Ok(feature)
 }

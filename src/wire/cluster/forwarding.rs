@@ -70,7 +70,38 @@ impl Call for Envelope<'_> {
     }
 }
 
+/// Reads the answer to a request that [`Origin::enclose`] has written.
+pub(super) fn enclosed<T>(
+    body: &mut Body,
+    read: impl FnOnce(&mut Body) -> Result<T, WireError>,
+) -> Result<Result<T, ErrorCode>, WireError> {
+    let mut inner = match Envelope::decode(body, Envelope::API.max)? {
+        Ok(answer) => Reader::new(BytesMut::from(answer), true),
+        Err(error) => return Ok(Err(error)),
+    };
+    inner.i32("correlation id")?;
+    inner.skip_tags("header tags")?;
+    read(&mut inner).map(Ok)
+}
+
 impl Origin<'_> {
+    /// Writes an envelope around a request that the broker makes for this client, in the highest
+    /// version of `api`.
+    pub(super) fn enclose(
+        self,
+        writer: &mut Writer,
+        api: &ApiRange,
+        write: impl FnOnce(&mut Writer),
+    ) {
+        let client_id = Some(env!("CARGO_PKG_NAME").into());
+        let header =
+            RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
+        let mut inner = header.start(api, 0);
+        write(&mut inner);
+        let request = &inner.into_bytes()[SIZE_BYTES..];
+        Envelope { request, origin: self }.encode(writer, Envelope::API.max);
+    }
+
     /// Kafka's `DefaultPrincipalData`, after its version.
     fn principal(&self) -> Writer {
         const HAS_DELEGATION_TOKEN: bool = false;
@@ -190,25 +221,13 @@ impl Call for OnBehalf<'_> {
         FRAME_BYTES_MAX
     }
 
-    fn encode(&self, writer: &mut Writer, version: i16) {
+    fn encode(&self, writer: &mut Writer, _: i16) {
         let api = CreateTopics::API;
-        let client_id = Some(env!("CARGO_PKG_NAME").into());
-        let header =
-            RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
-        let mut inner = header.start(&api, 0);
-        self.request.encode(&mut inner, api.max);
-        let request = &inner.into_bytes()[SIZE_BYTES..];
-        Envelope { request, origin: self.origin }.encode(writer, version);
+        self.origin.enclose(writer, &api, |inner| self.request.encode(inner, api.max));
     }
 
-    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
-        let mut inner = match Envelope::decode(body, version)? {
-            Ok(answer) => Reader::new(BytesMut::from(answer), true),
-            Err(error) => return Ok(Err(error)),
-        };
-        inner.i32("correlation id")?;
-        inner.skip_tags("header tags")?;
-        CreateTopics::decode(&mut inner, CreateTopics::API.max).map(Ok)
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        enclosed(body, |inner| CreateTopics::decode(inner, CreateTopics::API.max))
     }
 
     fn is_misdirected(answer: &Self::Answer) -> bool {

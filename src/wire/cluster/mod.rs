@@ -18,9 +18,7 @@ use bytes::{Bytes, BytesMut};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
-pub use discovery::{
-    ClusterFacts, DescribeControllers, DescribeFeatures, DescribeVoters, Features,
-};
+pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
 pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,
@@ -45,7 +43,7 @@ use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, u64_of
 /// Limit of an answer that has no records and no list of partitions.
 pub const SMALL_ANSWER_BYTES_MAX: i32 = 1 << 20;
 
-/// Controllers or leaders that one answer may name, and features or APIs.
+/// Controllers or leaders that one answer may name.
 const NAMES_MAX: u64 = 10_000;
 
 /// Tagged fields of one answer: each of its partitions may have three.

@@ -78,8 +78,6 @@ fn samples() -> Vec<Sample> {
     let created = kafka::create_topics_response::CreatableTopicResult::default();
     let created = vec![created.with_configs(Some(two())); 2];
     let created = kafka::CreateTopicsResponse::default().with_topics(created);
-    let features = kafka::ApiVersionsResponse::default().with_api_keys(two());
-    let features = features.with_supported_features(two()).with_finalized_features(two());
     let registered = kafka::BrokerRegistrationResponse::default().with_broker_epoch(7);
     let block = kafka::AllocateProducerIdsResponse::default().with_producer_id_len(1_000);
     let described = kafka::DescribeClusterResponse::default().with_brokers(two());
@@ -92,7 +90,6 @@ fn samples() -> Vec<Sample> {
         sample::<cluster::AllocateProducerIds>(&block, 0),
         sample::<cluster::AssignReplicasToDirs<'_>>(&assigned, 0),
         sample::<cluster::DescribeControllers>(&described, 2),
-        sample::<cluster::DescribeFeatures>(&features, 4),
         sample::<cluster::CreateTopics<'_>>(&created, 7),
         sample::<cluster::OnBehalf<'_>>(&enveloped(&created, 7), 0),
         sample::<cluster::Envelope<'_>>(&enveloped(&created, 7), 0),

@@ -18,9 +18,6 @@ pub(super) async fn ask(
     limit: Duration,
 ) -> Result<(String, BTreeSet<BrokerId>), ObserverError> {
     let mut client = ControllerClient::new(controllers.clone());
-    // A limit that one silent controller uses up would never let the next one be asked.
-    let count = u32::try_from(controllers.addresses().len()).unwrap_or(u32::MAX);
-    let limit = limit.max(controllers.request_timeout().saturating_mul(count.saturating_add(1)));
     let mut ids = BTreeSet::new();
     let cluster_id = match client.call(&DescribeControllers, limit).await? {
         Ok(facts) => {

@@ -118,19 +118,22 @@ impl Link {
             position,
             bytes_max: self.config.snapshot_bytes_max,
         };
-        let piece = peer.call(&fetch, self.controllers.request_timeout()).await?;
+        let cut_short = |why: String| {
+            let address = peer.address();
+            let text = format!(
+                "the controller at {address}: its snapshot {id} is cut short at byte {position}, \
+                 and is fetched again: {why}"
+            );
+            ControllerError::new(ControllerFault::Malformed, text)
+        };
+        let piece = peer.call(&fetch, self.controllers.request_timeout()).await;
+        let piece = piece.map_err(|error| cut_short(error.to_string()))?;
         match (piece.error, piece.id, u64::try_from(piece.size), u64::try_from(piece.position)) {
             (ErrorCode::None, Some(id), Ok(size), Ok(at)) => {
                 Ok(Answer::Piece(Piece { id, size, position: Position(at), bytes: piece.bytes }))
             }
-            (code, ..) => {
-                let text = format!(
-                    "the controller at {}: its snapshot {id} is cut short at byte {position} \
-                     ({code}), and is fetched again",
-                    peer.address()
-                );
-                Err(ControllerError::new(ControllerFault::Malformed, text))
-            }
+            (ErrorCode::None, ..) => Err(cut_short("a number of the piece is negative".to_owned())),
+            (code, ..) => Err(cut_short(code.to_string())),
         }
     }
 

@@ -15,6 +15,8 @@ from replicas import tree_hash
 SHORT_WAIT = "initial.broker.registration.timeout.ms=500"
 MARKER = ".kafka_cleanshutdown"
 VERBOSE = {"log-level": "info"}
+# Such a directory is quick to copy and to hash.
+SMALL = ("journal.enable=false", "uringlog.reserve.bytes=0")
 OTHER_CLUSTER = "4L6g3nShT-eMCtK--X86sw"
 
 
@@ -60,18 +62,13 @@ def wrong_settings_are_refused_and_make_no_directory(cluster):
 
 @case(quick=True)
 def a_directory_that_is_not_the_nodes_own_is_refused(cluster):
-    node = cluster.join(shards=2, **VERBOSE)
+    node = cluster.join(*SMALL, shards=2, **VERBOSE)
     assert cluster.admin.brokers()[node.id].Port == node.port
     assert node.stop() == 0
     assert clean_epoch(node) == registered_epoch(node)
 
-    def copy(**flags):
-        other = cluster.uringlog(**flags)
-        large = shutil.ignore_patterns("uringlog-reserve*", "commit-journal-*")
-        shutil.copytree(node.data, other.data, ignore=large)
-        return other
-
-    other = copy()
+    other = cluster.uringlog()
+    shutil.copytree(node.data, other.data)
     refuses(other, f"belongs to node {node.id}")
     edit(other.data / "meta.properties", "node.id", other.id)
     (other.data / "checkpoint-checksums").unlink()
@@ -79,7 +76,8 @@ def a_directory_that_is_not_the_nodes_own_is_refused(cluster):
     edit(other.data / "meta.properties", "cluster.id", OTHER_CLUSTER)
     refuses(other, f"belongs to cluster {OTHER_CLUSTER}")
 
-    (node.data / MARKER).write_text(json.dumps({"version": 0, "brokerEpoch": clean_epoch(node) - 1}))
+    older = {"version": 0, "brokerEpoch": clean_epoch(node) - 1}
+    (node.data / MARKER).write_text(json.dumps(older))
     refuses(node, "restored or old copy")
     (node.data / "uringlog-backup.json").write_text("{}")
     refuses(node, "is a backup")
@@ -91,7 +89,7 @@ def a_directory_that_is_not_the_nodes_own_is_refused(cluster):
 @case(quick=True)
 def a_standalone_directory_is_refused(cluster):
     node = cluster.uringlog(join=None, rack=None)
-    node.settings.clear()
+    node.settings = list(SMALL)
     assert node.start().stop() == 0
     node.flags["join"] = cluster.quorum
     refuses(node, "served standalone")

@@ -95,6 +95,32 @@ def a_standalone_directory_is_refused(cluster):
     refuses(node, "served standalone")
 
 
+@case()
+def a_members_directory_that_was_served_standalone_is_refused(cluster):
+    node = cluster.join(*SMALL)
+    assert node.stop() == 0
+    (node.data / "cluster-member").unlink()
+    node.flags |= {"join": None, "rack": None}
+    node.settings = list(SMALL)
+    assert node.start().stop() == 0
+    node.flags["join"] = cluster.quorum
+    refuses(node, "served standalone")
+
+
+@case(quick=True)
+def a_formatted_directory_gets_an_id_unless_it_has_a_reserved_one(cluster):
+    node = cluster.uringlog(*SMALL)
+    node.data.mkdir(parents=True)
+    file = node.data / "meta.properties"
+    cluster_id = cluster.admin.ask("DescribeCluster", 2).ClusterId
+    identity = f"version=1\nnode.id={node.id}\ncluster.id={cluster_id}\n"
+    file.write_text(identity + "directory.id=AAAAAAAAAAAAAAAAAAAAAg\n")
+    refuses(node, "reserved")
+    file.write_text(identity)
+    node.start()
+    assert "directory.id=" in file.read_text()
+
+
 @case(quick=True)
 def the_wait_for_controllers_has_a_reason_a_limit_and_can_be_stopped(cluster):
     with socket.socket() as closed:
@@ -126,6 +152,22 @@ def a_restart_waits_for_the_old_session_and_keeps_its_claim(cluster):
     assert node.start().stop() == 0
     assert f"is_clean={str(first >= 0).lower()}" in node.said()
     assert first < clean_epoch(node) == registered_epoch(node)
+
+
+@case()
+def a_loss_after_a_clean_stop_retracts_the_claim(cluster):
+    node = cluster.join(*SMALL, **VERBOSE)
+    topic = cluster.topic([[1, 2, node.id]])
+    cluster.admin.produce(topic, 0, [b"first"])
+    cluster.wait_until_equal(topic, node)
+    assert node.stop() == 0
+    shutil.rmtree(node.folder(topic))
+    node.start()
+    assert re.findall(r"is_clean=(\w+)", node.said()) == ["true", "false"]
+    cluster.wait_until_equal(topic, node)
+    cluster.admin.wait_for_isr(topic)
+    assert node.stop() == 0
+    assert clean_epoch(node) == registered_epoch(node)
 
 
 @case()

@@ -8,7 +8,7 @@ import shutil
 import socket
 from pathlib import Path
 
-from cases import NOTHING, OWN, case
+from cases import NOTHING, case
 from protocol import ask
 from replicas import tree_hash
 
@@ -222,13 +222,15 @@ def a_shard_that_hangs_ends_the_process(cluster):
     assert not (node.data / MARKER).exists()
 
 
-@case(needs=OWN)
+@case(needs=NOTHING)
 def a_stop_without_controllers_ends_clean(cluster):
-    node = cluster.join("uringlog.controlled.shutdown.timeout.ms=500", **VERBOSE)
-    cluster.controllers[0].pause()
-    assert node.stop() == 0
-    assert "no controller has agreed" in node.said()
-    assert clean_epoch(node) == registered_epoch(node)
+    with cluster.another("silent", brokers=0) as own:
+        limit = "uringlog.controlled.shutdown.timeout.ms=500"
+        node = own.start().uringlog(limit, **VERBOSE).start()
+        own.controllers[0].pause()
+        assert node.stop() == 0
+        assert "no controller has agreed" in node.said()
+        assert clean_epoch(node) == registered_epoch(node)
 
 
 @case(needs=NOTHING)

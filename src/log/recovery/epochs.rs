@@ -69,13 +69,26 @@ impl PartitionLog {
         let around = starts.chain([end]).flat_map(|it| [Offset(it.0.saturating_sub(1)), it]);
         let mut do_hold = true;
         for offset in around.filter(|it| (start..end).contains(it)) {
-            let Some(segment) = self.segments().find(|it| offset < it.next_base) else { continue };
+            do_hold &= self.do_epochs_hold_at(files, offset)?;
+        }
+        Ok(do_hold)
+    }
+
+    /// Looks at the batches around an offset. A replica's segment may begin with a gap, and the
+    /// batch before that is in an earlier one.
+    fn do_epochs_hold_at(&self, files: &mut Files<'_>, offset: Offset) -> Result<bool, OpenError> {
+        let (start, mut wanted, mut do_hold) = (self.cursors.log_start, Some(offset), true);
+        while let Some(offset) = wanted
+            && let Some(segment) = self.segments().find(|it| offset < it.next_base)
+        {
             let (from, mut left) =
                 (self.position_before(files, segment, offset)?, HEADERS_READ_MAX);
+            wanted =
+                (self.is_replica() && start < segment.base).then(|| Offset(segment.base.0 - 1));
             self.read_headers(files, (segment, from), |batch| {
-                let offsets = [batch.first, batch.last].into_iter();
-                let mut readable = offsets.filter(|it| start <= *it);
+                let mut readable = [batch.first, batch.last].into_iter().filter(|it| start <= *it);
                 do_hold &= readable.all(|it| self.epochs.epoch_of(it) == Some(batch.epoch));
+                wanted = wanted.filter(|_| offset < batch.first);
                 left -= 1;
                 batch.last < offset && 0 < left
             })?;

@@ -14,7 +14,7 @@ from nodes import Apache, Attached, Uringlog
 FIRST_CONTROLLER = 100
 # Long enough that a busy machine fences nobody. A killed node waits this long to register again.
 SESSION_MS = 6000
-HEARTBEAT = "broker.heartbeat.interval.ms=500"
+HEARTBEAT = "broker.heartbeat.interval.ms=1000"
 CONTROLLER_SETTINGS = (
     f"broker.session.timeout.ms={SESSION_MS}",
     "auto.leader.rebalance.enable=false",

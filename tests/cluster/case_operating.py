@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -103,3 +104,33 @@ def recover_after_a_kill_only_empties_the_journals(cluster):
         f"{topic}-0",
         "__cluster_metadata-0",
     }
+
+
+def left_alone_in_the_isr(cluster, node, apache):
+    """A topic with one record, whose only Apache replica has stopped."""
+    topic = cluster.topic([[apache.id, node.id]])
+    cluster.admin.produce(topic, 0, [b"one"])
+    apache.stop()
+    cluster.admin.wait_for(topic, lambda it: it.leader == -1, "no leader")
+    return topic
+
+
+@case()
+def the_manuals_ways_out_of_being_the_last_replica_lose_nothing(cluster):
+    admin, port = cluster.admin, lib.free_port(1)
+    node = cluster.join(http=f"127.0.0.1:{port}")
+    other, heir = cluster.format_broker(next(cluster.ids)), cluster.format_broker(node.id)
+    cluster.added += [other, heir]
+    topic = left_alone_in_the_isr(cluster, node, other.start())
+    lib.wait_until(lambda: f"Given up: {topic}-0" in get(port, "/status"), "the status to say so")
+    other.start()
+    admin.wait_for_isr(topic)
+    assert admin.offset(topic, 0) == 1
+
+    topic = left_alone_in_the_isr(cluster, node, other)
+    assert node.stop() == 0
+    shutil.rmtree(heir.data)
+    node.data.rename(heir.data)
+    heir.start()
+    admin.wait_for(topic, lambda it: it.leader == heir.id, "Apache Kafka to lead")
+    assert replicas.batches(heir.folder(topic)) == replicas.batches(other.folder(topic))

@@ -98,7 +98,8 @@ impl<'a> Assigner<'a> {
         if let Some(names) = name_new(image, &stranded, &self.stranded) {
             tracing::error!(
                 "no leader for {names}: this node cannot lead, and no other replica was in sync; \
-                 once an Apache replica runs, use kafka-leader-election --election-type unclean"
+                 start an Apache broker that is eligible, or Apache Kafka on this data directory; \
+                 an unclean election loses records (docs/cluster.md)"
             );
         }
         (self.elected, self.stranded) = (elected, stranded);

@@ -82,4 +82,4 @@ def the_comparison_finds_a_dropped_batch_and_a_wrong_epoch(cluster):
 
 @case(quick=True, needs=OWN)
 def nothing_is_lost_in_a_short_loop_of_faults(cluster):
-    faults.run(cluster, cluster.join(shards=2), seconds=40, seed=1)
+    faults.run(cluster, faults.join(cluster, shards=2), seconds=40, seed=1)

@@ -126,6 +126,11 @@ class Loop:
         self.admin.try_to_elect(self.topic)
 
 
+def join(cluster, **flags):
+    """A node that logs its truncations."""
+    return cluster.join(**flags, **{"log-level": "info"})
+
+
 def run(cluster, node, seconds, seed):
     """`node` has joined the cluster. Raises an error if anything does not hold."""
     loop = Loop(cluster, node, seed)

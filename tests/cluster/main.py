@@ -88,7 +88,7 @@ def run_loop(given, work):
         if given.stock:
             cluster.added.append(cluster.format_broker(3).start())
         else:
-            cluster.join(shards=given.shards, durability=given.durability)
+            faults.join(cluster, shards=given.shards, durability=given.durability)
         faults.run(cluster, cluster.added[0], given.minutes * 60, given.seed)
 
     with Cluster(work, given.binary) as cluster:

@@ -183,7 +183,7 @@ def administration_reaches_the_controller(cluster):
     lib.wait_until(lambda: shows("123456"), "the new retention")
     checked(ask(node.address, "AlterConfigs", 0, Resources=whole).Responses[0])
     lib.wait_until(lambda: shows("654321") and not shows("123456"), "the replaced configs")
-    for key, value in [("broker.id", "2"), ("log.cleaner.threads", "2"), ("unknown", "2")]:
+    for key, value in [("node.id", "2"), ("log.cleaner.threads", "2"), ("unknown", "2")]:
         for_all = [resource(BROKER, "", key, value)]
         same("IncrementalAlterConfigs", 1, Resources=for_all, ValidateOnly=True)
     same("AlterConfigs", 2, Resources=[resource(TOPIC, topic, "segment.ms", "soon")])

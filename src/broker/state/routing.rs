@@ -77,10 +77,13 @@ impl BrokerShard {
     /// has been moved away.
     pub fn partition(&self, location: Location) -> Result<Partition, ErrorCode> {
         assert_eq!(location.shard, self.shard, "a partition is reached from its own shard only");
+        let has_failed =
+            |topic: &Topic| self.unopened(&(topic.name.clone(), location.partition)).is_some();
         self.open_partition(location.topic, location.partition).ok_or_else(|| {
             match self.image().topic_by_id(location.topic) {
                 Some(_) if self.prioritize(location).is_some() => ErrorCode::NotLeaderOrFollower,
-                Some(topic) if self.role(topic, location.partition) == Role::None => {
+                // A replica is retired before the image that lacks it is shown.
+                Some(topic) if !self.can_lead() && !has_failed(topic) => {
                     ErrorCode::NotLeaderOrFollower
                 }
                 Some(_) => ErrorCode::KafkaStorageError,

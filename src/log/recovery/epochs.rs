@@ -65,8 +65,12 @@ impl PartitionLog {
 
     fn do_epochs_hold(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
         let (start, end) = (self.cursors.log_start, self.cursors.log_end);
-        let starts = self.epochs.entries().iter().rev().take(EPOCHS_CHECKED_MAX).map(|it| it.start);
-        let around = starts.chain([end]).flat_map(|it| [Offset(it.0.saturating_sub(1)), it]);
+        // A replica's file that lacked the epochs of the tail may lack earlier ones too.
+        let is_old = self.is_replica() && self.housekeeping.has_new_epochs;
+        let count = if is_old { usize::MAX } else { EPOCHS_CHECKED_MAX };
+        let starts = self.epochs.entries().iter().rev().take(count).map(|it| it.start);
+        let starts = starts.chain([end]).chain(self.is_replica().then_some(start));
+        let around = starts.flat_map(|it| [Offset(it.0.saturating_sub(1)), it]);
         let mut do_hold = true;
         for offset in around.filter(|it| (start..end).contains(it)) {
             do_hold &= self.do_epochs_hold_at(files, offset)?;

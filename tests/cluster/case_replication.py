@@ -205,7 +205,8 @@ def a_waiting_reader_is_woken_by_the_high_watermark(cluster):
 def a_throttle_slows_a_new_replica_and_spares_one_in_sync(cluster):
     admin, node = cluster.admin, cluster.join()
     throttled = {"follower.replication.throttled.replicas": "*"}
-    admin.configure(BROKER, node.id, {"follower.replication.throttled.rate": 1000})
+    own = admin.through(node.address)
+    own.configure(BROKER, node.id, {"follower.replication.throttled.rate": 1000})
     in_sync, moving = cluster.topic([[1, node.id]], throttled), cluster.topic([[1]])
     admin.configure(TOPIC, moving, throttled)
     for _ in range(40):
@@ -216,6 +217,6 @@ def a_throttle_slows_a_new_replica_and_spares_one_in_sync(cluster):
         admin.produce(in_sync, 0, [noise(500_000)])
     assert size_of(node.folder(moving)) < 10_000_000
     assert node.id in admin.partitions(in_sync)[0].isr
-    admin.configure(BROKER, node.id, {"follower.replication.throttled.rate": None})
+    own.configure(BROKER, node.id, {"follower.replication.throttled.rate": None})
     admin.wait_for_isr(moving)
     cluster.wait_until_equal(moving, node)

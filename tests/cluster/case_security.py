@@ -68,8 +68,17 @@ def it_follows_over_sasl_ssl_and_obeys_the_acls(cluster):
         locked.turn_off()
 
 
+def node_of(cluster, user):
+    """Passwords are refused on the command line, so this node has a server.properties."""
+    node = cluster.uringlog(listen=None, join=None)
+    roles = ("process.roles=broker", f"controller.quorum.bootstrap.servers={cluster.quorum}")
+    node.flags["config"] = file = cluster.work / f"{user}.properties"
+    file.write_text("\n".join(roles + broker_settings(user)).replace("{port}", str(node.port)))
+    return node
+
+
 def check_rights(cluster):
-    node = cluster.join(*broker_settings(), listen=None)
+    node = node_of(cluster, "broker").start()
     topic = cluster.topic([[1, node.id]])
     cluster.admin.produce(topic, 0, [b"secret"])
     cluster.wait_until_equal(topic, node)
@@ -90,7 +99,7 @@ def check_rights(cluster):
     lib.wait_until(lambda: b"secret" in (read().Records or b""), "the ACL to take effect")
     assert read(ReplicaId=1).ErrorCode == TOPIC_AUTHORIZATION_FAILED
 
-    stranger = cluster.uringlog(*broker_settings("guest"), listen=None).launch()
+    stranger = node_of(cluster, "guest").launch()
     stranger.wait_to_say("CLUSTER_ACTION")
     assert stranger.id not in cluster.admin.brokers()
     for it in (node, stranger):

@@ -5,7 +5,7 @@ import shutil
 
 import lib
 import replicas
-from admin import checked
+from admin import BROKER, checked
 from cases import NOTHING, case
 from readers import values_at
 
@@ -109,11 +109,22 @@ def miss_a_part_of_the_log(cluster, node, doomed):
     node.resume()
 
 
+def shows_a_cordon(admin):
+    return admin.ask("DescribeLogDirs", 5).Results[0].IsCordoned
+
+
 @case(needs=NOTHING)
 def it_joins_a_cluster_of_kafka_4_4(cluster):
     with cluster.another("new", brokers=1, environment={"KAFKA_VERSION": "4.4.0"}) as new:
         node = new.start().join()
-        check_following(new, node)
+        topic = check_following(new, node)
+        # These controllers refuse to assign to a cordoned broker, so the node is none by default.
+        own = new.admin.through(node.address)
+        for value, is_cordoned in (("*", True), (None, False)):
+            own.configure(BROKER, node.id, {"cordoned.log.dirs": value})
+            lib.wait_until(lambda it=is_cordoned: shows_a_cordon(own) == it, "the cordon to change")
+        own.move(topic, [[1]])
+        own.move(topic, [[1, node.id]])
         assert node.stop() == 0
 
 

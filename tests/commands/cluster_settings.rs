@@ -156,8 +156,8 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     ]);
     let fixed = member("").expect("valid");
     let config = fixed.changed(&all, &map(&[("cordoned.log.dirs", "")]));
-    assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (true, None));
-    assert_eq!((config.is_cordoned(), config.follower_throttle()), (false, Some(500)));
+    assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (None, None));
+    assert_eq!((config.is_cordoned(), config.follower_throttle()), (Some(false), Some(500)));
     for described in [describe_server(&config), describe_common(&config, &all)] {
         for (name, set) in &all {
             assert_eq!(value(&described, name), Some(&**set).filter(|it| *it != "hunter2"));

@@ -141,7 +141,7 @@ async fn ask_another_broker(broker: &BrokerShard, name: &TopicName) -> Result<()
     }
 }
 
-/// The other unfenced brokers take turns. Cordoned ones come last: this program's nodes are.
+/// The other unfenced brokers take turns. Cordoned ones come last: they may be this program.
 fn another_address(broker: &BrokerShard) -> Option<String> {
     let (image, listener) = (broker.image(), &config(broker).inter_broker_listener);
     let is_other = |it: &&BrokerRegistration| !it.is_fenced && it.id != broker.shared.node;

@@ -27,6 +27,9 @@ use crate::wire::error::ErrorCode;
 /// How often the start looks whether clients may come.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+/// The key of an API that controllers have from Kafka 4.4 on, whatever their `metadata.version`.
+const UNREGISTER_CONTROLLER: i16 = 94;
+
 /// The publisher's tasks run side by side, so that a shard's command never waits for that shard.
 pub(super) struct Publisher<'a> {
     agent: &'a Agent,
@@ -123,10 +126,8 @@ impl<'a> Publisher<'a> {
         let (Shared { config, cluster_id, .. }, is_first) = (&**self.shared, shown.is_none());
         let applicant = admission::applicant(config, &self.agent.config);
         applicant.check_staying(&admission::facts(cluster_id, &image))?;
-        if shown.as_ref().is_none_or(|it| has_other_settings(it, &image)) {
-            let cordoned = self.cordoned(&image);
-            self.agent.update(|it| it.cordoned = cordoned);
-        }
+        let cordoned = self.cordoned(&image);
+        self.agent.update(|it| it.cordoned = cordoned);
         gather(self.send(&image, Phase::Prepare).await?, &image).await?;
         let showing = self.send(&image, Phase::Show).await?;
         self.agent.update(|it| it.has_image = true);
@@ -160,8 +161,17 @@ impl<'a> Publisher<'a> {
     fn cordoned(&self, image: &Image) -> Option<Vec<DirectoryId>> {
         image.feature(METADATA_VERSION).filter(|level| CORDON_SINCE <= *level)?;
         let (all, own) = image.settings().of_brokers(self.shared.node);
-        let is_cordoned = self.shared.config.changed(&all, &own).is_cordoned();
+        let given = self.shared.config.changed(&all, &own).is_cordoned();
+        let is_cordoned = given.unwrap_or_else(|| self.cordon_allows_assignments(image));
         Some(if is_cordoned { self.agent.registration.directories.clone() } else { Vec::new() })
+    }
+
+    /// The node cannot lead, so it is better off without replicas that nobody has chosen for it.
+    /// But from Kafka 4.4 on, a cordoned broker can't be given any by hand either.
+    fn cordon_allows_assignments(&self, image: &Image) -> bool {
+        let apis = self.shared.cluster.as_ref().and_then(|it| it.controllers.apis());
+        let is_newer = apis.is_some_and(|it| it.iter().any(|api| api.0 == UNREGISTER_CONTROLLER));
+        !is_newer && image.feature(METADATA_VERSION) == Some(CORDON_SINCE)
     }
 
     async fn checkpoint(&self) -> Result<(), Refusal> {
@@ -174,10 +184,6 @@ impl<'a> Publisher<'a> {
             .ok_or_else(stopping)?
             .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))
     }
-}
-
-fn has_other_settings(one: &Image, other: &Image) -> bool {
-    !Arc::ptr_eq(one.settings(), other.settings()) || one.features() != other.features()
 }
 
 async fn gather(

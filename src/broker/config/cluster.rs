@@ -199,9 +199,10 @@ impl NewTopicsConfig {
 
 impl ServerConfig {
     /// Whether controllers are to place no new replicas here by themselves. With one data directory
-    /// any entry of `cordoned.log.dirs` means that one. May change at run time.
-    pub fn is_cordoned(&self) -> bool {
-        self.non_empty(CORDONED).is_some()
+    /// any entry of `cordoned.log.dirs` means that one. `None` if it is not set. May change at run
+    /// time.
+    pub fn is_cordoned(&self) -> Option<bool> {
+        self.value(CORDONED).map(|it| !it.is_empty())
     }
 
     /// Bytes per second that throttled replicas may be fetched with. May change at run time.

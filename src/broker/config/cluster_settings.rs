@@ -72,8 +72,9 @@ pub(super) const CLUSTER: &[Setting] = &[
     of(
         CORDONED,
         Kind::List,
-        Some("*"),
-        "Unless it is empty, controllers place no new replicas here by themselves. Kafka: empty.",
+        None,
+        "Unless it is empty, controllers place no new replicas here by themselves, and those of \
+         Kafka 4.4 none at all. Not set: cordoned under controllers of Kafka 4.3 only.",
     ),
     positive("broker.heartbeat.interval.ms", "2000", "Time between two heartbeats."),
     positive(

@@ -169,11 +169,7 @@ fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     // A script that has seen its line may have left.
     let _ = writeln!(io::stdout(), "{}", server.ready_lines().join("\n"));
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
-    if is_new
-        && config.cluster.is_none()
-        && listeners::is_simple(config)
-        && config.cluster.is_none()
-    {
+    if is_new && config.cluster.is_none() && listeners::is_simple(config) {
         logging::advise(&first_steps(address));
     }
 }

@@ -31,11 +31,22 @@ pub(super) async fn ask(
         Err(code) => {
             // The caller asks again.
             tokio::time::sleep(Duration::from_millis(100)).await;
-            let text = format!("the controllers are not ready: DescribeCluster gets {code}");
-            return Err(ControllerError::new(ControllerFault::NoneActive, text).into());
+            return Err(ControllerError::new(ControllerFault::NoneActive, not_ready(code)).into());
         }
     };
     let voters = client.call(&DescribeVoters, controllers.request_timeout()).await;
     ids.extend(voters.unwrap_or_default());
     Ok((cluster_id, ids))
+}
+
+/// A controller that has no metadata yet answers like one whose `metadata.version` is below 3.7.
+fn not_ready(code: ErrorCode) -> String {
+    let why = match code {
+        ErrorCode::UnsupportedVersion => {
+            "either no majority of the controllers runs, or the cluster is too old: then upgrade \
+             its metadata.version to 3.9-IV0 or later with kafka-features"
+        }
+        _ => "the controllers are not ready",
+    };
+    format!("DescribeCluster gets {code}: {why}")
 }

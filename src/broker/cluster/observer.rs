@@ -176,6 +176,7 @@ impl Observer {
         let limit = if self.began.elapsed() < limit { limit } else { limit.max(round) };
         let known = self.known_cluster_id.clone();
         let (cluster_id, ids) = identity::ask(controllers, known, limit).await?;
+        controllers.note_cluster_id(&cluster_id);
         let directory = self.directory.clone();
         if let Ok(Some((applier, last))) = spawn_blocking(move || local_log::read(&directory)).await
         {

@@ -163,19 +163,25 @@ async fn exchange<C: Call>(
 }
 
 /// Not every request is refused by a controller that isn't active, so the first connection of the
-/// process asks before it sends.
+/// process asks before it sends. Most requests name no cluster, and an address may pass to another
+/// cluster's controller, so every connection does once the cluster id is known.
 async fn connect(controllers: &Controllers, address: &str) -> Result<Peer, ControllerError> {
     let peer = controllers.connect(address).await?;
-    if controllers.active().is_none() {
+    if controllers.active().is_none() || controllers.cluster_id.get().is_some() {
         ask_who_is_active(controllers, &peer).await?;
     }
     Ok(peer)
 }
 
 async fn ask_who_is_active(controllers: &Controllers, peer: &Peer) -> Result<(), ControllerError> {
-    let answer = peer.call(&ReplicaFetch::WHO_IS_ACTIVE, controllers.request_timeout()).await?;
+    let cluster_id = controllers.cluster_id.get().map(String::as_str);
+    let fetch = ReplicaFetch { cluster_id, ..ReplicaFetch::WHO_IS_ACTIVE };
+    let answer = peer.call(&fetch, controllers.request_timeout()).await?;
     if answer.error == ErrorCode::ClusterAuthorizationFailed {
         return Err(ControllerError::not_authorized(peer.address()));
+    }
+    if let (ErrorCode::InconsistentClusterId, Some(id)) = (answer.error, cluster_id) {
+        return Err(ControllerError::other_cluster(peer.address(), id));
     }
     controllers.note_leader(&answer);
     Ok(())

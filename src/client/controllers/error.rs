@@ -48,6 +48,15 @@ impl ControllerError {
         ControllerError::new(ControllerFault::NotAuthorized, text)
     }
 
+    /// The controller at `address` has answered INCONSISTENT_CLUSTER_ID to this id.
+    pub fn other_cluster(address: &str, cluster_id: &str) -> ControllerError {
+        let text = format!(
+            "the controller at {address} belongs to another cluster than {cluster_id}: check its \
+             address and the id"
+        );
+        ControllerError::new(ControllerFault::OtherCluster, text)
+    }
+
     /// The controller at `address` is not active, and names none that could be reached.
     pub fn none_active(address: &str) -> ControllerError {
         let text = format!(

@@ -6,7 +6,7 @@
 mod client;
 mod error;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -39,6 +39,7 @@ pub struct Controllers {
     options: ConnectionOptions,
     active: watch::Sender<Option<ActiveController>>,
     learnt: Mutex<Learnt>,
+    cluster_id: OnceLock<String>,
 }
 
 /// The leader of the controllers' quorum.
@@ -73,7 +74,7 @@ impl Controllers {
             connect_timeout: request_timeout,
         };
         let (active, learnt) = (watch::Sender::new(None), Mutex::default());
-        Controllers { bootstrap, security, options, active, learnt }
+        Controllers { bootstrap, security, options, active, learnt, cluster_id: OnceLock::new() }
     }
 
     /// The addresses that were given, then those that controllers have named.
@@ -94,6 +95,11 @@ impl Controllers {
     /// What the active controller speaks, once one has answered.
     pub fn apis(&self) -> Option<ControllerApis> {
         self.learnt().apis.clone()
+    }
+
+    /// From now on a [`ControllerClient`] sends nothing to a controller of another cluster.
+    pub fn note_cluster_id(&self, id: &str) {
+        self.cluster_id.get_or_init(|| id.to_owned());
     }
 
     /// Notes that the active controller has answered on this connection.

@@ -147,12 +147,9 @@ impl Link {
             ErrorCode::ClusterAuthorizationFailed => {
                 return ControllerError::not_authorized(address);
             }
-            ErrorCode::InconsistentClusterId => (
-                ControllerFault::OtherCluster,
-                format!(
-                    "belongs to another cluster than {cluster_id}: check its address and the id"
-                ),
-            ),
+            ErrorCode::InconsistentClusterId => {
+                return ControllerError::other_cluster(address, cluster_id);
+            }
             ErrorCode::None => (ControllerFault::Malformed, "leaves the metadata log out".into()),
             code => (ControllerFault::Unreachable, format!("answers a Fetch with {code}")),
         };

@@ -194,6 +194,13 @@ pub enum NotAdmitted {
          to let every client of this node do everything"
     )]
     Acls,
+    /// The same in a cluster that has no ACLs.
+    #[error(
+        "the cluster has an authorizer that refuses clients without rights, and this node has \
+         none; set authorizer.class.name as on the other brokers, or \
+         uringlog.ignore.cluster.acls=true to let every client of this node do everything"
+    )]
+    Authorizer,
 }
 
 impl Applicant<'_> {

@@ -68,16 +68,21 @@ def it_follows_over_sasl_ssl_and_obeys_the_acls(cluster):
         locked.turn_off()
 
 
-def node_of(cluster, user):
+def node_of(cluster, user, without=()):
     """Passwords are refused on the command line, so this node has a server.properties."""
     node = cluster.uringlog(listen=None, join=None)
     roles = ("process.roles=broker", f"controller.quorum.bootstrap.servers={cluster.quorum}")
     node.flags["config"] = file = cluster.work / f"{user}.properties"
-    file.write_text("\n".join(roles + broker_settings(user)).replace("{port}", str(node.port)))
+    lines = [it for it in roles + broker_settings(user) if not it.startswith(without)]
+    file.write_text("\n".join(lines).replace("{port}", str(node.port)))
     return node
 
 
 def check_rights(cluster):
+    # No ACL exists yet, so only the controller knows that it has an authorizer.
+    unguarded = node_of(cluster, "broker", without=("authorizer.", "super.users"))
+    assert "has an authorizer" in unguarded.refusal()
+
     node = node_of(cluster, "broker").start()
     topic = cluster.topic([[1, node.id]])
     cluster.admin.produce(topic, 0, [b"secret"])

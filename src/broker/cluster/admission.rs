@@ -1,6 +1,8 @@
 //! Before the registration: the node reads the cluster's metadata, and has
 //! [`crate::replica::admission`] judge it. Nothing on disk changes here.
 
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::broker::cluster::fault::ClusterFault;
@@ -8,8 +10,14 @@ use crate::broker::cluster::observer::{Observed, Observer};
 use crate::broker::config::{ClusterConfig, ServerConfig};
 use crate::broker::metadata::features::SUPPORTED;
 use crate::broker::metadata::image::Image;
+use crate::client::{ControllerClient, Controllers};
 use crate::format::kraft::BrokerRegistration;
-use crate::replica::admission::{Applicant, BrokerFacts, ClusterFacts, DirectoryFacts};
+use crate::replica::admission::{
+    Applicant, BrokerFacts, ClusterFacts, DirectoryFacts, NotAdmitted,
+};
+use crate::security::protocol::SecurityProtocol;
+use crate::wire::cluster::{DescribeVotersAs, Origin};
+use crate::wire::error::ErrorCode;
 
 /// How long the node waits before it says why.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -82,5 +90,29 @@ pub(super) async fn observe(
             return Err(ClusterFault::TimedOut { ms, reason });
         }
         reasons.say(&reason);
+    }
+}
+
+/// An authorizer without ACLs leaves no trace in the metadata log, and by default refuses all but
+/// super users. So a node that has none asks what the controller allows one of its clients.
+pub(super) async fn check_open_to_clients(
+    controllers: &Arc<Controllers>,
+    config: &ServerConfig,
+    ms: u64,
+) -> Result<(), ClusterFault> {
+    let is_anonymous = config.listeners.iter().all(|it| it.protocol == SecurityProtocol::default());
+    let principal_name = if is_anonymous { "ANONYMOUS" } else { "uringlog-any-client" };
+    let address = Ipv4Addr::LOCALHOST.into();
+    let request = DescribeVotersAs(Origin { principal_type: "User", principal_name, address });
+    let mut client = ControllerClient::new(controllers.clone());
+    match client.call(&request, Duration::from_millis(ms)).await {
+        Ok(Ok(ErrorCode::None)) => Ok(()),
+        Ok(Ok(ErrorCode::ClusterAuthorizationFailed)) => Err(NotAdmitted::Authorizer.into()),
+        Ok(Ok(code) | Err(code)) => Err(ClusterFault::Controllers(format!(
+            "the controller answers {code} when asked whether it checks rights; start again, or \
+             set authorizer.class.name or {}=true",
+            ClusterConfig::IGNORE_ACLS
+        ))),
+        Err(error) => Err(ClusterFault::TimedOut { ms, reason: error.to_string() }),
     }
 }

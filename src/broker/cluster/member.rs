@@ -109,6 +109,10 @@ impl Member {
         let observing = admission::observe(&mut observer, own, limit_ms);
         let observed = runtime.block_on(unless(gives_up, observing))?;
         admit(joining, &candidate, &observed)?;
+        if !applicant.handles_acls {
+            let asking = admission::check_open_to_clients(&controllers, config, limit_ms);
+            runtime.block_on(unless(gives_up, asking))?;
+        }
         let request =
             registration::request(config, endpoints, &observed.cluster_id, vec![candidate.id]);
         let membership = Arc::new(Membership::new(controllers));

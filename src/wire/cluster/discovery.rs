@@ -1,6 +1,8 @@
-//! What any controller says about the cluster: its id, its controllers and its voters.
+//! What any controller says about the cluster: its id, its controllers, its voters, and whether
+//! it checks rights.
 
-use super::{Body, Call, NAMES_MAX, api};
+use super::forwarding::enclosed;
+use super::{Body, Call, Envelope, NAMES_MAX, Origin, api};
 use crate::format::names::CLUSTER_METADATA;
 use crate::units::BrokerId;
 use crate::wire::error::{ErrorCode, WireError};
@@ -81,6 +83,29 @@ impl Call for DescribeVoters {
         })?;
         body.skip_tags("tagged fields")?;
         Ok(topics.concat().concat())
+    }
+}
+
+/// [`DescribeVoters`] with a client's rights, in an [`Envelope`]. Only the error is read.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeVotersAs<'a>(pub Origin<'a>);
+
+impl Call for DescribeVotersAs<'_> {
+    /// The request's error, or the envelope's own.
+    type Answer = Result<ErrorCode, ErrorCode>;
+    const API: ApiRange = Envelope::API;
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        let api = DescribeVoters::API;
+        self.0.enclose(writer, &api, |inner| DescribeVoters.encode(inner, api.max));
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        enclosed(body, |inner| inner.error_code())
+    }
+
+    fn is_misdirected(answer: &Self::Answer) -> bool {
+        matches!(answer, Ok(ErrorCode::NotController) | Err(ErrorCode::NotController))
     }
 }
 

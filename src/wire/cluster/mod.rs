@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
-pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters};
+pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters, DescribeVotersAs};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
 pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,

@@ -82,6 +82,7 @@ fn samples() -> Vec<Sample> {
     let block = kafka::AllocateProducerIdsResponse::default().with_producer_id_len(1_000);
     let described = kafka::DescribeClusterResponse::default().with_brokers(two());
     let altered = kafka::AlterConfigsResponse::default().with_responses(two());
+    let quorum = kafka::DescribeQuorumResponse::default();
     let found = kafka::FindCoordinatorResponse::default();
     let mut samples = vec![
         sample::<cluster::ReplicaFetch<'_>>(&fetched(), 18),
@@ -93,6 +94,7 @@ fn samples() -> Vec<Sample> {
         sample::<cluster::CreateTopics<'_>>(&created, 7),
         sample::<cluster::OnBehalf<'_>>(&enveloped(&created, 7), 0),
         sample::<cluster::Envelope<'_>>(&enveloped(&created, 7), 0),
+        sample::<cluster::DescribeVotersAs<'_>>(&enveloped(&quorum, 0), 0),
         sample::<cluster::AlterConfigs<'_>>(&enveloped(&altered, 2), 0),
         sample::<cluster::FindCoordinator>(&found.with_coordinators(vec![Default::default()]), 6),
     ];

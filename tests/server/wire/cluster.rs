@@ -102,6 +102,7 @@ struct Node {
     active: Cell<(i32, u16)>,
     port: u16,
     is_paused: Cell<bool>,
+    is_of_other_cluster: Cell<bool>,
     /// Bytes of records in its answers to Fetch.
     records: Cell<usize>,
     connections: Cell<u32>,
@@ -125,6 +126,7 @@ impl Node {
             active: Cell::new((1, port)),
             port,
             is_paused: Cell::new(false),
+            is_of_other_cluster: Cell::new(false),
             records: Cell::new(0),
             connections: Cell::new(0),
         });
@@ -164,6 +166,9 @@ impl Node {
                 };
                 let apis = self.apis.borrow().iter().map(range).collect();
                 encoded(&kafka::ApiVersionsResponse::default().with_api_keys(apis), 0).to_vec()
+            }
+            ApiKey::Fetch if self.is_of_other_cluster.get() => {
+                flexible(encoded(&kafka::FetchResponse::default().with_error_code(104), 18))
             }
             ApiKey::Fetch => flexible(encoded(&naming(epoch, active, self.records.get()), 18)),
             _ => {
@@ -206,6 +211,18 @@ fn client(nodes: &[&Rc<Node>], request_timeout: Duration) -> ControllerClient {
     let controllers =
         Controllers::new(addresses, Security::default(), BrokerId(4), request_timeout);
     ControllerClient::new(Arc::new(controllers))
+}
+
+#[test]
+fn a_controller_of_another_cluster_gets_no_request() {
+    run(async {
+        let (foreign, own) = (Node::start().await, Node::start().await);
+        foreign.is_of_other_cluster.set(true);
+        let addresses = vec![foreign.address.clone(), own.address.clone()];
+        let controllers = Controllers::new(addresses, Security::default(), BrokerId(4), PATIENCE);
+        controllers.note_cluster_id("ours");
+        own.assert_answers(&mut ControllerClient::new(Arc::new(controllers))).await;
+    });
 }
 
 #[test]

@@ -184,6 +184,14 @@ pub enum AppendError {
 }
 
 impl AppendError {
+    /// The message for a replica, which is recovered without a restart.
+    pub(crate) fn replica_message(&self) -> String {
+        match self {
+            AppendError::Offline { reason } => format!("the partition is offline: {reason}"),
+            other => other.to_string(),
+        }
+    }
+
     /// The records to list in the answer, empty when the batch was refused as a whole.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {

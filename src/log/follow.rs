@@ -52,7 +52,7 @@ pub enum ReplicateError {
     #[error("the log is being truncated")]
     Truncating,
     /// The log is read-only, offline or closed.
-    #[error(transparent)]
+    #[error("{}", .0.replica_message())]
     NotServing(#[from] AppendError),
 }
 

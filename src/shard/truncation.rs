@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TruncateError {
     /// The log is read-only, offline or closed.
-    #[error(transparent)]
+    #[error("{}", .0.replica_message())]
     NotServing(#[from] AppendError),
     /// The log is offline now.
     #[error("the truncation has failed: {0}")]

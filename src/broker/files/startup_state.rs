@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DataDirectory, DirectoryError, FoundPartitions, look_into};
+use crate::broker::files::member;
 use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
 use crate::broker::files::stale::StartupCheckpoints;
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
@@ -33,6 +34,7 @@ impl StartupState {
     pub fn of(root: &DataDirectory, journals: &Journals) -> Result<StartupState, DirectoryError> {
         let was_clean = root.was_clean && journals.were_empty;
         let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
+        unclean_shutdown.warn_of_lost_cache(member::is_member(root.path()));
         let (names, checkpoints) =
             (root.partition_names()?, StartupCheckpoints::new(root.checkpoints()));
         let points = RecoveryCheckpoints::load(root.path());

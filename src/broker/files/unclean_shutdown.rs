@@ -33,11 +33,6 @@ impl UncleanShutdown {
         let has_lost_cache = !was_clean && last.is_some() && last != read(Path::new(KERNELS));
         if has_lost_journal {
             write(root, JOURNAL_LOST);
-        } else if has_lost_cache {
-            tracing::warn!(
-                "the machine went down under the last server: partitions in page-cache mode may \
-                 lack their newest records, and get a new leader epoch"
-            );
         }
         let (mut report, kind) = (LossReport::load(root), LossKind::Journal);
         let kept = replay.journals.iter().filter_map(|it| it.kept.clone());
@@ -46,6 +41,20 @@ impl UncleanShutdown {
             None,
         );
         UncleanShutdown { has_lost_journal, has_lost_cache, tally: report.tally() }
+    }
+
+    /// Says what follows from a power cut. A lost journal is reported by its replay.
+    pub fn warn_of_lost_cache(&self, is_member: bool) {
+        if self.has_lost_cache && !self.has_lost_journal {
+            let remedy = match is_member {
+                true => "fetch them from their leaders again",
+                false => "get a new leader epoch",
+            };
+            tracing::warn!(
+                "the machine went down under the last server: partitions in page-cache mode may \
+                 lack their newest records, and {remedy}"
+            );
+        }
     }
 
     /// Whether partitions of this tier are among them.

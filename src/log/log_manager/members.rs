@@ -19,6 +19,10 @@ impl Logs {
         }
         let mut entry = self.entries.remove(&number)?;
         self.write_behind.iter_mut().for_each(|it| it.forget(&mut entry));
+        // A replica may come back under the same name, and its old points must not vouch for that.
+        if entry.log.is_replica() {
+            self.scheduler.drop_reached(entry.log.name());
+        }
         Some(entry.log)
     }
 

@@ -290,9 +290,9 @@ impl Entry {
 }
 
 impl SyncScheduler {
-    /// Forgets points that nobody has taken yet.
-    pub(super) fn drop_reached(&mut self, is_void: impl Fn(PartitionName) -> bool) {
-        self.reached.retain(|(name, _)| !is_void(*name));
+    /// Forgets the points of a log that nobody has taken yet.
+    pub(super) fn drop_reached(&mut self, name: Option<PartitionName>) {
+        self.reached.retain(|(other, _)| Some(*other) != name);
     }
 
     /// `ration` is in thousandths of syncs.

@@ -38,7 +38,7 @@ impl Logs {
     pub fn start_cut(&mut self, number: u32, truncation: Truncation) -> TruncationJob {
         self.tell_journal(number);
         let name = self.log(number).name();
-        self.scheduler.drop_reached(|it| Some(it) == name);
+        self.scheduler.drop_reached(name);
         self.log_mut(number).truncation_job(truncation)
     }
 

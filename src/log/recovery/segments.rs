@@ -10,7 +10,7 @@ use super::indexes::has_whole_entries;
 use super::repair::{Broken, Left, quarantine_name};
 use super::replica::ReplicaOpening;
 use super::report::{Gap, OpenError, RecoveryReport};
-use super::walk::{Rebuilt, Walk, are_zeros};
+use super::walk::{Rebuilt, Walk, Walked, are_zeros};
 use crate::disk::Step;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
@@ -315,10 +315,7 @@ impl Examination<'_, '_> {
         if is_deferred {
             self.files.date(&name, segment.modified_ms)?;
         }
-        let walked = walked?;
-        self.report.walked += 1;
-        self.report.batches += walked.batches;
-        self.report.checked += walked.checked;
+        let walked = walked.inspect(|it| self.count(it))?;
         let broken = Broken { base, next_base, limit, segment, walked: &walked };
         let left = match self.replica {
             Some(replica) => self.repair_replica(&broken, &mut window, replica)?,
@@ -342,6 +339,12 @@ impl Examination<'_, '_> {
                 Ok(Left::Batches(Kept { found, next, segment }))
             }
         }
+    }
+
+    fn count(&mut self, walked: &Walked) {
+        self.report.walked += 1;
+        self.report.batches += walked.batches;
+        self.report.checked += walked.checked;
     }
 
     /// Where checksums begin to matter: a clean stop leaves only the tail to doubt, a kill

@@ -56,7 +56,8 @@ fn store(
         partition.wait_until_stored(end)
     });
     async move {
-        stored.map_err(|error| error.to_string())?.await.map_err(|error| error.to_string())?;
+        let waiting = stored.map_err(|error| error.to_string())?;
+        waiting.await.map_err(|error| error.replica_message())?;
         // A log start inside these batches had to wait for the high watermark.
         partition.follow_log_start(log_start);
         Ok(())

@@ -37,6 +37,14 @@ impl Partition {
         }
     }
 
+    /// Damage in a segment has taken a marker. The leader still has it, so the transaction's end
+    /// is not guessed. Returns the error for whoever needed it.
+    pub(super) async fn note_lost_marker(&self, segment: Offset) -> ReadError {
+        let (kind, from) = (LossKind::Damaged, Some(segment));
+        self.keep_until_healed(Loss { kind, from, ..Loss::default() }).await;
+        ReadError::Disk(errors::input_output())
+    }
+
     /// Fails while the replica is damaged.
     pub(super) fn check_undamaged(&self) -> Result<(), ReadError> {
         match self.cell.damaged_from.get() {
@@ -76,6 +84,8 @@ mod server {
             // An earlier finding may have come meanwhile.
             if self.damaged_from() == Some(offset) && !self.cell.is_removed() {
                 self.set_damaged_from(None);
+                // The cleaner may have given up at the damage.
+                self.cell.is_uncleanable.set(false);
                 let directory = self.cell.directory.clone();
                 on(&self.core.reporter, move || LossReport::remove(&directory)).await;
             }

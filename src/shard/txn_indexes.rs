@@ -149,6 +149,9 @@ impl Partition {
         let doubts: Vec<Loss> = found.lost.iter().filter_map(LostMarker::loss).collect();
         // A file that was swapped during the check looks damaged.
         if !found.lost.is_empty() && !self.is_outdated(check, cuts) {
+            if self.is_replica() {
+                return Err(self.note_lost_marker(check.segment).await);
+            }
             // The cleaner would remove records that a restored segment may yet show as committed,
             // and take a transaction without its marker and the next one for the same.
             self.cell.is_uncleanable.set(true);

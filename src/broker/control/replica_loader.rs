@@ -18,7 +18,7 @@ use crate::broker::state::replicas::Past;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::format::journal::PartitionName;
-use crate::format::loss_report::Loss;
+use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::Suffix;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
@@ -121,7 +121,8 @@ impl ReplicaLoader {
                 key.1
             );
         }
-        let damaged_from = first_loss(directory, self.missing_segments((&log, &report), lines));
+        let found = self.missing_segments((&log, &report), lines).or_else(|| lost_marker(&report));
+        let damaged_from = first_loss(directory, found);
         let is_cut = end < reached || report.is_lossy();
         if is_cut || damaged_from.is_some() {
             self.shared.note_loss();
@@ -212,6 +213,12 @@ impl ReplicaLoader {
     fn log_dir(&self) -> &LogDir {
         self.shared.log_dir_of(&self.key.0, self.key.1)
     }
+}
+
+/// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.
+fn lost_marker(report: &RecoveryReport) -> Option<Loss> {
+    let (kind, from) = (LossKind::Damaged, Some(report.active));
+    (!report.lost_markers.is_empty()).then(|| Loss { kind, from, ..Loss::default() })
 }
 
 /// Where the first loss begins that is not healed yet, with one that was just found.

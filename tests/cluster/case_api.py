@@ -115,6 +115,9 @@ def partitions_are_served_as_by_an_apache_follower(cluster):
     assert fetch(node.address, topic, 0, 3).ErrorCode == OFFSET_OUT_OF_RANGE
     same("DescribeProducers", 0, Topics=[{"Name": topic, "PartitionIndexes": [0, 1, 2]}])
     data = [{"Index": it, "Records": replicas.batch_of([b"x"])} for it in range(3)]
+    same("Produce", 9, Acks=1, TopicData=[{"Name": topic, "PartitionData": data}])
+    # Apache's brokers answer partitions in any order, so bytes are compared for one.
+    data = data[:1]
     topic_id = same("Metadata", 12, Topics=[{"Name": topic}]).Topics[0].TopicId
     wanted = [{"Partition": 1, "PartitionMaxBytes": 1 << 20}]
     for api, version, fields in [

@@ -232,10 +232,10 @@ def acls_with_networks_are_obeyed_here_and_when_forwarded(cluster):
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "allow.everyone.if.no.acl.found=true",
     )
-    layout = {f"{it}_settings": settings for it in ("controller", "broker", "uringlog")}
+    layout = {f"{it}_settings": settings for it in ("controller", "broker")}
     layout["environment"] = {"KAFKA_VERSION": "4.4.0"}
     with cluster.another("acls", brokers=1, **layout) as own:
-        node = own.start().join()
+        node = own.start().join(*settings)
         topic = own.topic([[1, node.id]])
         every, read, delete, deny, allow = 2, 3, 6, 2, 3
         acl = {"ResourceType": TOPIC, "ResourceName": topic, "Principal": "User:ANONYMOUS"}

@@ -3,6 +3,7 @@
 import lib
 import replicas
 from admin import checked, fetch_request, patiently
+from nodes import Uringlog
 from protocol import Connections
 
 ABORT = b"\0\0\0\0"
@@ -18,20 +19,23 @@ class Reader:
         self.offset = 0
         self.connections = Connections()
 
-    def poll(self, address):
+    def poll(self, node):
         """(offset, value) of the next records. Raises OSError or `lib.Refused`."""
         fields = fetch_request(self.topic, self.partition, self.offset)
         fields["IsolationLevel"] = self.is_committed
-        answer = self.connections.ask(address, "Fetch", 12, **fields)
+        answer = self.connections.ask(node.address, "Fetch", 12, **fields)
         part = checked(answer.Responses[0].Partitions[0])
-        return list(self.deliver(part))
+        batches = list(replicas.split(part.Records or b""))
+        limit = part.LastStableOffset if self.is_committed else part.HighWatermark
+        # Apache Kafka notes the limit before it reads, so its answer may hold an older one.
+        if batches and isinstance(node, Uringlog):
+            assert batches[-1].last < limit, f"{node} served {batches[-1]} at a limit of {limit}"
+        return list(self.deliver(part, batches))
 
-    def deliver(self, part):
+    def deliver(self, part, batches):
         pending = sorted((it.FirstOffset, it.ProducerId) for it in part.AbortedTransactions or [])
         aborting = set()
-        limit = part.LastStableOffset if self.is_committed else part.HighWatermark
-        for batch in replicas.split(part.Records or b""):
-            assert batch.last < limit, f"{batch} was served, but is not below {limit}"
+        for batch in batches:
             while pending and pending[0][0] <= batch.last:
                 aborting.add(pending.pop(0)[1])
             if batch.is_control:
@@ -41,18 +45,18 @@ class Reader:
                 yield from ((at, value) for at, _, value in batch.records() if at >= self.offset)
             self.offset = batch.last + 1
 
-    def read_to(self, address, end):
+    def read_to(self, node, end):
         """Waits for the records before `end`."""
         found = []
 
         def is_at_end():
-            found.extend(patiently(lambda: self.poll(address)))
+            found.extend(patiently(lambda: self.poll(node)))
             return self.offset >= end
 
-        lib.wait_until(is_at_end, f"offset {end} of {self.topic}-{self.partition} at {address}")
+        lib.wait_until(is_at_end, f"offset {end} of {self.topic}-{self.partition} at {node}")
         return found
 
 
 def values_at(node, topic, end, is_committed=False):
     """The values of partition 0 before `end`, as that broker serves them."""
-    return [value for _, value in Reader(topic, 0, is_committed).read_to(node.address, end)]
+    return [value for _, value in Reader(topic, 0, is_committed).read_to(node, end)]

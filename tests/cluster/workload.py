@@ -142,7 +142,7 @@ class Workload:
         while not self.is_over.wait(READ_PAUSE_S):
             for index, reader in enumerate(self.readers[name]):
                 with contextlib.suppress(OSError, lib.Refused):
-                    self.note_reads(name, index, reader.poll(self.source(name, index).address))
+                    self.note_reads(name, index, reader.poll(self.source(name, index)))
 
     def note_reads(self, name, index, records):
         self.history.reads[name] += [(index, offset, name_of(value)) for offset, value in records]
@@ -155,6 +155,5 @@ class Workload:
             self.readers[name] = [Reader(self.topic, index, True) for index in self.indexes]
         for name, readers in self.readers.items():
             for index, reader in enumerate(readers):
-                address = self.source(name, index).address
-                self.note_reads(name, index, reader.read_to(address, ends[index]))
+                self.note_reads(name, index, reader.read_to(self.source(name, index), ends[index]))
         self.history.committed_readers = [name for name in self.readers if "committed" in name]

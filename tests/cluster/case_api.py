@@ -237,13 +237,13 @@ def acls_with_networks_are_obeyed_here_and_when_forwarded(cluster):
     with cluster.another("acls", brokers=1, **layout) as own:
         node = own.start().join(*settings)
         topic = own.topic([[1, node.id]])
-        every, read, delete, deny, allow = 2, 3, 6, 2, 3
+        every, read, alter, deny, allow = 2, 3, 7, 2, 3
         acl = {"ResourceType": TOPIC, "ResourceName": topic, "Principal": "User:ANONYMOUS"}
         for host, operation, permission in [
             ("127.0.0.0/8", every, allow),
             ("10.0.0.0/8", every, deny),
             ("127.0.0.0/30", read, deny),
-            ("127.0.0.1", delete, deny),
+            ("127.0.0.1", alter, deny),
         ]:
             rule = {**acl, "Host": host, "Operation": operation, "PermissionType": permission}
             checked(ask(node.address, "CreateAcls", 3, Creations=[rule]).Results[0])
@@ -253,7 +253,8 @@ def acls_with_networks_are_obeyed_here_and_when_forwarded(cluster):
             described = alike(node, own.brokers[0], "Metadata", 12, **fields).Topics[0]
             return checked(described).TopicAuthorizedOperations >> operation & 1
 
-        lib.wait_until(lambda: not may(delete), "the last ACL")
+        lib.wait_until(lambda: not may(alter), "the last ACL")
         assert fetch(node.address, topic, 0, 0).ErrorCode == TOPIC_DENIED
-        deleted = ask(node.address, "DeleteTopics", 5, TopicNames=[topic]).Responses[0]
-        assert deleted.ErrorCode == TOPIC_DENIED
+        more = [{"Name": topic, "Count": 2, "Assignments": None}]
+        answer = ask(node.address, "CreatePartitions", 3, Topics=more)
+        assert answer.Results[0].ErrorCode == TOPIC_DENIED, answer

@@ -20,7 +20,6 @@ from protocol import Codec
 
 PARTITIONS, RECORDS, VALUE_BYTES = 4, 16, 1010
 ROUNDS, WARM_UP_TURNS = 5, 5
-TARGET_CPU, TARGET_MEMORY = 0.5, 0.2
 # As kafka-server-start.sh and Kafka's defaults have them.
 LAYOUT = Layout(
     broker_settings=("log.cleaner.dedupe.buffer.size=134217728", "log.cleaner.backoff.ms=15000"),
@@ -111,7 +110,7 @@ def run(cluster, seconds, rate_mb):
             f"| {it.resident_mb:.0f} | {it.resident_mb / apache.resident_mb:.2f} "
             f"| {it.rate_mb:.1f} |"
         )
-    print(f"\nMedians of {ROUNDS} rounds. The targets are {TARGET_CPU} and {TARGET_MEMORY}.")
+    print(f"\nMedians of {ROUNDS} rounds.")
 
 
 def show(it):

@@ -54,6 +54,8 @@ pub struct Sources {
     pub monitor: Arc<OnceLock<Monitor>>,
     /// Whether clients are served.
     pub ready: Arc<AtomicBool>,
+    /// Whether the server is a cluster's member.
+    pub joins: bool,
     /// As `--version` has it.
     pub version: String,
     /// Who may see what.
@@ -184,7 +186,8 @@ async fn ready(State(sources): State<Sources>) -> Response {
     let why = match (sources.ready.load(Ordering::Acquire), sources.monitor.get()) {
         (true, _) if sources.is_fenced() => "fenced by the controller".to_owned(),
         (true, _) => return "ready\n".into_response(),
-        (false, None) => "starting; the log says what it waits for".to_owned(),
+        (false, None) if sources.joins => "joining; the log says what it waits for".to_owned(),
+        (false, None) => "opening partitions".to_owned(),
         (false, Some(monitor)) => {
             let (done, total) = monitor.shared.progress.counts();
             format!("opening partitions: {done} of {total}")

@@ -50,9 +50,9 @@ impl HttpPort {
             ),
             (None, _) | (_, Lock::Token(_)) => {}
         }
-        let version = version.to_string();
+        let (version, joins) = (version.to_string(), config.cluster.is_some());
         let sources =
-            Sources { monitor: Arc::default(), ready: Arc::default(), version, lock, tls };
+            Sources { monitor: Arc::default(), ready: Arc::default(), joins, version, lock, tls };
         let ((stop, stopped), told) = (oneshot::channel(), sources.clone());
         let thread = std::thread::Builder::new()
             .name("http".to_owned())

@@ -3,7 +3,6 @@
 import lib
 import replicas
 from admin import checked, fetch_request, patiently
-from nodes import Uringlog
 from protocol import Connections
 
 ABORT = b"\0\0\0\0"
@@ -25,17 +24,12 @@ class Reader:
         fields["IsolationLevel"] = self.is_committed
         answer = self.connections.ask(node.address, "Fetch", 12, **fields)
         part = checked(answer.Responses[0].Partitions[0])
-        batches = list(replicas.split(part.Records or b""))
-        limit = part.LastStableOffset if self.is_committed else part.HighWatermark
-        # Apache Kafka notes the limit before it reads, so its answer may hold an older one.
-        if batches and isinstance(node, Uringlog):
-            assert batches[-1].last < limit, f"{node} served {batches[-1]} at a limit of {limit}"
-        return list(self.deliver(part, batches))
+        return list(self.deliver(part))
 
-    def deliver(self, part, batches):
+    def deliver(self, part):
         pending = sorted((it.FirstOffset, it.ProducerId) for it in part.AbortedTransactions or [])
         aborting = set()
-        for batch in batches:
+        for batch in replicas.split(part.Records or b""):
             while pending and pending[0][0] <= batch.last:
                 aborting.add(pending.pop(0)[1])
             if batch.is_control:

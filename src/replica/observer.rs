@@ -30,12 +30,19 @@ pub const PENDING_BYTES_MAX: u64 = 64 << 20;
 /// Largest snapshot; one of a million partitions has about 150 MB.
 pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
+/// How long an epoch in which no leader has served yet counts against lower ones.
+const NAMED_EPOCH_MS_MAX: u64 = 2_000;
+
 /// The state of one observer.
 #[derive(Debug)]
 pub struct Observer {
     search: Search,
     /// The quorum's epoch: 0 until it is known, then never below that of a batch.
     epoch: LeaderEpoch,
+    /// When a controller first named it.
+    named_ms: u64,
+    /// The last epoch whose leader has served a request. An earlier one may lack what is applied.
+    served_epoch: LeaderEpoch,
     applied: LogEnd,
     pending: VecDeque<RecordBatch>,
     high_watermark: Option<Offset>,
@@ -62,6 +69,8 @@ impl Observer {
         Observer {
             search: Search::new(settings),
             epoch: LeaderEpoch(0),
+            named_ms: 0,
+            served_epoch: LeaderEpoch(0),
             applied: LogEnd::default(),
             pending: VecDeque::new(),
             high_watermark: None,
@@ -98,6 +107,9 @@ impl Observer {
         }
         let mut actions = Vec::new();
         let download = self.download.take();
+        if !matches!(answer, Answer::Failed | Answer::NotLeader { .. }) {
+            self.served_epoch = self.epoch;
+        }
         match (answer, download) {
             (Answer::Failed, _) => self.search.failed(now_ms),
             (Answer::NotLeader { epoch, leader }, _) => {
@@ -143,15 +155,26 @@ impl Observer {
         if leader.is_some() && epoch < self.applied.epoch && self.witness.is_some() {
             self.discard(actions);
         }
-        if epoch < self.epoch.max(self.applied.epoch) {
+        if epoch < self.least_epoch(now_ms) {
             actions.push(Action::Report(Trouble::OldEpoch(epoch)));
             return self.search.pass_on(now_ms);
         }
         let is_news = std::mem::replace(&mut self.epoch, epoch) < epoch;
+        if is_news {
+            self.named_ms = now_ms;
+        }
         match leader {
             Some(leader) => self.search.follow(leader, is_news, now_ms),
             None => self.search.pass_on(now_ms),
         }
+    }
+
+    /// A controller below it is ignored. No checksum covers the epoch in an answer, and one that
+    /// is too high would otherwise shut out every leader until a restart.
+    fn least_epoch(&self, now_ms: u64) -> LeaderEpoch {
+        let is_recent = now_ms < self.named_ms.saturating_add(NAMED_EPOCH_MS_MAX);
+        let known = if is_recent { self.epoch } else { self.served_epoch };
+        known.max(self.applied.epoch)
     }
 
     fn take_records(

@@ -9,7 +9,7 @@ use quorum::{ADDRESSES, Entry, Quorum, Topics, topic_id};
 use uringlog::broker::cluster::observer::{Applier, ObserverError, Published};
 use uringlog::format::kraft::MetadataRecord;
 use uringlog::replica::observer::{Action, Answer, Fault, Observer, Request, Settings, Wanted};
-use uringlog::units::Offset;
+use uringlog::units::{LeaderEpoch, Offset};
 
 use crate::random::Random;
 
@@ -362,6 +362,32 @@ fn a_leader_that_has_failed_is_left_alone_while_the_others_elect() {
         assert!(asked < 20, "it hardly pauses, or never comes back");
     }
     assert!(SETTINGS.fetch_timeout_ms <= node.now_ms);
+}
+
+#[test]
+fn an_epoch_that_no_leader_has_is_forgotten() {
+    for wrong in [2, 1 << 20, i32::MAX].map(LeaderEpoch) {
+        let (mut quorum, mut node) = following(1);
+        let Request { number, address, .. } = node.request();
+        node.take(&quorum, number, Answer::NotLeader { epoch: wrong, leader: Some(address) });
+        quorum.create_topic();
+        quorum.commit_all();
+        node.catch_up(&quorum);
+        assert_eq!((node.topics().len(), node.count("discard"), node.fault), (2, 0, None));
+    }
+}
+
+#[test]
+fn an_epoch_whose_leader_has_served_is_never_forgotten() {
+    let (mut quorum, mut node) = following(1);
+    quorum.elect(0);
+    let former = quorum.deposed.take().expect("it has just lost").epoch;
+    // Nothing of the new epoch is committed, so what is applied does not rule out the former.
+    (0..3).for_each(|_| _ = node.step(&quorum));
+    node.now_ms += 60_000;
+    let Request { number, address, .. } = node.request();
+    node.take(&quorum, number, Answer::NotLeader { epoch: former, leader: Some(address) });
+    assert_eq!((node.applier.end().epoch, node.request().epoch), (former, quorum.leader.epoch));
 }
 
 #[test]

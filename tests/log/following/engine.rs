@@ -6,15 +6,20 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use uringlog::disk::faults::FaultHook;
-use uringlog::log::{AppendError, Durability, LogConfig};
+use uringlog::disk::sim::{SimDisk, SimOptions};
+use uringlog::format::batch::{Codec, RecordBatch};
+use uringlog::format::names::{FileKind, SegmentFile};
+use uringlog::format::record::{BatchBuilder, NewRecord};
+use uringlog::log::producers::Marker;
+use uringlog::log::{AppendError, AppendOrigin, Durability, LogConfig};
 use uringlog::shard::journals::JournalMode;
 use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, Partition, PartitionSpec, WriteBehind};
-use uringlog::units::{ByteCount, Offset};
+use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{bytes_of, stamped};
+use super::{bytes_of, spec_of, stamped};
 use crate::engine::{spec, within, woken};
-use crate::support::KILLED;
+use crate::support::{CLEAN, KILLED, START, Store, batch, config};
 
 const EIO: i32 = 5;
 
@@ -103,6 +108,63 @@ fn batches_with_gaps_come_back_from_the_journal() {
         replica.follow_high_watermark(Offset(502));
         let read = replica.read(Offset(0), ByteCount(1 << 20)).await.expect("it serves");
         assert_eq!(read, bytes_of(&BASES.map(|base| stamped(base, 1, 2))).concat());
+    });
+    run.expect("a runtime");
+}
+
+/// For segments of 4,000 bytes: a transaction in the first, its marker at the end of the second,
+/// which begins at offset 2, and a third.
+fn transaction_across_segments() -> Vec<RecordBatch> {
+    let spec = spec_of(config(Durability::PageCache));
+    let mut leader = Store::create(SimDisk::new(SimOptions::default()), spec);
+    let (producer_id, epoch) = (ProducerId(2), ProducerEpoch(0));
+    let builder = BatchBuilder::new(Codec::None);
+    let mut builder = builder.with_producer(producer_id, epoch, Sequence(0)).transactional();
+    builder.push(&NewRecord::value(START, b"in a transaction"));
+    leader.log.append(builder.build(), AppendOrigin::Verified, START).expect("it is valid");
+    leader.append(batch(1, 3_000, START));
+    leader.append(batch(1, 3_000, START));
+    let marker =
+        Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 5, commits: true };
+    leader.log.append_marker(&marker, START).expect("its transaction is open");
+    leader.append(batch(1, 3_000, START));
+    leader.settle();
+    leader.batches_from(Offset(0))
+}
+
+fn flip_bit_near_end(file: &Path) {
+    let mut bytes = fs::read(file).expect("it is there");
+    let at = bytes.len() - 2;
+    bytes[at] ^= 1;
+    fs::write(file, bytes).expect("room");
+}
+
+#[test]
+fn the_end_of_a_transaction_whose_marker_is_damaged_is_not_guessed() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let options = |path: &Path| EngineOptions::new(path, EngineKind::PlainFile);
+    let (path, small) = (directory.path().to_owned(), || spec(0, config(Durability::Device)));
+    let run = runtime::run(RuntimeKind::Tokio, async move {
+        let engine = Engine::start(options(&path)).expect("a directory");
+        let replica = within("creating", engine.create_replica(small())).await.expect("made");
+        let end = replica.append_replicated(transaction_across_segments()).expect("it follows");
+        within("an append", replica.wait_until_stored(end)).await.expect("it serves");
+        replica.follow_high_watermark(end);
+        let second = SegmentFile::new(Offset(2), FileKind::Log).to_string();
+        let second = replica.directory().join(second);
+        assert!(within("closing", engine.close()).await.is_empty());
+        drop((replica, engine));
+        flip_bit_near_end(&second);
+
+        let engine = Engine::start(options(&path)).expect("a directory");
+        let (replica, _) = engine.open_replica(small(), CLEAN, end).expect("it opens");
+        let read = || within("a read", replica.read(Offset(0), ByteCount(1)));
+        read().await.expect("the first segment is sound");
+        let stable = replica.locate_stable((Offset(0), end), ByteCount(1), true);
+        assert!(within("a committed read", stable).await.is_err());
+        assert!(read().await.is_err(), "a damaged replica serves nobody");
+        let kept = fs::read_to_string(second.with_file_name("lost.jsonl")).expect("it is noted");
+        assert!(kept.contains("damaged"), "{kept}");
     });
     run.expect("a runtime");
 }

@@ -186,8 +186,8 @@ fn refusal(code: ErrorCode, node: BrokerId) -> (RegistrationOutcome, String) {
     let (outcome, meaning) = match code {
         ErrorCode::DuplicateBrokerRegistration => {
             let reason = format!(
-                "node id {node} is taken until its session ends: by this node's last run, or by \
-                 another broker, and then this one needs another --node-id"
+                "node id {node} is taken until its session ends, which takes a few seconds after a \
+                 restart; if another broker runs with this id, choose another --node-id"
             );
             return (Deferred, reason);
         }

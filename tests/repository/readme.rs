@@ -113,7 +113,8 @@ fn check_command(words: &[String]) -> Result<(), String> {
     if program == "scripts/kafka" {
         let script = fs::read_to_string(top().join(program)).map_err(|it| it.to_string())?;
         let tool = rest.first().ok_or("scripts/kafka without a tool")?;
-        if !script.contains(&format!("\n    {tool}) echo ")) {
+        let forms = [format!("\n    {tool}) echo "), format!("\n#   scripts/kafka {tool} ")];
+        if !forms.iter().any(|it| script.contains(it)) {
             return Err(format!("scripts/kafka knows no {tool}"));
         }
     }

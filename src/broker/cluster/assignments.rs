@@ -99,7 +99,8 @@ impl<'a> Assigner<'a> {
             tracing::error!(
                 "no leader for {names}: this node cannot lead, and no other replica was in sync; \
                  start an Apache broker that is eligible, or Apache Kafka on this data directory; \
-                 an unclean election loses records (docs/cluster.md)"
+                 an unclean election needs an Apache broker among the replicas, and loses records \
+                 (docs/cluster.md)"
             );
         }
         (self.elected, self.stranded) = (elected, stranded);

@@ -198,9 +198,12 @@ fn a_member_keeps_for_kafka_what_a_standalone_broker_refuses() {
 }
 
 /// Whether a client may write to one topic, and to any, if all may but those of `host`.
-fn may_write(mut image: Image, host: &str, address: &str) -> [bool; 2] {
-    let rules = [(1, "*", Permission::Allow), (2, host, Permission::Deny)];
-    for (id, host, permission) in rules {
+fn may_write(image: Image, host: &str, address: &str) -> [bool; 2] {
+    may_write_by(image, &[("*", Permission::Allow), (host, Permission::Deny)], address)
+}
+
+fn may_write_by(mut image: Image, rules: &[(&str, Permission)], address: &str) -> [bool; 2] {
+    for (id, &(host, permission)) in (1..).zip(rules) {
         let acl = Acl {
             resource_type: ResourceType::Topic,
             name: "t".to_owned(),
@@ -216,6 +219,17 @@ fn may_write(mut image: Image, host: &str, address: &str) -> [bool; 2] {
     let address = address.parse().expect("an address");
     let rights = Rights { config, acls: image.acls(), principal, address };
     [rights.rule(Operation::Write, Resource::Topic("t")).allows(), rights.may_write_some_topic()]
+}
+
+#[test]
+fn a_network_allows_nothing_while_other_brokers_may_not_know_it() {
+    for (level, is_allowed) in [(30, false), (31, false), (32, true), (33, true)] {
+        let mut image = Image::of_cluster();
+        let name = features::METADATA_VERSION.to_owned();
+        image.apply(&MetadataRecord::FeatureLevel { name, level }).expect("any level is taken");
+        let found = may_write_by(image, &[("10.0.0.0/8", Permission::Allow)], "10.1.2.3");
+        assert_eq!(found, [is_allowed; 2], "{level}");
+    }
 }
 
 #[test]

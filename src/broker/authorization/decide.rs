@@ -90,7 +90,7 @@ impl<'a> Rights<'a> {
         for entries in self.acls.covering(kind, name) {
             is_covered = true;
             let own = subjects.clone().filter_map(|it| entries.get(&it)).flatten();
-            for acl in own.map(|entry| &entry.1).filter(|acl| applies(acl, operation)) {
+            for acl in own.map(|entry| &entry.1).filter(|acl| self.obeys(acl, operation)) {
                 match acl.permission {
                     Permission::Deny => return Rule::MatchingAcl(acl),
                     Permission::Allow => allowing = Some(acl),
@@ -112,7 +112,7 @@ impl<'a> Rights<'a> {
         let subjects = self.acls.subjects_of(self.principal, self.address);
         let is_write = |acl: &Acl, permission| {
             (acl.resource_type, acl.permission) == (ResourceType::Topic, permission)
-                && applies(acl, Operation::Write)
+                && self.obeys(acl, Operation::Write)
         };
         let is_void = |allow: &Acl| {
             let resources = self.acls.covering(ResourceType::Topic, &allow.name);
@@ -123,6 +123,10 @@ impl<'a> Rights<'a> {
         let mut own = subjects.clone().flat_map(|subject| self.acls.of_subject(&subject));
         self.rule(Operation::Write, ANY_TOPIC).allows()
             || own.any(|it| is_write(&it.1, Permission::Allow) && !is_void(&it.1))
+    }
+
+    fn obeys(self, acl: &Acl, operation: Operation) -> bool {
+        applies(acl, operation) && self.acls.counts(acl)
     }
 }
 

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use crate::broker::metadata::network::Network;
-use crate::format::acl::{Acl, AclFilter, AclId, EVERYONE, PatternType, ResourceType, WILDCARD};
+use crate::format::acl::{
+    Acl, AclFilter, AclId, EVERYONE, PatternType, Permission, ResourceType, WILDCARD,
+};
 
 /// Most ACLs: one answer can list them all.
 pub const ACLS_MAX: usize = 500_000;
@@ -76,13 +78,25 @@ pub struct Acls {
     version: u64,
     /// How many ACLs have a network of each length; `None` where networks match no client.
     network_lengths: Option<BTreeMap<u8, usize>>,
+    allows_networks: bool,
 }
 
 impl Acls {
-    /// None yet. Hosts in CIDR notation will count, as in Kafka 4.4; by default they don't, as in
-    /// Kafka 4.3.
+    /// None yet. Hosts in CIDR notation will match clients, as in Kafka 4.4; by default they don't,
+    /// as in Kafka 4.3.
     pub fn with_networks() -> Acls {
         Acls { network_lengths: Some(BTreeMap::new()), ..Acls::default() }
+    }
+
+    /// Whether an ACL that matches a client has an effect. Until the cluster's `metadata.version`
+    /// has networks, only some of its brokers may know them. So they deny, and allow nothing.
+    pub fn counts(&self, acl: &Acl) -> bool {
+        self.allows_networks || acl.permission == Permission::Deny || !acl.host.contains('/')
+    }
+
+    pub(super) fn allow_networks(&mut self, allows: bool) {
+        self.allows_networks = allows;
+        self.version += 1;
     }
 
     /// The subjects that a client is one of.

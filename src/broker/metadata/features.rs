@@ -42,6 +42,9 @@ pub const METADATA_VERSION_MAX: i16 = 33;
 /// From this one on a broker can cordon its directories (KIP-1066).
 pub const CORDON_SINCE: i16 = 30;
 
+/// From this one on every broker of a cluster knows networks as hosts of ACLs (KIP-1276).
+pub const NETWORKS_SINCE: i16 = 32;
+
 /// What a member of a cluster declares: name, lowest and highest level. It serves neither share
 /// groups nor streams groups, but the controllers register no broker that lacks a feature in use.
 pub const SUPPORTED: [(&str, i16, i16); 7] = [

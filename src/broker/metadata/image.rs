@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::broker::metadata::acls::Acls;
-use crate::broker::metadata::features::KRAFT_VERSION;
+use crate::broker::metadata::features::{KRAFT_VERSION, METADATA_VERSION, NETWORKS_SINCE};
 use crate::broker::metadata::nodes::Nodes;
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::metadata::settings::Settings;
@@ -323,6 +323,9 @@ impl Image {
 
     /// A standalone broker keeps a level of 0, or its next start would raise it.
     fn set_feature(&mut self, name: &str, level: i16) {
+        if name == METADATA_VERSION && self.is_of_cluster {
+            Arc::make_mut(&mut self.acls).allow_networks(NETWORKS_SINCE <= level);
+        }
         if level == 0 && self.is_of_cluster {
             self.features.remove(name);
         } else {

@@ -232,6 +232,18 @@ fn a_lost_session_begins_anew_with_the_partitions_that_were_not_served() {
 }
 
 #[test]
+fn a_high_watermark_that_was_not_taken_is_asked_for_in_a_full_request() {
+    let mut rig = Rig::new(2);
+    let tasks = rig.round(vec![diverging(2, 10)]);
+    rig.follower.done(tasks[0].ticket, Ok(()), rig.moment.now);
+    let fetch = rig.fetch();
+    assert_eq!(fetch.session_epoch, 0);
+    rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS });
+    rig.answer(&fetch, vec![row(0, &[])]);
+    assert_eq!(rig.fetch().session_epoch, 0);
+}
+
+#[test]
 fn a_slow_partition_is_left_out_until_the_answers_fill_their_memory() {
     let mut rig = Rig::new(9);
     let mut slow = Vec::new();

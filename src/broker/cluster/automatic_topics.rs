@@ -128,10 +128,10 @@ async fn ask_another_broker(broker: &BrokerShard, name: &TopicName) -> Result<()
     let key_type = (0..).zip(by_key_type).find(|it| it.1 == name.as_str());
     let request = FindCoordinator { key_type: key_type.expect("it is an internal topic").0 };
     let address = another_address(broker).ok_or_else(|| failed("none is running".to_owned()))?;
-    let security = config(broker).to_leaders.security().map_err(|it| failed(it.to_string()))?;
+    let security = &broker.shared.cluster.as_ref().expect("it is a member").to_brokers;
     let options = ConnectionOptions { connect_timeout: BROKER_TIMEOUT, ..Default::default() };
     let asked = async {
-        Peer::open(&address, &options, &security).await?.call(&request, BROKER_TIMEOUT).await
+        Peer::open(&address, &options, security).await?.call(&request, BROKER_TIMEOUT).await
     };
     match asked.await.map_err(|it| failed(it.to_string()))? {
         ErrorCode::None | ErrorCode::CoordinatorNotAvailable => Ok(()),

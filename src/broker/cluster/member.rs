@@ -100,6 +100,7 @@ impl Member {
         let applicant = admission::applicant(config, cluster);
         applicant.check_directory(&candidate.facts)?;
         let controllers = controllers(joining)?;
+        let to_brokers = cluster.to_leaders.security().map_err(Box::new)?;
         let own_id = candidate.facts.identity.as_ref().map(|it| it.cluster_id.clone());
         let known_id = config.cluster_id.clone().or(own_id);
         let mut observer = Observer::new(controllers.clone(), config, directory, known_id);
@@ -115,7 +116,7 @@ impl Member {
         }
         let request =
             registration::request(config, endpoints, &observed.cluster_id, vec![candidate.id]);
-        let membership = Arc::new(Membership::new(controllers));
+        let membership = Arc::new(Membership::new(controllers, to_brokers));
         let clean_epoch = candidate.facts.clean_epoch.unwrap_or(EPOCH_NONE);
         let agent = Agent::new(cluster.clone(), membership, request, clean_epoch);
         // A crash must not leave the old epoch beside a newer registration, as a restore does.

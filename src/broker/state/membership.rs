@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use crate::client::Controllers;
+use crate::client::{Controllers, Security};
 use crate::replica::follower::Throttle;
 use crate::units::{Offset, PartitionId, TopicId};
 
@@ -15,6 +15,8 @@ use crate::units::{Offset, PartitionId, TopicId};
 pub struct Membership {
     /// Where requests for the active controller go.
     pub controllers: Arc<Controllers>,
+    /// For the inter-broker listener of other brokers.
+    pub to_brokers: Security,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeSet<(TopicId, PartitionId)>>,
@@ -38,9 +40,10 @@ pub struct MemberStatus {
 
 impl Membership {
     /// Before the registration.
-    pub fn new(controllers: Arc<Controllers>) -> Membership {
+    pub fn new(controllers: Arc<Controllers>, to_brokers: Security) -> Membership {
         Membership {
             controllers,
+            to_brokers,
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeSet::new()),

@@ -190,7 +190,7 @@ impl Requester {
         let broker = &self.driver.broker;
         let client_id = format!("broker-{}-fetcher-{}", broker.shared.node, broker.shard);
         let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
-        let security = self.driver.security.as_ref().map_err(String::clone)?;
+        let security = &self.driver.membership.to_brokers;
         let peer = Peer::open(&self.link.target.address, &options, security).await;
         peer.map_err(|error| error.to_string())
     }

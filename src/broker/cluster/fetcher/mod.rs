@@ -19,7 +19,6 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
-use crate::client::Security;
 use crate::format::properties::DirectoryId;
 use crate::replica::follower::{Ends, Facts, Follower, Key, Logs, Moment, Settings};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -34,8 +33,6 @@ struct Driver {
     broker: Rc<BrokerShard>,
     membership: Arc<Membership>,
     config: ClusterConfig,
-    /// For the inter-broker listener, or why its key stores cannot be read.
-    security: Result<Security, String>,
     /// Borrowed for moments only.
     follower: Rc<RefCell<Follower>>,
     links: RefCell<BTreeMap<BrokerId, Rc<Link>>>,
@@ -74,7 +71,6 @@ impl Driver {
         });
         Some(Rc::new(Driver {
             follower: broker.replication.start(follower),
-            security: config.to_leaders.security().map_err(|fault| fault.to_string()),
             broker,
             membership,
             config,

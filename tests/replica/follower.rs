@@ -195,6 +195,10 @@ fn a_cut_batch_is_dropped_and_a_flipped_bit_spoils_all() {
     flipped[two.len() - 2] ^= 1;
     let bad = select(flipped, FACTS.leader_epoch, ENDS).expect_err("damaged");
     assert!(matches!(bad, BadBatch::Unreadable { error: BatchError::Crc { .. }, .. }));
+    let mut old = batches(&[(20, 5)]);
+    old[16] = 1;
+    let bad = select(old, FACTS.leader_epoch, ENDS).expect_err("of format 1");
+    assert_eq!(bad, BadBatch::OldFormat { at: Offset(20) });
 }
 
 #[test]

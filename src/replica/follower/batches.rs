@@ -34,6 +34,15 @@ pub enum BadBatch {
         /// What is wrong.
         error: BatchError,
     },
+    /// Kafka before 0.11 has written it.
+    #[error(
+        "the records at offset {at} are in message format 0 or 1, which uringlog cannot follow; \
+         delete them, or keep the partition on Apache Kafka brokers"
+    )]
+    OldFormat {
+        /// Where.
+        at: Offset,
+    },
     /// There are bytes, but not one whole batch.
     #[error("the batch at offset {at} is cut short")]
     Cut {
@@ -103,7 +112,9 @@ fn ends_selection(bad: BadBatch) -> bool {
     match bad {
         BadBatch::Cut { .. } => true,
         BadBatch::Epoch { epoch, most, .. } => most < epoch,
-        BadBatch::Unreadable { .. } | BadBatch::OutOfOrder { .. } => false,
+        BadBatch::Unreadable { .. } | BadBatch::OldFormat { .. } | BadBatch::OutOfOrder { .. } => {
+            false
+        }
     }
 }
 
@@ -115,6 +126,7 @@ fn split_batch(
     let header = match BatchHeader::decode(records) {
         Ok(header) if header.size <= byte_count(records.len()) => header,
         Ok(_) | Err(BatchError::Truncated { .. }) => return Err(BadBatch::Cut { at }),
+        Err(BatchError::Magic(0 | 1)) => return Err(BadBatch::OldFormat { at }),
         Err(error) => return Err(BadBatch::Unreadable { at, error }),
     };
     let epoch = header.leader_epoch;

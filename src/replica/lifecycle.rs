@@ -298,7 +298,7 @@ impl Lifecycle {
         if is_waiting { usual.min(WAITING_INTERVAL_MS) } else { usual }
     }
 
-    /// A controller that has lost its office may not know a new registration, so the image has to
+    /// A controller that is no longer active may not know a new registration, so the image has to
     /// agree. A broker epoch is the offset of the batch that holds the registration.
     fn lost_registration(&self) -> Option<End> {
         let (end, epoch) = self.observed;

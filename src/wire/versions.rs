@@ -132,6 +132,8 @@ pub mod api {
     pub const LIST_CONFIG_RESOURCES: i16 = 74;
     /// Topics and partitions, page by page.
     pub const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
+    /// Forgets a controller; since Kafka 4.4.
+    pub const UNREGISTER_CONTROLLER: i16 = 94;
 }
 
 /// One API with the versions that are advertised.

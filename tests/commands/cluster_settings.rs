@@ -174,7 +174,6 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     let log = topics.resolve(&own);
     assert_eq!((log.cleanup_policy.compact, log.cleanup_policy.delete), (true, false));
     assert_eq!((log.retention_ms, log.segment_bytes.0), (Some(7), 1 << 30));
-    assert!(topics.is_tiered(&own));
     assert_eq!([0, 1].map(|it| topics.is_follower_throttled(&own, PartitionId(it))), [false, true]);
     let described = describe_topic(&config, &own);
     assert!(own.iter().all(|(name, set)| value(&described, name) == Some(set.as_str())));

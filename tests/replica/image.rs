@@ -99,9 +99,8 @@ fn it_says_what_kafkas_tools_say() {
         assert_eq!(Vec::from_iter(image.controller_ids()), [BrokerId(100)]);
         assert_eq!(image.feature(features::METADATA_VERSION), Some(level));
         assert_eq!(image.features().len(), features::SUPPORTED.len());
-        for (name, level) in image.features() {
-            let (min, max) = features::supported(name);
-            assert!((min..=max).contains(level), "{name}");
+        for (name, min, max) in features::SUPPORTED {
+            assert!(image.feature(name).is_some_and(|it| (min..=max).contains(&it)), "{name}");
         }
         let orders = image.topic("orders").expect("it was created");
         let roles = [1, 2, 3].map(|it| image.role(orders, PartitionId(0), BrokerId(it)));

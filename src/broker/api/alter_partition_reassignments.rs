@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments (45), versions 0 and 1. There is one broker, so
+//! AlterPartitionReassignments (45), versions 0 and 1. A standalone server is one broker, so
 //! that the only assignment that can be asked for is the one that there is; nothing is ever moving
 //! that could be cancelled (error 85).
 

@@ -1,5 +1,5 @@
-//! ElectLeaders (43), versions 0 to 2. Every partition has one replica, which leads it: there is
-//! never anything to elect (error 84). Null asks for all partitions and is told of none.
+//! ElectLeaders (43), versions 0 to 2. A standalone partition has one replica, which leads it:
+//! there is nothing to elect (error 84). Null asks for all partitions and is told of none.
 
 use kafka_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_response::{

@@ -46,7 +46,7 @@ const SPLIT: [i16; 2] = [api::ALTER_CONFIGS, api::INCREMENTAL_ALTER_CONFIGS];
 
 /// APIs that a standalone broker lacks, with their highest version: AddRaftVoter, RemoveRaftVoter
 /// and UnregisterController. All are flexible, and their answers alike.
-const OF_QUORUM: [(i16, i16); 3] = [(80, 1), (81, 0), (94, 0)];
+const OF_QUORUM: [(i16, i16); 3] = [(80, 1), (81, 0), (api::UNREGISTER_CONTROLLER, 0)];
 
 /// Whether a member of a cluster hands this frame to [`answer`].
 pub fn is_forwarded(frame: &[u8], connection: &ConnectionInfo) -> bool {

@@ -54,7 +54,7 @@ struct Assigner<'a> {
     /// The partitions that the last image had this node lead.
     elected: BTreeSet<ReplicaId>,
     /// Those that had no leader, and no candidate but this node.
-    stranded: BTreeSet<ReplicaId>,
+    leaderless: BTreeSet<ReplicaId>,
     is_failing: bool,
 }
 
@@ -66,13 +66,13 @@ impl<'a> Assigner<'a> {
             client: ControllerClient::new(agent.membership.controllers.clone()),
             assignments: Assignments::default(),
             elected: BTreeSet::new(),
-            stranded: BTreeSet::new(),
+            leaderless: BTreeSet::new(),
             is_failing: false,
         }
     }
 
     fn follow(&mut self, image: &Image, failed: &BTreeSet<ReplicaId>) {
-        let (node, mut replicas, mut stranded) = (self.shared.node, Vec::new(), BTreeSet::new());
+        let (node, mut replicas, mut leaderless) = (self.shared.node, Vec::new(), BTreeSet::new());
         for topic in image.topics() {
             let all = topic.partitions().zip(&topic.registrations);
             for (partition, registration) in all.filter(|(_, it)| it.replicas().contains(&node)) {
@@ -82,7 +82,7 @@ impl<'a> Assigner<'a> {
                 let is_idle =
                     (replica.leader, replica.directory) == (Leader::None, Some(Directory::Lost));
                 if is_idle && !has_other_candidate(registration, node) {
-                    stranded.insert(id);
+                    leaderless.insert(id);
                 }
                 replicas.push(replica);
             }
@@ -95,7 +95,7 @@ impl<'a> Assigner<'a> {
                  an Apache broker first in the list of replicas"
             );
         }
-        if let Some(names) = name_new(image, &stranded, &self.stranded) {
+        if let Some(names) = name_new(image, &leaderless, &self.leaderless) {
             tracing::error!(
                 "no leader for {names}: this node cannot lead, and no other replica was in sync; \
                  start an Apache broker that is eligible, or Apache Kafka on this data directory; \
@@ -103,7 +103,7 @@ impl<'a> Assigner<'a> {
                  (docs/cluster.md)"
             );
         }
-        (self.elected, self.stranded) = (elected, stranded);
+        (self.elected, self.leaderless) = (elected, leaderless);
         self.assignments.follow(replicas);
     }
 

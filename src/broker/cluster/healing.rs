@@ -68,25 +68,25 @@ pub async fn run(broker: Rc<BrokerShard>) {
 impl Healer {
     async fn look(&mut self) {
         let (broker, now) = (self.broker.clone(), Instant::now());
-        let mut unwell = broker.open_partitions_where(|id, partition| {
+        let mut faulty = broker.open_partitions_where(|id, partition| {
             Fault::of(partition).is_some() || broker.replicas.is_failed(id)
         });
-        self.read_only_since.retain(|id, _| unwell.contains(id));
+        self.read_only_since.retain(|id, _| faulty.contains(id));
         self.attempts.retain(|_, it| now < it.next + PAUSE_MAX);
         let closed = broker.replicas.closed.borrow().keys().copied().collect::<Vec<Id>>();
-        unwell.extend(closed);
-        for id @ (topic, number) in unwell {
+        faulty.extend(closed);
+        for id @ (topic, number) in faulty {
             // An earlier replica may have taken long, so each is looked up anew.
             let Some(topic) = broker.image().topic_by_id(topic).cloned() else { continue };
             match broker.open_partition(topic.id, number) {
                 _ if self.is_stopping() => return,
-                Some(partition) => self.attend((&topic, number), &partition).await,
+                Some(partition) => self.heal((&topic, number), &partition).await,
                 None => self.reopen(&topic, id),
             }
         }
     }
 
-    async fn attend(&mut self, (topic, number): (&Arc<Topic>, PartitionId), partition: &Partition) {
+    async fn heal(&mut self, (topic, number): (&Arc<Topic>, PartitionId), partition: &Partition) {
         let (broker, id) = (self.broker.clone(), (topic.id, number));
         let name = format!("{}-{number}", topic.name);
         let Some(fault) = Fault::of(partition) else {

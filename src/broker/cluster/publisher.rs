@@ -23,12 +23,10 @@ use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox};
 use crate::wire::error::ErrorCode;
+use crate::wire::versions::api::UNREGISTER_CONTROLLER;
 
 /// How often the start looks whether clients may come.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-
-/// The key of an API that controllers have from Kafka 4.4 on, whatever their `metadata.version`.
-const UNREGISTER_CONTROLLER: i16 = 94;
 
 /// The publisher's tasks run side by side, so that a shard's command never waits for that shard.
 pub(super) struct Publisher<'a> {
@@ -167,7 +165,8 @@ impl<'a> Publisher<'a> {
     }
 
     /// The node cannot lead, so it is better off without replicas that nobody has chosen for it.
-    /// But from Kafka 4.4 on, a cordoned broker can't be given any by hand either.
+    /// But from Kafka 4.4 on, a cordoned broker can't be given any by hand either. Only their
+    /// APIs tell such controllers, whatever their `metadata.version`.
     fn cordon_allows_assignments(&self, image: &Image) -> bool {
         let apis = self.shared.cluster.as_ref().and_then(|it| it.controllers.apis());
         let is_newer = apis.is_some_and(|it| it.iter().any(|api| api.0 == UNREGISTER_CONTROLLER));

@@ -14,7 +14,7 @@ pub const COORDINATORS: &[Setting] = &[
          belongs to one of them by its name, so it must not change afterwards.",
     ),
     of("offsets.topic.segment.bytes", SEGMENT_BYTES, Some("104857600"), "Its segment.bytes."),
-    of("offsets.topic.replication.factor", ONE, Some("1"), "There is one replica. Kafka: 3."),
+    of("offsets.topic.replication.factor", ONE, Some("1"), "One, if standalone. Kafka: 3."),
     of(
         "offset.metadata.max.bytes",
         Kind::INT,
@@ -167,8 +167,8 @@ pub const COORDINATORS: &[Setting] = &[
         Some("104857600"),
         "Its segment.bytes.",
     ),
-    of("transaction.state.log.replication.factor", ONE, Some("1"), "One replica. Kafka: 3."),
-    of("transaction.state.log.min.isr", ONE, Some("1"), "One replica. Kafka: 2."),
+    of("transaction.state.log.replication.factor", ONE, Some("1"), "One, if standalone. Kafka: 3."),
+    of("transaction.state.log.min.isr", ONE, Some("1"), "One, if standalone. Kafka: 2."),
     of(
         "transaction.max.timeout.ms",
         Kind::INT_POSITIVE,

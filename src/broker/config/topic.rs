@@ -140,11 +140,6 @@ impl<'a> TopicConfigs<'a> {
         })
     }
 
-    /// Whether the topic's older segments may lie in remote storage.
-    pub fn is_tiered(&self, overrides: &BTreeMap<String, String>) -> bool {
-        Resolved { server: self.server, overrides }.flag("remote.storage.enable")
-    }
-
     fn millis(&self, name: &str) -> u64 {
         parse(self.server.value(name).expect("the setting has a default"))
     }

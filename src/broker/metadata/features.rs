@@ -56,8 +56,3 @@ pub const SUPPORTED: [(&str, i16, i16); 7] = [
     ("streams.version", 0, 1),
     (TRANSACTION_VERSION, 0, TRANSACTION_VERSION_LEVEL),
 ];
-
-/// The lowest and highest level of a feature in a cluster. One that is unknown has to be off.
-pub fn supported(name: &str) -> (i16, i16) {
-    SUPPORTED.iter().find(|it| it.0 == name).map_or((0, 0), |it| (it.1, it.2))
-}

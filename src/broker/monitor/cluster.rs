@@ -1,4 +1,4 @@
-//! A member of a cluster seen from outside: its standing with the controllers, and its replicas.
+//! A member of a cluster seen from outside: its state with the controllers, and its replicas.
 //!
 //! A standalone server shows nothing of this.
 
@@ -15,7 +15,7 @@ use crate::units::{BrokerId, PartitionId, TopicId};
 
 /// How a replica stands; the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Standing {
+pub enum ReplicaState {
     /// Its log has failed, and is fetched again once another broker leads.
     Healing,
     /// It was elected, or is sound again, and no other broker leads yet.
@@ -26,7 +26,7 @@ pub enum Standing {
 
 /// What a shard knows of one of its replicas.
 pub struct Replica {
-    pub standing: Standing,
+    pub state: ReplicaState,
     /// Offsets that it was behind the leader's high watermark at the last answer.
     pub lag: Option<u64>,
     /// Why it is not fetched.
@@ -59,26 +59,30 @@ const COUNTS: [(&str, &str, Count); 4] = [
     ("healings", "Failed replicas that were made ready to be fetched again.", |it| it.healed),
 ];
 
-impl Standing {
-    const ALL: [Standing; 4] =
-        [Standing::InSync, Standing::OutOfSync, Standing::GivenUp, Standing::Healing];
+impl ReplicaState {
+    const ALL: [ReplicaState; 4] = [
+        ReplicaState::InSync,
+        ReplicaState::OutOfSync,
+        ReplicaState::GivenUp,
+        ReplicaState::Healing,
+    ];
 
     fn name(self) -> &'static str {
         match self {
-            Standing::Healing => "healing",
-            Standing::GivenUp => "given_up",
-            Standing::OutOfSync => "out_of_sync",
-            Standing::InSync => "in_sync",
+            ReplicaState::Healing => "healing",
+            ReplicaState::GivenUp => "given_up",
+            ReplicaState::OutOfSync => "out_of_sync",
+            ReplicaState::InSync => "in_sync",
         }
     }
 
-    fn of(partition: &Registration, node: BrokerId, is_failed: bool) -> Standing {
+    fn of(partition: &Registration, node: BrokerId, is_failed: bool) -> ReplicaState {
         let is_lost = partition.directory_of(node) == Some(DirectoryId::LOST);
         match (is_failed, is_lost || partition.leader == node, partition.isr().contains(&node)) {
-            (true, ..) => Standing::Healing,
-            (_, true, _) => Standing::GivenUp,
-            (.., true) => Standing::InSync,
-            (.., false) => Standing::OutOfSync,
+            (true, ..) => ReplicaState::Healing,
+            (_, true, _) => ReplicaState::GivenUp,
+            (.., true) => ReplicaState::InSync,
+            (.., false) => ReplicaState::OutOfSync,
         }
     }
 }
@@ -93,14 +97,14 @@ impl Replica {
         let is_failed = broker.shared.cluster.as_ref()?.is_failed(key);
         let status = broker.replication.status(key);
         let Status { lag, reason } = status.unwrap_or(Status { lag: None, reason: None });
-        let standing = Standing::of(partition, broker.shared.node, is_failed);
-        Some(Replica { standing, lag, reason, cause: broker.replicas.cause(key) })
+        let state = ReplicaState::of(partition, broker.shared.node, is_failed);
+        Some(Replica { state, lag, reason, cause: broker.replicas.cause(key) })
     }
 
     /// For a partition's row in `/status`.
     pub fn json(&self) -> Value {
         json!({
-            "state": self.standing.name(),
+            "state": self.state.name(),
             "lag": self.lag,
             "reason": self.reason.as_ref().map(Reason::name),
             "cause": self.why(),
@@ -109,7 +113,7 @@ impl Replica {
 
     /// Whether an operator should look at it.
     pub fn is_troubled(&self) -> bool {
-        self.standing != Standing::InSync || self.reason.is_some()
+        self.state != ReplicaState::InSync || self.reason.is_some()
     }
 
     fn why(&self) -> Option<String> {
@@ -141,9 +145,9 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) 
     out.single("uringlog_cluster_metadata_offset", help, Some(status.applied_end));
     let help = "Time since a controller last accepted a heartbeat.";
     out.single("uringlog_cluster_heartbeat_age_seconds", help, heartbeat_age(membership));
-    let standings = Standing::ALL.map(|it| (Labels::of("state", it.name()), it));
-    out.family(("uringlog_replicas", "Replicas on this broker, by state."), &standings, |it| {
-        Some(with_standing(topics, *it).count())
+    let states = ReplicaState::ALL.map(|it| (Labels::of("state", it.name()), it));
+    out.family(("uringlog_replicas", "Replicas on this broker, by state."), &states, |it| {
+        Some(in_state(topics, *it).count())
     });
     let help = "The largest lag of any replica behind its leader's high watermark.";
     out.single("uringlog_max_replica_lag_records", help, Some(largest_lag(topics)));
@@ -156,7 +160,7 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) 
 pub(super) fn json(survey: &Survey, topics: &Topics<'_>) -> Option<Value> {
     let membership = survey.shared.cluster.as_ref()?;
     let status = membership.status().clone();
-    let replicas = Standing::ALL.map(|it| (it.name(), with_standing(topics, it).count()));
+    let replicas = ReplicaState::ALL.map(|it| (it.name(), in_state(topics, it).count()));
     let mut json = json!({
         "fenced": !status.is_unfenced,
         "broker_epoch": membership.broker_epoch(),
@@ -184,20 +188,20 @@ pub(super) fn problems(survey: &Survey, topics: &Topics<'_>) -> Vec<String> {
         let text = "Fenced: this broker joins no ISR, and clients are not told of it.";
         problems.push(text.to_owned());
     }
-    for (standing, word, remedy) in [
-        (Standing::Healing, "Healing", "It is fetched again once another broker leads."),
+    for (state, word, remedy) in [
+        (ReplicaState::Healing, "Healing", "It is fetched again once another broker leads."),
         (
-            Standing::GivenUp,
+            ReplicaState::GivenUp,
             "Given up",
             "uringlog does not lead, so the partition needs an Apache Kafka broker that is in \
              sync; see docs/cluster.md.",
         ),
-        (Standing::OutOfSync, "Not in sync", "It joins the ISR when it has caught up."),
+        (ReplicaState::OutOfSync, "Not in sync", "It joins the ISR when it has caught up."),
     ] {
-        let named = first_of(with_standing(topics, standing));
+        let named = first_of(in_state(topics, state));
         problems.extend(named.map(|it| format!("{word}: {it}. {remedy}")));
     }
-    let stalled = with_standing(topics, Standing::InSync).filter(|(_, it)| it.reason.is_some());
+    let stalled = in_state(topics, ReplicaState::InSync).filter(|(_, it)| it.reason.is_some());
     problems.extend(first_of(stalled).map(|it| format!("Not being fetched: {it}.")));
     problems
 }
@@ -217,11 +221,11 @@ fn replicas<'a>(topics: &'a Topics<'a>) -> impl Iterator<Item = (&'a Row<'a>, &'
     topics.values().flatten().filter_map(|row| Some((row, row.figures.replica.as_deref()?)))
 }
 
-fn with_standing<'a>(
+fn in_state<'a>(
     topics: &'a Topics<'a>,
-    standing: Standing,
+    state: ReplicaState,
 ) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> {
-    replicas(topics).filter(move |(_, it)| it.standing == standing)
+    replicas(topics).filter(move |(_, it)| it.state == state)
 }
 
 fn largest_lag(topics: &Topics<'_>) -> u64 {

@@ -316,7 +316,7 @@ impl FromStr for Input {
 /// `--acks`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Acks {
-    /// All replicas in sync; here the same as 1.
+    /// All replicas in sync; on a standalone server the same as 1.
     #[value(alias = "-1")]
     All,
     /// The leader.

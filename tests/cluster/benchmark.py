@@ -20,6 +20,7 @@ from protocol import Codec
 
 PARTITIONS, RECORDS, VALUE_BYTES = 4, 16, 1010
 ROUNDS, WARM_UP_TURNS = 5, 5
+FEWER_FETCHES = ("replica.fetch.min.bytes=131072", "replica.fetch.wait.max.ms=10")
 # As kafka-server-start.sh and Kafka's defaults have them.
 LAYOUT = Layout(
     broker_settings=("log.cleaner.dedupe.buffer.size=134217728", "log.cleaner.backoff.ms=15000"),
@@ -90,6 +91,7 @@ def run(cluster, seconds, rate_mb):
     followers = {"Apache Kafka": cluster.brokers[1]}
     for durability in ("device", "page-cache"):
         followers[f"uringlog, {durability}"] = cluster.join(durability=durability)
+    followers["uringlog, device, fewer fetches"] = cluster.join(*FEWER_FETCHES)
     each = seconds / (WARM_UP_TURNS + ROUNDS * len(followers))
     for _ in range(WARM_UP_TURNS):
         print(

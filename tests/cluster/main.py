@@ -97,7 +97,7 @@ def run_loop(given, work):
 
 def run_benchmark(given, work):
     def measure(cluster):
-        benchmark.run(cluster, (given.minutes or 3.5) * 60, given.rate)
+        benchmark.run(cluster, (given.minutes or 4) * 60, given.rate)
 
     with Cluster(work, given.binary, benchmark.LAYOUT) as cluster:
         yield passes("the benchmark", measure, cluster.start())

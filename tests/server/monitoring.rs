@@ -239,8 +239,14 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
     });
     let (server, bound) = (server.expect("it starts"), listen().bind(0).expect("a port"));
     let (monitor, ready) = (Arc::new(server.monitor().into()), Arc::new(true.into()));
-    let sources =
-        http::Sources { monitor, ready, version: String::new(), lock: Lock::Loopback, tls: None };
+    let sources = http::Sources {
+        monitor,
+        ready,
+        joins: false,
+        version: String::new(),
+        lock: Lock::Loopback,
+        tls: None,
+    };
     let (port, (_serving, stop)) = (bound[0].0.port(), tokio::sync::oneshot::channel());
     std::thread::spawn(|| http::serve(bound, sources, stop));
     let scrape = || Scrape::parse(&http_get(port, "/metrics", ""));

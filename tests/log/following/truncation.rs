@@ -99,6 +99,20 @@ fn an_epoch_without_records_is_cut_although_no_byte_is() {
     assert_eq!(file.expect("it is durable"), b"0\n2\n0 0\n1 10\n");
 }
 
+/// The cut counts on the segments that the log had when it began.
+#[test]
+fn retention_waits_for_a_truncation() {
+    let config = LogConfig { segment_bytes: ByteCount(500), ..config(Durability::Device) };
+    let Store { mut log, now, .. } = committed(config, pairs(30));
+    log.follow_log_start(Offset(40));
+    let mut logs = Logs::new(None);
+    logs.insert(log);
+    logs.begin_truncation(OWNER).expect("it serves");
+    assert_eq!(logs.log_mut(OWNER).retain(now).segments, 0);
+    logs.log_mut(OWNER).end_truncation();
+    assert_ne!(logs.log_mut(OWNER).retain(now).segments, 0);
+}
+
 #[test]
 fn a_log_begins_anew_above_or_below() {
     for offset in [0, 7, 60, 1_000].map(Offset) {

@@ -7,9 +7,9 @@
         cluster.admin.produce(topic, 0, [b"one", b"two"])
         cluster.wait_until_equal(topic, node)
 
-A case fails by any exception. It gets a running `Cluster` of one controller and the brokers 1 and
-2. Afterwards its nodes are killed and unregistered, its topics deleted, and Apache nodes that it
-has stopped are started again.
+A case fails by any exception. It gets a running `Cluster` of one controller and the brokers that it
+`needs`. Afterwards the nodes that it has added are killed and unregistered, and its topics deleted.
+The others run again as they did before, and the internal topics are back where they were.
 """
 
 import importlib
@@ -17,9 +17,16 @@ from collections import namedtuple
 from pathlib import Path
 
 Case = namedtuple("Case", "name run is_quick needs")
-# What a case needs: Apache nodes that it leaves running, Apache nodes that it stops or pauses, or
-# none, because it starts a cluster of its own (`cluster.another`) or has no use for one.
-RUNNING, OWN, NOTHING = "running", "own", "nothing"
+# The Apache brokers 1 and 2, which the case leaves running.
+RUNNING = "running"
+# The same, but the case may stop or pause them and the controller. So may the next two kinds.
+OWN = "own"
+# The Apache brokers 1 and 2, and uringlog as broker 3.
+MIXED = "mixed"
+# uringlog as the brokers 1, 2 and 3.
+LEADING = "leading"
+# No nodes: the case starts a cluster of its own (`cluster.another`), or has no use for one.
+NOTHING = "nothing"
 CASES = []
 
 

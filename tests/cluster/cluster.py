@@ -8,7 +8,7 @@ from pathlib import Path
 
 import lib
 import replicas
-from admin import Admin
+from admin import EARLIEST, Admin
 from nodes import Apache, Attached, Uringlog
 
 FIRST_CONTROLLER = 100
@@ -26,28 +26,50 @@ BROKER_SETTINGS = (
     "replica.lag.time.max.ms=10000",
     "replica.fetch.backoff.ms=200",
     "offsets.topic.replication.factor=2",
-    "offsets.topic.num.partitions=2",
+    "offsets.topic.num.partitions=3",
     "transaction.state.log.replication.factor=2",
-    "transaction.state.log.num.partitions=2",
+    "transaction.state.log.num.partitions=3",
     "log.cleaner.dedupe.buffer.size=8000000",
     "log.cleaner.backoff.ms=500",
     "log.initial.task.delay.ms=1000",
 )
+# Of the uringlog nodes that are among a cluster's `brokers`.
+LAG_MS = 6000
+URINGLOG_SETTINGS = (
+    HEARTBEAT,
+    "initial.broker.registration.timeout.ms=300000",
+    "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
+    f"replica.lag.time.max.ms={LAG_MS}",
+    "replica.fetch.backoff.ms=200",
+    "offsets.topic.num.partitions=3",
+    "transaction.state.log.num.partitions=3",
+    "group.initial.rebalance.delay.ms=0",
+    "log.cleaner.backoff.ms=500",
+    "journal.bytes=8388608",
+    # Comparisons read segments, which get the newest batches from the write cache only so often.
+    "uringlog.sync.interval.ms=300",
+)
+OFFSETS, TRANSACTIONS = "__consumer_offsets", "__transaction_state"
+INTERNAL_PARTITIONS = 3
 
 
 @dataclass
 class Layout:
-    """Of the Apache nodes. `environment` is for scripts/kafka: KAFKA_VERSION, KAFKA_FORMAT, ..."""
+    """`brokers` counts Apache's; `uringlogs` get the next ids. `environment` is for scripts/kafka:
+    KAFKA_VERSION, KAFKA_FORMAT, ..."""
 
     controllers: int = 1
     brokers: int = 2
+    uringlogs: int = 0
     controller_settings: tuple = ()
     broker_settings: tuple = ()
+    uringlog_settings: tuple = ()
     environment: dict = field(default_factory=dict)
 
 
 class Cluster:
-    """`controllers` and `brokers` are lists of Apache nodes; brokers have the ids 1, 2, ..."""
+    """`controllers` and `brokers` outlast a case, unlike the nodes that it has `added`. Brokers have
+    the ids 1, 2, ..."""
 
     def __init__(self, work, binary, layout=None, first_id=4):
         self.work = Path(work)
@@ -57,6 +79,7 @@ class Cluster:
         self.admin = Admin(lambda: [it.address for it in self.brokers if it.can_answer()])
         self.ids = itertools.count(first_id)
         self.added, self.topics = [], []
+        self.internal_assignment = None
 
     def __enter__(self):
         return self
@@ -84,6 +107,50 @@ class Cluster:
         self.controllers = [Apache(self.work / str(it), layout.environment) for it in ids]
         for node_id in range(1, layout.brokers + 1):
             self.brokers.append(self.format_broker(node_id))
+        for node_id in range(layout.brokers + 1, layout.brokers + layout.uringlogs + 1):
+            self.brokers.append(self.uringlog_broker(node_id))
+
+    def uringlog_broker(self, node_id):
+        flags = {"join": self.quorum, "shards": 2, "log-level": "info"}
+        settings = [*URINGLOG_SETTINGS, *self.layout.uringlog_settings]
+        return Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
+
+    def place_internal_topics(self):
+        """Partition 0 is led by broker 1, and so on. Left to the controller, replicas would go to
+        nodes that a case takes away again."""
+        ids = [it.id for it in self.brokers]
+        turns = [index % len(ids) for index in range(INTERNAL_PARTITIONS)]
+        self.internal_assignment = [ids[turn:] + ids[:turn] for turn in turns]
+        configs = {"cleanup.policy": "compact", "min.insync.replicas": max(1, len(ids) - 1)}
+        for topic in (OFFSETS, TRANSACTIONS):
+            self.admin.create_topic(topic, self.internal_assignment, configs)
+        self.restore_internal_topics()
+
+    def restore_internal_topics(self):
+        for topic in (OFFSETS, TRANSACTIONS):
+            if [it.replicas for it in self.admin.partitions(topic)] != self.internal_assignment:
+                self.admin.move(topic, self.internal_assignment)
+            if any(it.leader != it.replicas[0] for it in self.admin.wait_for_isr(topic)):
+                self.admin.elect(topic)
+                self.admin.wait_for(topic, lambda it: it.leader == it.replicas[0], "an election")
+
+    def become_mixed(self):
+        """This and the next change a running cluster, which spares the start of a controller."""
+        self.brokers.append(self.uringlog_broker(3))
+        self.restore()
+        self.place_internal_topics()
+
+    def become_all_uringlog(self):
+        for topic in (OFFSETS, TRANSACTIONS):
+            self.admin.delete_topic(topic)
+        third = self.brokers[2] if self.brokers[2:] else self.uringlog_broker(3).start()
+        gone, self.brokers = self.brokers[:2], [third]
+        for node in gone:
+            node.kill()
+            self.admin.unregister(node.id)
+        self.brokers = [self.uringlog_broker(1), self.uringlog_broker(2), third]
+        self.restore()
+        self.place_internal_topics()
 
     def format_broker(self, node_id, *settings):
         work, port = self.work / str(node_id), lib.free_port(1)
@@ -135,59 +202,78 @@ class Cluster:
         return node
 
     def join(self, *settings, **flags):
-        """A started node that the Apache brokers know as unfenced."""
+        """A started node that the brokers know as unfenced."""
         node = self.uringlog(*settings, **flags).start()
         lib.wait_until(lambda: self.admin.is_unfenced(node.id), f"{node} to be unfenced")
         return node
 
     def topic(self, assignment, configs=None):
-        """A new topic with a list of replicas for each partition. With a minimum ISR of 2, an
-        Apache broker stays eligible when a busy machine has fenced both."""
+        """A new topic with a list of replicas for each partition. With a minimum ISR of 2, a
+        broker stays eligible when a busy machine has fenced all."""
         name = lib.topic_name("topic")
         self.topics.append(name)
         self.admin.create_topic(name, assignment, {"min.insync.replicas": 2, **(configs or {})})
         return name
 
-    def wait_until_equal(self, topic, node, start=0):
-        """Waits until the node has the leader's batches from `start` on, byte for byte."""
+    def wait_until_equal(self, topic, node=None, start=0):
+        """Waits until the node, or else every replica, has the leader's batches from `start` on in
+        its segments, byte for byte."""
 
         def difference():
-            for index, partition in enumerate(self.admin.partitions(topic)):
-                if not isinstance(self.leader(partition), Apache):
-                    return f"partition {index} has no Apache leader"
-                logs = [
-                    [it for it in replicas.batches(one.folder(topic, index)) if it.last >= start]
-                    for one in (node, self.leader(partition))
-                ]
-                if found := replicas.difference(*logs):
-                    return f"partition {index} has {found}"
-            return None
+            partitions = enumerate(self.admin.partitions(topic))
+            found = (self.difference(topic, *it, node, start) for it in partitions)
+            return next(filter(None, found), None)
 
+        what = f"{node or 'all replicas'} of {topic} to equal the leader"
         try:
-            lib.wait_until(lambda: not difference(), f"{node} to equal the leader", pause=0.2)
+            lib.wait_until(lambda: not difference(), what, pause=0.2)
         except TimeoutError as error:
             raise TimeoutError(f"{error}: {difference()}") from None
 
+    def difference(self, topic, index, partition, node, start):
+        def log_of(one):
+            return [it for it in replicas.batches(one.folder(topic, index)) if it.last >= start]
+
+        leader = self.leader(partition)
+        if leader is None or not leader.can_answer():
+            return f"partition {index} has no leader"
+        # uringlog's segments lag behind its log, so two of them may agree on too little.
+        end = self.admin.offset(topic, index)
+        log = log_of(leader)
+        stored = log[-1].last + 1 if log else max(start, self.admin.offset(topic, index, EARLIEST))
+        if stored < end:
+            return f"the segments of partition {index} end at {stored} at its leader, not at {end}"
+        for one in [node] if node else map(self.node, partition.replicas):
+            if one is not leader and (found := replicas.difference(log_of(one), log)):
+                return f"partition {index} has at {one} {found}"
+        return None
+
     def restore(self):
-        """Has every Apache node running and unfenced."""
-        apache = self.controllers + self.brokers
-        for node in apache:
+        """Has every controller and broker running, and every broker known to all as unfenced."""
+        nodes = self.controllers + self.brokers
+        for node in nodes:
             node.resume()
             if not node.is_running():
                 node.launch()
-        for node in (it for it in apache if not it.can_answer()):
+        for node in (it for it in nodes if not it.can_answer()):
             node.wait_until_ready()
-        lib.wait_until(
-            lambda: all(self.admin.is_unfenced(it.id) for it in self.brokers), "unfenced brokers"
-        )
+        for view in (self.admin.through(it.address) for it in self.brokers):
+            lib.wait_until(
+                lambda view=view: all(view.is_unfenced(it.id) for it in self.brokers),
+                "unfenced brokers",
+            )
 
     def clean_up(self):
         """Takes away what a case has added."""
         for node in self.added:
             node.kill()
+        for node in (it for it in self.brokers if isinstance(it, Uringlog)):
+            node.reset()
         self.restore()
         while self.topics:
             self.admin.delete_topic(self.topics.pop())
+        if self.internal_assignment:
+            self.restore_internal_topics()
         ours = {it.id for it in self.controllers + self.brokers}
         for node_id in {it.id for it in self.added} - ours:
             self.admin.unregister(node_id)

@@ -15,7 +15,8 @@ import cases
 import faults
 import lib
 import samples
-from cluster import Cluster
+from cluster import Cluster, Layout
+from nodes import Uringlog
 
 
 def options():
@@ -44,40 +45,66 @@ def chosen(given):
         it
         for it in cases.load()
         if (it.is_quick or not given.quick)
-        and (it.needs != cases.OWN or not given.attach)
+        and (it.needs in (cases.RUNNING, cases.NOTHING) or not given.attach)
         and any(part in it.name for part in given.filters or [""])
     ]
 
 
 def passes(name, run, cluster):
     began = time.monotonic()
+    before = {it: it.log.stat().st_size for it in cluster.brokers if isinstance(it, Uringlog)}
+
+    def logs():
+        nodes = [*before, *(it for it in cluster.added if it.log.exists())]
+        return [(it, it.said(before.get(it, 0))) for it in nodes]
+
     try:
         run(cluster)
-        for node in (it for it in cluster.added if it.log.exists()):
-            assert "panicked" not in node.said(0), f"{node} has panicked"
+        for node, said in logs():
+            assert "panicked" not in said, f"{node} has panicked"
         is_passed = True
     except Exception:  # noqa: BLE001 - the trace is the report
         traceback.print_exc()
-        for node in (it for it in cluster.added if it.log.exists()):
-            print(f"The end of {node.log}:\n{node.said(0)[-3000:]}")
+        for node, said in logs():
+            print(f"The end of {node.log}:\n{said[-3000:]}")
         is_passed = False
     seconds = time.monotonic() - began
     print(f"test {name} ... {'ok' if is_passed else 'FAILED'} <{seconds:.1f}s>", flush=True)
     return is_passed
 
 
+def run_in_turn(selected, cluster, given):
+    for case in selected:
+        try:
+            yield passes(case.name, case.run, cluster)
+        finally:
+            if given.attach or not sys.exc_info()[0]:
+                cluster.clean_up()
+
+
+def run_on_common_cluster(selected, given, work):
+    """One controller serves all, while uringlog takes the place of more and more brokers."""
+    apache, mixed, leading = (
+        [it for it in selected if it.needs in kinds]
+        for kinds in ((cases.RUNNING, cases.OWN), (cases.MIXED,), (cases.LEADING,))
+    )
+    layout = Layout() if apache or mixed else Layout(brokers=0, uringlogs=3)
+    with Cluster(work, given.binary, layout, given.first_id) as cluster:
+        cluster.attach(given.attach) if given.attach else cluster.start().place_internal_topics()
+        yield from run_in_turn(apache, cluster, given)
+        if mixed:
+            cluster.become_mixed()
+        yield from run_in_turn(mixed, cluster, given)
+        if leading and layout.brokers:
+            cluster.become_all_uringlog()
+        yield from run_in_turn(leading, cluster, given)
+
+
 def run_cases(given, work):
     """Those that need the common cluster come first, so that it is gone when the others run."""
     selected = chosen(given)
     if common := [it for it in selected if it.needs != cases.NOTHING]:
-        with Cluster(work / "common", given.binary, first_id=given.first_id) as cluster:
-            cluster.attach(given.attach) if given.attach else cluster.start()
-            for case in common:
-                try:
-                    yield passes(case.name, case.run, cluster)
-                finally:
-                    if given.attach or not sys.exc_info()[0]:
-                        cluster.clean_up()
+        yield from run_on_common_cluster(common, given, work / "common")
     for case in (it for it in selected if it.needs == cases.NOTHING):
         with Cluster(work / case.run.__name__, given.binary) as cluster:
             yield passes(case.name, case.run, cluster)

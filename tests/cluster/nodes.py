@@ -1,5 +1,6 @@
 """The processes of a cluster: Apache Kafka's controllers and brokers, and uringlog."""
 
+import copy
 import os
 import signal
 import subprocess
@@ -150,6 +151,13 @@ class Uringlog(Node):
         self.rack = f"rack-{node_id}"
         self.flags = {"listen": self.address, "rack": self.rack, "shards": 1, **flags}
         self.settings = list(settings)
+        self.first = dict(self.flags), list(settings), {}
+
+    def reset(self):
+        """Ends the process if its flags, settings or environment were changed, and undoes that."""
+        if (self.flags, self.settings, self.environment) != self.first:
+            self.kill()
+            self.flags, self.settings, self.environment = copy.deepcopy(self.first)
 
     def launch(self):
         flags = {"dir": self.data, "node-id": self.id, **self.flags}

@@ -235,6 +235,10 @@ error_codes! {
     TransactionalIdNotFound = 105 "TRANSACTIONAL_ID_NOT_FOUND",
     /// A fetch session mixed names and ids.
     FetchSessionTopicIdError = 106 "FETCH_SESSION_TOPIC_ID_ERROR",
+    /// A member of the wanted ISR is fenced, is stopping, or has restarted.
+    IneligibleReplica = 107 "INELIGIBLE_REPLICA",
+    /// The change of the ISR has ended a reassignment, and another broker leads.
+    NewLeaderElected = 108 "NEW_LEADER_ELECTED",
     /// The leader has moved the records to remote storage.
     OffsetMovedToTieredStorage = 109 "OFFSET_MOVED_TO_TIERED_STORAGE",
     /// The member's epoch is not the one that it should have.

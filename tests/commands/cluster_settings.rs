@@ -48,7 +48,11 @@ fn a_brokers_file_joins_and_a_combined_one_does_not() {
     assert_eq!((cluster.rack.as_deref(), cluster.fetch.partition_bytes_max), (Some("a"), 77));
     let new = cluster.new_topics;
     assert_eq!((new.partitions, new.replication_factor), (None, Some(3)));
-    assert_eq!(new.offsets_replication_factor, None);
+    assert_eq!(new.offsets_replication_factor, 3);
+    assert_eq!((cluster.replica_lag_ms_max, cluster.selects_by_rack), (30_000, false));
+    let by_rack = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    assert!(member(by_rack).expect("valid").cluster.expect("it joins").selects_by_rack);
+    assert!(member("replica.selector.class=a.B").expect_err("refused").contains("plugins"));
     member("retention.ms=5\nlog.segment.byte=1").expect("Kafka passes over slips");
     let combined = BROKER.replace("=broker", "=broker,controller");
     let alone = load(&format!("{combined}replica.fetch.max.bytes=x"), &[]).expect("ignored");
@@ -71,7 +75,6 @@ fn a_bad_command_line_is_refused_before_the_directory_is_made() {
         ("--node-id 4 --join SSL://localhost:1", "protocol.map"),
         ("--node-id 4 --join x@localhost:1", "is no node id"),
         ("--node-id 4 --join 4@localhost:1", "is a controller's id"),
-        ("--node-id 4 --join localhost:1 --rest 0", "--rest"),
         ("--node-id 4 --join localhost:1 --set process.roles=controller", "never a controller"),
         ("--node-id 4 --set process.roles=broker", "no controller is named"),
     ] {
@@ -151,13 +154,15 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
         ("log.segment.bytes", "14"),
         ("log.retention.ms", "7"),
         ("follower.replication.throttled.rate", "500"),
+        ("leader.replication.throttled.rate", "600"),
         ("remote.log.reader.threads", "3"),
         ("plugin.token", "hunter2"),
     ]);
     let fixed = member("").expect("valid");
-    let config = fixed.changed(&all, &map(&[("cordoned.log.dirs", "")]));
-    assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (None, None));
-    assert_eq!((config.is_cordoned(), config.follower_throttle()), (Some(false), Some(500)));
+    let config = fixed.changed(&all, &map(&[("cordoned.log.dirs", "*")]));
+    assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (false, None));
+    assert_eq!((config.is_cordoned(), config.follower_throttle()), (true, Some(500)));
+    assert_eq!((fixed.leader_throttle(), config.leader_throttle()), (None, Some(600)));
     for described in [describe_server(&config), describe_common(&config, &all)] {
         for (name, set) in &all {
             assert_eq!(value(&described, name), Some(&**set).filter(|it| *it != "hunter2"));
@@ -175,6 +180,9 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     assert_eq!((log.cleanup_policy.compact, log.cleanup_policy.delete), (true, false));
     assert_eq!((log.retention_ms, log.segment_bytes.0), (Some(7), 1 << 30));
     assert_eq!([0, 1].map(|it| topics.is_follower_throttled(&own, PartitionId(it))), [false, true]);
+    assert!(!topics.is_leader_throttled(&own, PartitionId(1)));
+    let strict = map(&[("min.insync.replicas", "3")]);
+    assert_eq!([topics.min_isr(&own), topics.min_isr(&strict)], [2, 3]);
     let described = describe_topic(&config, &own);
     assert!(own.iter().all(|(name, set)| value(&described, name) == Some(set.as_str())));
     assert_eq!(value(&described, "min.insync.replicas"), Some("2"));

@@ -106,11 +106,11 @@ fn configured(broker: &BrokerShard, name: &TopicName) -> Option<WantedTopic> {
     let mut topic = kind.new_topic(&broker.shared.config.coordinators);
     let settings = config(broker).new_topics;
     let replication_factor = match kind {
-        Kind::Groups => settings.offsets_replication_factor?,
+        Kind::Groups => settings.offsets_replication_factor,
         Kind::Transactions => {
             let min_isr = settings.transactions_min_isr.to_string();
             topic.overrides.insert("min.insync.replicas".to_owned(), min_isr);
-            settings.transactions_replication_factor?
+            settings.transactions_replication_factor
         }
     };
     Some(WantedTopic {

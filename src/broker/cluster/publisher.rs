@@ -23,7 +23,6 @@ use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox};
 use crate::wire::error::ErrorCode;
-use crate::wire::versions::api::UNREGISTER_CONTROLLER;
 
 /// How often the start looks whether clients may come.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -159,18 +158,8 @@ impl<'a> Publisher<'a> {
     fn cordoned(&self, image: &Image) -> Option<Vec<DirectoryId>> {
         image.feature(METADATA_VERSION).filter(|level| CORDON_SINCE <= *level)?;
         let (all, own) = image.settings().of_brokers(self.shared.node);
-        let given = self.shared.config.changed(&all, &own).is_cordoned();
-        let is_cordoned = given.unwrap_or_else(|| self.cordon_allows_assignments(image));
+        let is_cordoned = self.shared.config.changed(&all, &own).is_cordoned();
         Some(if is_cordoned { self.agent.registration.directories.clone() } else { Vec::new() })
-    }
-
-    /// The node cannot lead, so it is better off without replicas that nobody has chosen for it.
-    /// But from Kafka 4.4 on, a cordoned broker can't be given any by hand either. Only their
-    /// APIs tell such controllers, whatever their `metadata.version`.
-    fn cordon_allows_assignments(&self, image: &Image) -> bool {
-        let apis = self.shared.cluster.as_ref().and_then(|it| it.controllers.apis());
-        let is_newer = apis.is_some_and(|it| it.iter().any(|api| api.0 == UNREGISTER_CONTROLLER));
-        !is_newer && image.feature(METADATA_VERSION) == Some(CORDON_SINCE)
     }
 
     async fn checkpoint(&self) -> Result<(), Refusal> {

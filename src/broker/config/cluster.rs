@@ -6,28 +6,23 @@ use std::str::FromStr;
 use super::address::{self, HostPort};
 use super::cluster_security::{self, ClientSettings};
 use super::cluster_settings::{
-    BOOTSTRAP, CORDONED, FOLLOWER_RATE, IGNORE_ACLS, JOIN, RACK, ROLES, VOTERS,
+    BOOTSTRAP, CORDONED, FOLLOWER_RATE, IGNORE_ACLS, JOIN, LEADER_RATE, RACK, ROLES, SELECTOR,
+    VOTERS,
 };
 use super::source::Given;
 use super::value::items;
-use super::{ConfigFault, ServerConfig, listeners, rest};
+use super::{ConfigFault, ServerConfig, listeners};
 use crate::units::BrokerId;
 
 /// Longest `broker.rack`. Every Metadata answer of the cluster repeats it.
 const RACK_BYTES_MAX: usize = 255;
 
-/// Settings that need a standalone server, with the remedy.
-const STANDALONE_ONLY: [(&str, &str); 2] = [
-    (
-        rest::ADDRESS,
-        "the REST port needs a broker that leads its partitions, and in a cluster this one leads \
-         none; remove it (--rest)",
-    ),
-    (
-        "uringlog.first.user",
-        "a cluster's users are kept by its controllers; remove it, and use uringlog user add",
-    ),
-];
+/// Needs a standalone server.
+const FIRST_USER: &str = "uringlog.first.user";
+
+/// The classes that Kafka itself has for `replica.selector.class`.
+const BY_RACK: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const LEADER_ONLY: &str = "org.apache.kafka.common.replica.LeaderSelector";
 
 /// The settings of a broker in a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,6 +53,14 @@ pub struct ClusterConfig {
     pub quorum: QuorumConfig,
     /// `replica.*`.
     pub fetch: ReplicaFetchConfig,
+    /// `replica.lag.time.max.ms`.
+    pub replica_lag_ms_max: u64,
+    /// Whether `replica.selector.class` sends consumers to a replica in their rack.
+    pub selects_by_rack: bool,
+    /// `request.timeout.ms`.
+    pub request_timeout_ms: u64,
+    /// `offsets.commit.timeout.ms`.
+    pub commit_timeout_ms: u64,
     /// What this broker asks for when it has a topic created.
     pub new_topics: NewTopicsConfig,
     /// [`ClusterConfig::IGNORE_ACLS`].
@@ -103,10 +106,10 @@ pub struct NewTopicsConfig {
     pub partitions: Option<i32>,
     /// `default.replication.factor`; `None` leaves it to the controller.
     pub replication_factor: Option<i16>,
-    /// `offsets.topic.replication.factor`; `None` leaves the topic to another broker.
-    pub offsets_replication_factor: Option<i16>,
-    /// `transaction.state.log.replication.factor`; `None` leaves the topic to another broker.
-    pub transactions_replication_factor: Option<i16>,
+    /// `offsets.topic.replication.factor`.
+    pub offsets_replication_factor: i16,
+    /// `transaction.state.log.replication.factor`.
+    pub transactions_replication_factor: i16,
     /// `transaction.state.log.min.isr`.
     pub transactions_min_isr: i32,
 }
@@ -153,6 +156,10 @@ impl ClusterConfig {
                 .then(|| config.parsed("uringlog.controlled.shutdown.timeout.ms")),
             quorum: QuorumConfig::read(config),
             fetch: ReplicaFetchConfig::read(config),
+            replica_lag_ms_max: config.parsed("replica.lag.time.max.ms"),
+            selects_by_rack: config.value(SELECTOR) == Some(BY_RACK),
+            request_timeout_ms: config.parsed("request.timeout.ms"),
+            commit_timeout_ms: config.parsed("offsets.commit.timeout.ms"),
             new_topics: NewTopicsConfig::read(config),
             ignores_acls: config.parsed(IGNORE_ACLS),
         })
@@ -189,9 +196,9 @@ impl NewTopicsConfig {
         NewTopicsConfig {
             partitions: config.if_given("num.partitions"),
             replication_factor: config.if_given("default.replication.factor"),
-            offsets_replication_factor: config.if_given("offsets.topic.replication.factor"),
+            offsets_replication_factor: config.parsed("offsets.topic.replication.factor"),
             transactions_replication_factor: config
-                .if_given("transaction.state.log.replication.factor"),
+                .parsed("transaction.state.log.replication.factor"),
             transactions_min_isr: config.parsed("transaction.state.log.min.isr"),
         }
     }
@@ -199,15 +206,23 @@ impl NewTopicsConfig {
 
 impl ServerConfig {
     /// Whether controllers are to place no new replicas here by themselves. With one data directory
-    /// any entry of `cordoned.log.dirs` means that one. `None` if it is not set. May change at run
-    /// time.
-    pub fn is_cordoned(&self) -> Option<bool> {
-        self.value(CORDONED).map(|it| !it.is_empty())
+    /// any entry of `cordoned.log.dirs` means that one. May change at run time.
+    pub fn is_cordoned(&self) -> bool {
+        self.non_empty(CORDONED).is_some()
     }
 
     /// Bytes per second that throttled replicas may be fetched with. May change at run time.
     pub fn follower_throttle(&self) -> Option<u64> {
-        let rate: i64 = self.value(FOLLOWER_RATE)?.parse().ok()?;
+        self.rate(FOLLOWER_RATE)
+    }
+
+    /// Bytes per second that they may be sent with. May change at run time.
+    pub fn leader_throttle(&self) -> Option<u64> {
+        self.rate(LEADER_RATE)
+    }
+
+    fn rate(&self, name: &str) -> Option<u64> {
+        let rate: i64 = self.value(name)?.parse().ok()?;
         u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
     }
 
@@ -267,8 +282,15 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
         let why = format!("{wait} exceeds {timeout}, so every idle fetch would time out");
         faults.push(config.fault(given, &why));
     }
-    let refused = STANDALONE_ONLY.iter().filter(|it| config.non_empty(it.0).is_some());
-    faults.extend(refused.map(|(name, why)| config.fault(name, why)));
+    if config.non_empty(SELECTOR).is_some_and(|it| ![BY_RACK, LEADER_ONLY].contains(&it)) {
+        let why = format!("Java plugins can't be loaded; write {BY_RACK}, or remove it");
+        faults.push(config.fault(SELECTOR, &why));
+    }
+    if config.non_empty(FIRST_USER).is_some() {
+        let why =
+            "a cluster's users are kept by its controllers; remove it, and use uringlog user add";
+        faults.push(config.fault(FIRST_USER, why));
+    }
     faults
 }
 

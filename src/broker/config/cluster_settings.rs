@@ -16,6 +16,8 @@ pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protoco
 pub(super) const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
 pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub(super) const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub(super) const SELECTOR: &str = "replica.selector.class";
 pub(super) const IGNORE_ACLS: &str = "uringlog.ignore.cluster.acls";
 
 /// The protocol has 16 bits for it.
@@ -74,7 +76,7 @@ pub(super) const CLUSTER: &[Setting] = &[
         Kind::List,
         None,
         "Unless it is empty, controllers place no new replicas here by themselves, and those of \
-         Kafka 4.4 none at all. Not set: cordoned under controllers of Kafka 4.3 only.",
+         Kafka 4.4 none at all.",
     ),
     positive("broker.heartbeat.interval.ms", "2000", "Time between two heartbeats."),
     positive(
@@ -91,7 +93,7 @@ pub(super) const CLUSTER: &[Setting] = &[
         "controlled.shutdown.enable",
         Kind::Boolean,
         Some("true"),
-        "Whether a stop first asks the controller to take this broker out of the ISRs.",
+        "Whether a stop first has the controller elect other leaders, and shrink the ISRs.",
     ),
     positive(
         "uringlog.controlled.shutdown.timeout.ms",
@@ -121,23 +123,57 @@ pub(super) const CLUSTER: &[Setting] = &[
          not in sync.",
     ),
     of(
+        LEADER_RATE,
+        Kind::LONG_NOT_NEGATIVE,
+        None,
+        "The same for what a leader sends, by leader.replication.throttled.replicas.",
+    ),
+    of(
+        "replica.lag.time.max.ms",
+        Kind::LONG_POSITIVE,
+        Some("30000"),
+        "Time for which a follower may be behind before its leader takes it out of the ISR.",
+    ),
+    of(
+        SELECTOR,
+        Kind::Text,
+        None,
+        "Kafka's RackAwareReplicaSelector, by its full name, sends consumers to a replica in \
+         their rack. Not set: they read at the leader.",
+    ),
+    positive(
+        "request.timeout.ms",
+        "30000",
+        "Time for another broker's answer about a transaction.",
+    ),
+    positive(
+        "offsets.commit.timeout.ms",
+        "5000",
+        "How long a write of a group's coordinator waits for the followers.",
+    ),
+    of(
         "default.replication.factor",
         FACTOR,
         Some("1"),
         "Of topics that a Metadata request creates. Not set: the controllers' value counts, as \
          for num.partitions.",
     ),
-    positive("min.insync.replicas", "1", "Accepted: it is the leaders that enforce it."),
+    positive(
+        "min.insync.replicas",
+        "1",
+        "The default of topics. With eligible leader replicas on, the controllers set one for the \
+         whole cluster, which beats this.",
+    ),
     of(
         "offsets.topic.replication.factor",
         FACTOR,
-        None,
-        "Of `__consumer_offsets`. Not set: this broker leaves its creation to another. Kafka: 3.",
+        Some("3"),
+        "Of `__consumer_offsets`, if it is created here. That waits for so many brokers.",
     ),
     of(
         "transaction.state.log.replication.factor",
         FACTOR,
-        None,
+        Some("3"),
         "The same of `__transaction_state`.",
     ),
     positive(

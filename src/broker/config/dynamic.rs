@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::cluster_settings::{CORDONED, FOLLOWER_RATE};
+use super::cluster_settings::{CORDONED, FOLLOWER_RATE, LEADER_RATE};
 use super::server_settings::SERVER;
 use super::source::Origin;
 use super::topic_settings::TOPIC;
@@ -123,7 +123,7 @@ pub fn is_dynamic(name: &str) -> bool {
         || is_store
         || base.starts_with("max.connection")
         || base == "connections.max.reauth.ms"
-        || [CORDONED, FOLLOWER_RATE].contains(&name)
+        || [CORDONED, FOLLOWER_RATE, LEADER_RATE].contains(&name)
         || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
             .contains(&name)
 }

@@ -45,7 +45,7 @@ impl Mode {
     /// Why a setting is ignored, given the reason of a standalone server.
     pub fn reason(self, standalone: &'static str) -> &'static str {
         match (self, standalone) {
-            (Mode::Cluster, ONE_BROKER | ONE_REPLICA | IN_ONE) => "a follower here needs none",
+            (Mode::Cluster, ONE_BROKER | ONE_REPLICA | IN_ONE) => "a broker here needs none",
             (Mode::Cluster, NO_LOGIN) => "logins to other nodes need none here",
             _ => standalone,
         }

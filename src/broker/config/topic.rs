@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::ServerConfig;
 use super::table::{self, Synonym, TopicSetting};
 use super::topic_settings::TOPIC;
-use super::value;
+use super::value::{self, Kind};
 use crate::format::batch::Codec;
 use crate::log::config::{CleanupPolicy, LogConfig, TimestampType};
 use crate::units::{ByteCount, PartitionId};
@@ -132,10 +132,31 @@ impl<'a> TopicConfigs<'a> {
         overrides: &BTreeMap<String, String>,
         partition: PartitionId,
     ) -> bool {
-        let own = (partition.0.to_string(), self.server.node_id.0.to_string());
-        let is_own =
-            |(number, broker): (&str, &str)| number.trim() == own.0 && broker.trim() == own.1;
-        overrides.get("follower.replication.throttled.replicas").is_some_and(|list| {
+        self.lists(overrides.get("follower.replication.throttled.replicas"), partition)
+    }
+
+    /// The same of `leader.replication.throttled.replicas`.
+    pub fn is_leader_throttled(
+        &self,
+        overrides: &BTreeMap<String, String>,
+        partition: PartitionId,
+    ) -> bool {
+        self.lists(overrides.get("leader.replication.throttled.replicas"), partition)
+    }
+
+    /// `min.insync.replicas`, with the range that it has in a cluster.
+    pub fn min_isr(&self, overrides: &BTreeMap<String, String>) -> usize {
+        const NAME: &str = "min.insync.replicas";
+        let own = overrides.get(NAME).and_then(|it| Kind::INT_POSITIVE.stored(it));
+        parse(own.as_deref().or(self.server.value(NAME)).expect("the setting has a default"))
+    }
+
+    fn lists(&self, list: Option<&String>, partition: PartitionId) -> bool {
+        let is_own = |(number, broker): (&str, &str)| {
+            number.trim().parse() == Ok(partition.0)
+                && broker.trim().parse() == Ok(self.server.node_id.0)
+        };
+        list.is_some_and(|list| {
             value::items(list).any(|it| it == "*" || it.split_once(':').is_some_and(is_own))
         })
     }

@@ -141,7 +141,8 @@ pub const TOPIC: &[TopicSetting] = &[
         "min.insync.replicas",
         ONE,
         &[syn("min.insync.replicas")],
-        "A standalone server takes nothing else. In a cluster the leaders enforce it.",
+        "A standalone server takes nothing else. In a cluster, any number: with fewer replicas in \
+         sync acks=all is refused, and consumers get no new records.",
     ),
     topic(
         "preallocate",
@@ -193,13 +194,13 @@ pub const TOPIC: &[TopicSetting] = &[
         "unclean.leader.election.enable",
         Kind::Boolean,
         &[syn("unclean.leader.election.enable")],
-        "Accepted without effect: only a cluster's controllers elect.",
+        "In a cluster: whether the controllers may elect a replica that lacks committed records.",
     ),
     topic_only(
         "leader.replication.throttled.replicas",
         Kind::List,
         Some(""),
-        "Accepted without effect: no replica fetches from this server.",
+        "In a cluster: the replicas, as PARTITION:BROKER or `*`, that the leader's rate limits.",
     ),
     topic_only(
         "follower.replication.throttled.replicas",

@@ -23,6 +23,7 @@ pub struct Membership {
     has_loss: AtomicBool,
     status: Mutex<MemberStatus>,
     throttle: Mutex<Throttle>,
+    leader_throttle: Mutex<Throttle>,
 }
 
 /// For monitoring.
@@ -50,6 +51,7 @@ impl Membership {
             has_loss: AtomicBool::new(false),
             status: Mutex::default(),
             throttle: Mutex::default(),
+            leader_throttle: Mutex::default(),
         }
     }
 
@@ -113,6 +115,11 @@ impl Membership {
     /// The throttle of the followers on all shards. Do not hold it across a wait.
     pub fn throttle(&self) -> MutexGuard<'_, Throttle> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The same of the leaders.
+    pub fn leader_throttle(&self) -> MutexGuard<'_, Throttle> {
+        self.leader_throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For monitoring. Do not hold it across a wait.

@@ -3,6 +3,7 @@
 //! All of it is handwritten and in flexible versions. [`Reader`] checks every length against the
 //! bytes left before anything is allocated, and no list grows ahead of its elements.
 
+mod alter_partition;
 mod configs;
 mod coordinators;
 mod directories;
@@ -15,6 +16,7 @@ mod snapshot;
 
 use bytes::{Bytes, BytesMut};
 
+pub use alter_partition::{AlterPartition, Altered, AlteredIsr, AlteredPartition, WantedIsr};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};

@@ -70,6 +70,13 @@ fn of_one_partition() -> [Sample; 3] {
     ]
 }
 
+fn altered_partitions() -> kafka::AlterPartitionResponse {
+    use kafka::alter_partition_response::{PartitionData, TopicData};
+    let partitions = vec![PartitionData::default().with_isr(two()); 2];
+    let topics = vec![TopicData::default().with_partitions(partitions); 2];
+    kafka::AlterPartitionResponse::default().with_topics(topics)
+}
+
 fn samples() -> Vec<Sample> {
     use kafka::assign_replicas_to_dirs_response::{DirectoryData, TopicData};
     let assigned = vec![TopicData::default().with_partitions(two()); 2];
@@ -90,6 +97,7 @@ fn samples() -> Vec<Sample> {
         sample::<cluster::BrokerHeartbeat>(&kafka::BrokerHeartbeatResponse::default(), 1),
         sample::<cluster::AllocateProducerIds>(&block, 0),
         sample::<cluster::AssignReplicasToDirs<'_>>(&assigned, 0),
+        sample::<cluster::AlterPartition<'_>>(&altered_partitions(), 3),
         sample::<cluster::DescribeControllers>(&described, 2),
         sample::<cluster::CreateTopics<'_>>(&created, 7),
         sample::<cluster::OnBehalf<'_>>(&enveloped(&created, 7), 0),

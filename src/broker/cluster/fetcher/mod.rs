@@ -86,6 +86,8 @@ impl Driver {
         self.metadata_version.set(image.feature("metadata.version").unwrap_or(0));
         self.has_rate.set(rate.is_some());
         self.membership.throttle().set_rate(rate, self.now());
+        let leader_rate = self.broker.config().leader_throttle();
+        self.membership.leader_throttle().set_rate(leader_rate, self.now());
         let mut follower = self.follower.borrow_mut();
         follower.retain(|(topic, partition)| {
             image.topic_by_id(topic).is_some_and(|it| self.holds(&image, it, partition))

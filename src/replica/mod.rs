@@ -9,6 +9,8 @@ pub mod observer;
 
 pub mod follower;
 
+pub mod leader;
+
 pub mod admission;
 
 pub mod lifecycle;

@@ -1,0 +1,126 @@
+//! Changes of the ISR: one at a time, and pending until the controller or the image decides.
+
+use super::Leadership;
+use super::messages::{Change, Committed, IsrMoves, Outcome, code};
+use super::progress::Progress;
+use crate::replica::follower::Ends;
+use crate::units::{BrokerId, Offset, Timestamp};
+
+/// A change that the controller may have made, or may still make.
+#[derive(Debug)]
+pub(super) struct Pending {
+    change: Change,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Unsent,
+    Queued,
+    /// The answer says that this broker's state is old.
+    AwaitingImage,
+}
+
+impl Leadership {
+    /// Proposes to remove the followers that lag. To be called every half of the lag time.
+    pub fn tick(&mut self, stored_end: Offset, now: Timestamp) {
+        if let Some(pending) = &mut self.pending {
+            // No image follows if the answer came from a controller that was itself out of date.
+            if pending.stage == Stage::AwaitingImage {
+                pending.stage = Stage::Unsent;
+            }
+            return;
+        }
+        let lag_ms_max = self.settings.lag_ms_max;
+        let keeps_up = |it: &Progress| {
+            it.end() == Some(stored_end) || it.was_caught_up_within(lag_ms_max, now)
+        };
+        if self.followers.iter().any(|it| it.is_in_isr && !keeps_up(it)) {
+            self.propose(|it| it.is_in_isr && keeps_up(it));
+        }
+    }
+
+    /// The change to put into the [`IsrQueue`](super::IsrQueue), if there is a new one.
+    pub fn pop_change(&mut self) -> Option<Change> {
+        let pending = self.pending.as_mut().filter(|it| it.stage == Stage::Unsent)?;
+        pending.stage = Stage::Queued;
+        Some(pending.change.clone())
+    }
+
+    /// Whether a change of the ISR is undecided.
+    pub fn is_changing_isr(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    /// Takes the controller's answer. It counts only if its change is still the pending one.
+    pub fn settle(&mut self, outcome: &Outcome, now: Timestamp) -> IsrMoves {
+        let Some(pending) = self.pending.as_mut().filter(|it| it.change == outcome.change) else {
+            return IsrMoves::default();
+        };
+        pending.stage = Stage::AwaitingImage;
+        match &outcome.result {
+            Ok(state) if self.is_own(state) => {
+                return self.commit(&state.isr, state.partition_epoch, now);
+            }
+            // The controller checks the partition epoch first, so it has not made the change.
+            Err(code::INELIGIBLE_REPLICA | code::OPERATION_NOT_ATTEMPTED) => self.pending = None,
+            Ok(_) | Err(_) => {}
+        }
+        IsrMoves::default()
+    }
+
+    /// Proposes to add a follower that has just fetched, if it has all that may be committed.
+    pub(super) fn expand_if_due(&mut self, index: usize, ends: Ends) {
+        let follower = self.followers[index];
+        if follower.is_in_isr || self.pending.is_some() || !follower.is_eligible() {
+            return;
+        }
+        // A new leader's high watermark may be behind what its predecessor has committed.
+        let committed_end_max = ends.high_watermark.max(self.epoch_start(ends.next));
+        if follower.end() >= Some(committed_end_max) {
+            self.propose(|it| it.is_in_isr || it.broker == follower.broker);
+        }
+    }
+
+    pub(super) fn is_in_maximal_isr(&self, follower: &Progress) -> bool {
+        let proposed = self.pending.iter().flat_map(|it| &it.change.followers);
+        follower.is_in_isr || proposed.map(|it| it.0).any(|it| it == follower.broker)
+    }
+
+    pub(super) fn commit(&mut self, isr: &[BrokerId], epoch: i32, now: Timestamp) -> IsrMoves {
+        let mut moves = IsrMoves::default();
+        (self.partition_epoch, self.pending) = (epoch, None);
+        for follower in &mut self.followers {
+            let is_in_isr = isr.contains(&follower.broker);
+            if is_in_isr && !follower.is_in_isr {
+                // It may have joined at the high watermark, and gets time to reach the end.
+                follower.caught_up_at = Some(now);
+                moves.has_expanded = true;
+            }
+            moves.has_shrunk |= follower.is_in_isr && !is_in_isr;
+            follower.is_in_isr = is_in_isr;
+        }
+        moves
+    }
+
+    fn propose(&mut self, is_member: impl Fn(&Progress) -> bool) {
+        self.serial += 1;
+        let members = self.followers.iter().filter(|it| is_member(it));
+        let change = Change {
+            key: self.key,
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+            leader: self.settings.broker,
+            followers: members.map(|it| (it.broker, it.broker_epoch())).collect(),
+            serial: self.serial,
+        };
+        self.pending = Some(Pending { change, stage: Stage::Unsent });
+    }
+
+    /// Whether an answer is a state of this leadership, with no member that it has not waited for.
+    fn is_own(&self, state: &Committed) -> bool {
+        (state.leader, state.leader_epoch) == (self.settings.broker, self.leader_epoch)
+            && state.partition_epoch >= self.partition_epoch
+            && state.isr.iter().all(|member| self.maximal_isr().any(|it| it == *member))
+    }
+}

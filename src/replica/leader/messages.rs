@@ -1,0 +1,171 @@
+//! What goes into a leadership and what comes out, free of any wire format.
+
+use crate::replica::follower::{Ends, EpochEnd, Key};
+use crate::units::{BrokerId, LeaderEpoch, Offset};
+
+/// Kafka's error codes that a leader gives or tells apart.
+pub mod code {
+    pub use crate::replica::follower::code::{FENCED_LEADER_EPOCH, OFFSET_OUT_OF_RANGE};
+
+    /// The controller does not know the partition.
+    pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    /// The follower should look at its metadata and try again.
+    pub const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+    /// The ISR is too small, and nothing was appended.
+    pub const NOT_ENOUGH_REPLICAS: i16 = 19;
+    /// The ISR became too small after the append.
+    pub const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
+    /// The controller is not the active one, or knows less than this broker.
+    pub const NOT_CONTROLLER: i16 = 41;
+    /// The controller finds that the change does not fit the partition.
+    pub const INVALID_REQUEST: i16 = 42;
+    /// The change was not tried.
+    pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
+    /// The request's leader epoch is newer than the leader's, or its sender is no replica yet.
+    pub const UNKNOWN_LEADER_EPOCH: i16 = 75;
+    /// A new leader does not know yet how much is committed.
+    pub const OFFSET_NOT_AVAILABLE: i16 = 78;
+    /// The change names an old partition epoch.
+    pub const INVALID_UPDATE_VERSION: i16 = 95;
+    /// The controller does not know the topic.
+    pub const UNKNOWN_TOPIC_ID: i16 = 100;
+    /// A proposed member is fenced, is shutting down, or has another broker epoch.
+    pub const INELIGIBLE_REPLICA: i16 = 107;
+    /// The change was made, and has ended a reassignment that moves the leadership.
+    pub const NEW_LEADER_ELECTED: i16 = 108;
+}
+
+/// Stands for a broker epoch that is not known. It passes every check.
+pub const BROKER_EPOCH_NONE: i64 = -1;
+
+/// What the operator chooses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// This broker.
+    pub broker: BrokerId,
+    /// `replica.lag.time.max.ms`.
+    pub lag_ms_max: i64,
+}
+
+/// What the image says about a partition that this broker leads.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The partition.
+    pub key: Key,
+    /// Of its registration.
+    pub leader_epoch: LeaderEpoch,
+    /// Of its registration.
+    pub partition_epoch: i32,
+    /// All of them, also those that a reassignment adds or removes.
+    pub replicas: &'a [BrokerId],
+    /// With this broker.
+    pub isr: &'a [BrokerId],
+    /// `min.insync.replicas`, from the same image.
+    pub min_isr: usize,
+    /// What it says about the broker of a replica; `None` if that is not registered.
+    pub peer: &'a dyn Fn(BrokerId) -> Option<Peer>,
+}
+
+/// What the image says about the broker of a replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Peer {
+    /// Of its registration.
+    pub broker_epoch: i64,
+    /// Whether its session has ended, or has not begun.
+    pub is_fenced: bool,
+    /// Whether it is in controlled shutdown.
+    pub is_shutting_down: bool,
+    /// Whether the directory of this replica is lost or offline.
+    pub is_offline: bool,
+}
+
+/// What a follower's Fetch request says about the partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FollowerFetch {
+    /// The replica id.
+    pub broker: BrokerId,
+    /// [`BROKER_EPOCH_NONE`] before version 15.
+    pub broker_epoch: i64,
+    /// `CurrentLeaderEpoch`, or [`LeaderEpoch::NONE`].
+    pub leader_epoch: LeaderEpoch,
+    /// The follower has everything before it.
+    pub offset: Offset,
+    /// `LastFetchedEpoch`, or [`LeaderEpoch::NONE`].
+    pub last_epoch: LeaderEpoch,
+    /// The follower's; `None` if negative.
+    pub log_start: Option<Offset>,
+}
+
+/// The leader's log at the moment of a fetch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogView {
+    /// Where it stands.
+    pub ends: Ends,
+    /// What [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) says about
+    /// [`FollowerFetch::last_epoch`].
+    pub end_of_last_epoch: (LeaderEpoch, Option<Offset>),
+}
+
+/// How to answer a fetch that is not refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// With the records from its offset up to the stored end.
+    Read,
+    /// At once, with this `DivergingEpoch` and no records.
+    Diverging(EpochEnd),
+}
+
+/// One partition of an AlterPartition request. Its recovery state is always RECOVERED, since a
+/// leader has nothing to do after an unclean election.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Change {
+    /// The partition.
+    pub key: Key,
+    /// Of the leadership that asks.
+    pub leader_epoch: LeaderEpoch,
+    /// Of the ISR that it replaces.
+    pub partition_epoch: i32,
+    pub(super) leader: BrokerId,
+    /// The other members, with the broker epochs of their last fetches (KIP-903).
+    pub(super) followers: Vec<(BrokerId, i64)>,
+    /// Tells it from an equal change that was refused earlier.
+    pub(super) serial: u64,
+}
+
+impl Change {
+    /// `NewIsrWithEpochs`, given the epoch of this broker's registration.
+    pub fn isr(&self, broker_epoch: i64) -> impl Iterator<Item = (BrokerId, i64)> {
+        [(self.leader, broker_epoch)].into_iter().chain(self.followers.iter().copied())
+    }
+}
+
+/// The partition's state after a change that the controller has made.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Committed {
+    /// The leader.
+    pub leader: BrokerId,
+    /// Its epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The new partition epoch.
+    pub partition_epoch: i32,
+    /// The new ISR.
+    pub isr: Vec<BrokerId>,
+}
+
+/// The controller's answer to a change, on its way to the leadership that asked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outcome {
+    /// What was asked.
+    pub change: Change,
+    /// The new state, or Kafka's code.
+    pub result: Result<Committed, i16>,
+}
+
+/// How the ISR has changed, for monitoring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct IsrMoves {
+    /// Whether a replica has joined.
+    pub has_expanded: bool,
+    /// Whether a replica has left.
+    pub has_shrunk: bool,
+}

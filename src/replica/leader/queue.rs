@@ -1,0 +1,106 @@
+//! The ISR changes of all partitions of a broker, on their way to the controller.
+//!
+//! One AlterPartition request is in flight at a time. A change is sent until the controller
+//! decides it or its partition has a newer one. Times are milliseconds of a monotonic clock.
+
+use std::collections::BTreeMap;
+
+use super::messages::{Change, Committed, Outcome, code};
+use crate::replica::follower::Key;
+
+/// Keeps a request's records well within the controller's limit of 10,000 for one operation.
+pub const CHANGES_PER_REQUEST_MAX: usize = 2000;
+
+/// The pause after a request that must be repeated doubles from the first of these to the second.
+const BACKOFF_MS_MIN: u64 = 50;
+const BACKOFF_MS_MAX: u64 = 1000;
+
+/// The undecided changes. It holds at most one for each partition, apart from those in flight.
+#[derive(Default, Debug)]
+pub struct IsrQueue {
+    waiting: BTreeMap<Key, Change>,
+    in_flight: BTreeMap<Key, Change>,
+    backoff_ms: u64,
+    paused_until_ms: u64,
+}
+
+/// What follows from an answer.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct Answered {
+    /// For [`Leadership::settle`](super::Leadership::settle).
+    pub outcomes: Vec<Outcome>,
+    /// Whether the active controller has to be looked for before the next request.
+    pub is_wrong_controller: bool,
+}
+
+impl IsrQueue {
+    /// Adds a change. It replaces one of its partition, which a newer image has made void.
+    pub fn push(&mut self, change: Change) {
+        self.waiting.insert(change.key, change);
+    }
+
+    /// When the next request is due; `None` if nothing waits or one is in flight.
+    pub fn due_ms(&self) -> Option<u64> {
+        (self.in_flight.is_empty() && !self.waiting.is_empty()).then_some(self.paused_until_ms)
+    }
+
+    /// The request to send now, ordered by topic. [`IsrQueue::answered`] or [`IsrQueue::failed`]
+    /// has to follow.
+    pub fn request(&mut self, now_ms: u64) -> Option<Vec<Change>> {
+        self.due_ms().filter(|due_ms| *due_ms <= now_ms)?;
+        let waiting = std::iter::from_fn(|| self.waiting.pop_first());
+        self.in_flight = waiting.take(CHANGES_PER_REQUEST_MAX).collect();
+        Some(self.in_flight.values().cloned().collect())
+    }
+
+    /// Takes the partitions of an answer that has no error as a whole.
+    pub fn answered(
+        &mut self,
+        rows: impl IntoIterator<Item = (Key, Result<Committed, i16>)>,
+        now_ms: u64,
+    ) -> Answered {
+        let mut answered = Answered::default();
+        for (key, result) in rows {
+            answered.is_wrong_controller |= result == Err(code::NOT_CONTROLLER);
+            if result.as_ref().is_err_and(|error| !is_decision(*error)) {
+                continue;
+            }
+            let asked = self.in_flight.remove(&key);
+            answered.outcomes.extend(asked.map(|change| Outcome { change, result }));
+        }
+        if !self.in_flight.is_empty() {
+            self.failed(now_ms);
+            return answered;
+        }
+        self.backoff_ms = 0;
+        // A refused follower is proposed again with its very next fetch.
+        if answered.outcomes.iter().any(|it| it.result.is_err()) {
+            self.paused_until_ms = now_ms + BACKOFF_MS_MIN;
+        }
+        answered
+    }
+
+    /// The request got no answer, or an error as a whole. Its changes are sent again.
+    pub fn failed(&mut self, now_ms: u64) {
+        while let Some((key, change)) = self.in_flight.pop_first() {
+            self.waiting.entry(key).or_insert(change);
+        }
+        self.backoff_ms = (2 * self.backoff_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+        self.paused_until_ms = now_ms + self.backoff_ms;
+    }
+}
+
+/// Whether sending the same change again at once would be in vain.
+fn is_decision(error: i16) -> bool {
+    matches!(
+        error,
+        code::INELIGIBLE_REPLICA
+            | code::OPERATION_NOT_ATTEMPTED
+            | code::FENCED_LEADER_EPOCH
+            | code::INVALID_UPDATE_VERSION
+            | code::INVALID_REQUEST
+            | code::UNKNOWN_TOPIC_OR_PARTITION
+            | code::UNKNOWN_TOPIC_ID
+            | code::NEW_LEADER_ELECTED
+    )
+}

@@ -16,3 +16,5 @@ pub mod admission;
 pub mod lifecycle;
 
 pub mod assignment;
+
+pub mod coordinators;

@@ -5,6 +5,7 @@ mod random;
 
 mod admission;
 mod assignment;
+mod coordinators;
 mod follower;
 #[cfg(feature = "server")]
 mod image;

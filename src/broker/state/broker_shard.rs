@@ -24,6 +24,7 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics::NewTopic;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
+use crate::broker::state::broker_calls::BrokerCalls;
 use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
 use crate::broker::state::controller_calls::{ControllerCalls, PRODUCER_ID_WAIT_MAX};
 use crate::broker::state::openings::{Id, Openings};
@@ -78,6 +79,8 @@ pub struct BrokerShard {
     controller: Mailbox<ControllerCommand>,
     /// The way to a cluster's controllers.
     pub(crate) controller_calls: ControllerCalls,
+    /// The way to its other brokers.
+    pub broker_calls: BrokerCalls,
     serving: Cell<bool>,
     told_serving: Notify,
     /// Held while this shard asks for more producer ids.
@@ -130,6 +133,7 @@ impl BrokerShard {
             partitions: RefCell::default(),
             controller,
             controller_calls: ControllerCalls::default(),
+            broker_calls: BrokerCalls::default(),
             serving: Cell::new(false),
             told_serving: Notify::new(),
             asking_for_ids: Mutex::default(),

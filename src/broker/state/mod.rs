@@ -16,6 +16,8 @@ mod shared;
 
 pub mod controller_calls;
 
+pub mod broker_calls;
+
 mod broker_shard;
 
 pub mod peers;

@@ -13,6 +13,7 @@ mod forwarding;
 mod list_offsets;
 mod registration;
 mod snapshot;
+mod transactions;
 
 use bytes::{Bytes, BytesMut};
 
@@ -31,6 +32,7 @@ pub use registration::{
     ProducerIdBlock, Registered, SupportedFeature,
 };
 pub use snapshot::{FetchSnapshot, SnapshotPiece};
+pub use transactions::{AdditionEntry, MarkerEntry, PartitionErrors, TxnEntry, TxnRequest};
 
 use super::error::{ErrorCode, WireError};
 use super::frame::RequestHeader;

@@ -77,6 +77,21 @@ fn altered_partitions() -> kafka::AlterPartitionResponse {
     kafka::AlterPartitionResponse::default().with_topics(topics)
 }
 
+fn of_transactions() -> [Sample; 2] {
+    use kafka::add_partitions_to_txn_response::*;
+    use kafka::write_txn_markers_response::*;
+    let marked = vec![WritableTxnMarkerTopicResult::default().with_partitions(two()); 2];
+    let marked = vec![WritableTxnMarkerResult::default().with_topics(marked); 2];
+    let marked = WriteTxnMarkersResponse::default().with_markers(marked);
+    let added = vec![AddPartitionsToTxnTopicResult::default().with_results_by_partition(two()); 2];
+    let added = vec![AddPartitionsToTxnResult::default().with_topic_results(added); 2];
+    let added = AddPartitionsToTxnResponse::default().with_results_by_transaction(added);
+    [
+        sample::<cluster::TxnRequest<'_, cluster::MarkerEntry>>(&marked, 1),
+        sample::<cluster::TxnRequest<'_, cluster::AdditionEntry>>(&added, 5),
+    ]
+}
+
 fn samples() -> Vec<Sample> {
     use kafka::assign_replicas_to_dirs_response::{DirectoryData, TopicData};
     let assigned = vec![TopicData::default().with_partitions(two()); 2];
@@ -107,6 +122,7 @@ fn samples() -> Vec<Sample> {
         sample::<cluster::FindCoordinator>(&found.with_coordinators(vec![Default::default()]), 6),
     ];
     samples.extend(of_one_partition());
+    samples.extend(of_transactions());
     samples
 }
 

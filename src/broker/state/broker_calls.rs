@@ -1,0 +1,239 @@
+//! A shard's requests to other brokers about transactions.
+//!
+//! Each API has a queue of its own for each broker, so a marker that waits for replication holds up
+//! neither a verification nor another broker. What has queued up leaves as one request.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+
+use crate::broker::state::BrokerShard;
+use crate::broker::state::membership::Membership;
+use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
+use crate::coordinator::transactions::{TRANSACTION_PARTITIONS_MAX, TopicPartition};
+use crate::shard::runtime;
+use crate::units::BrokerId;
+use crate::wire::StrBytes;
+use crate::wire::cluster::{AdditionEntry, MarkerEntry, PartitionErrors, TxnEntry, TxnRequest};
+use crate::wire::error::ErrorCode;
+
+/// Connections of one queue. The second is opened when the first is busy.
+pub const CONNECTIONS_MAX: usize = 2;
+
+/// Transactions in one queue. Further ones fail at once, and their senders try again.
+pub const QUEUED_MAX: usize = 10_000;
+
+/// Transactions in one request, which also has no more partitions than one transaction may have.
+pub const JOINED_MAX: usize = 100;
+
+/// The outcome when the broker has not answered. It may have acted all the same.
+pub const UNANSWERED: ErrorCode = ErrorCode::NetworkException;
+
+/// A connection that has been idle for so long is closed.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// The pause after a failure, so that a broker that is down isn't dialled for each request.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// Unused in standalone mode.
+#[derive(Default)]
+pub struct BrokerCalls {
+    /// WriteTxnMarkers.
+    pub markers: Queues<MarkerEntry>,
+    /// AddPartitionsToTxn.
+    pub additions: Queues<AdditionEntry>,
+}
+
+/// The queues of one API.
+pub struct Queues<E>(RefCell<HashMap<Target, Rc<Queue<E>>>>);
+
+/// One run of a broker's process: requests to the next don't wait for dead connections to this one.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Target {
+    id: BrokerId,
+    broker_epoch: i64,
+    address: String,
+}
+
+/// Where the error codes of an entry's partitions go. Closed when the entry is no longer wanted.
+type Reply = oneshot::Sender<Vec<ErrorCode>>;
+
+struct Queue<E> {
+    target: Target,
+    membership: Arc<Membership>,
+    options: ConnectionOptions,
+    request_timeout: Duration,
+    entries: RefCell<VecDeque<(E, Reply)>>,
+    arrived: Notify,
+    /// Tasks that serve the queue, each with one connection.
+    tasks: Cell<usize>,
+    idle_tasks: Cell<usize>,
+    /// Whether the last request has failed, which is then in the log.
+    is_failing: Cell<bool>,
+}
+
+impl<E> Default for Queues<E> {
+    fn default() -> Queues<E> {
+        Queues(RefCell::default())
+    }
+}
+
+impl<E: TxnEntry + 'static> Queues<E> {
+    /// Sends an entry once, and gives the error code of each of its partitions, in their order;
+    /// [`UNANSWERED`] if there is none. An entry whose future is dropped in time is not sent.
+    pub async fn call(&self, broker: &BrokerShard, to: BrokerId, entry: E) -> Vec<ErrorCode> {
+        let (count, (reply, replied)) = (entry.partitions().len(), oneshot::channel());
+        match self.queue(broker, to) {
+            Some(queue) => queue.push(entry, reply),
+            None => drop(reply),
+        }
+        replied.await.unwrap_or_else(|_| vec![UNANSWERED; count])
+    }
+
+    fn queue(&self, broker: &BrokerShard, id: BrokerId) -> Option<Rc<Queue<E>>> {
+        let (shared, image) = (&broker.shared, broker.image());
+        let (config, registration) = (shared.config.cluster.as_ref()?, image.broker(id)?);
+        let listener = &config.inter_broker_listener;
+        let Some(endpoint) = registration.endpoint(listener) else {
+            broker.mention(|| format!("broker {id} lacks the inter-broker listener {listener}"));
+            return None;
+        };
+        let address = join_address(&endpoint.host, endpoint.port.into());
+        let target = Target { id, broker_epoch: registration.epoch, address };
+        let mut queues = self.0.borrow_mut();
+        if let Some(queue) = queues.get(&target) {
+            return Some(queue.clone());
+        }
+        let client_id = format!("broker-{}-transactions-{}", shared.node, broker.shard);
+        let queue = Rc::new(Queue {
+            target: target.clone(),
+            membership: shared.cluster.clone()?,
+            options: ConnectionOptions { client_id, ..ConnectionOptions::default() },
+            request_timeout: Duration::from_millis(config.request_timeout_ms),
+            entries: RefCell::default(),
+            arrived: Notify::new(),
+            tasks: Cell::new(0),
+            idle_tasks: Cell::new(0),
+            is_failing: Cell::new(false),
+        });
+        queues.retain(|_, it| 0 < it.tasks.get());
+        queues.insert(target, queue.clone());
+        Some(queue)
+    }
+}
+
+impl<E: TxnEntry + 'static> Queue<E> {
+    fn push(self: &Rc<Self>, entry: E, reply: Reply) {
+        let mut entries = self.entries.borrow_mut();
+        if QUEUED_MAX <= entries.len() {
+            return;
+        }
+        entries.push_back((entry, reply));
+        if self.idle_tasks.get() == 0 && self.tasks.get() < CONNECTIONS_MAX {
+            self.tasks.update(|it| it + 1);
+            runtime::spawn(self.clone().serve());
+        }
+        self.arrived.notify_one();
+    }
+
+    async fn serve(self: Rc<Self>) {
+        let mut kept: Option<Peer> = None;
+        while self.has_work().await {
+            let peer = match kept.take().filter(|it| !it.is_closed()) {
+                Some(peer) => Ok(peer),
+                None => {
+                    let security = &self.membership.to_brokers;
+                    Peer::open(&self.target.address, &self.options, security).await
+                }
+            };
+            let outcome = match peer {
+                Ok(peer) => self.send(&peer).await.map(|()| peer),
+                Err(error) => {
+                    self.entries.borrow_mut().clear();
+                    Err(error)
+                }
+            };
+            match outcome {
+                Ok(peer) => kept = Some(peer),
+                Err(error) => {
+                    self.tell(Some(error.to_string()));
+                    tokio::time::sleep(BACKOFF).await;
+                }
+            }
+        }
+        self.tasks.update(|it| it - 1);
+    }
+
+    /// Waits for an entry; `false` if none comes within [`IDLE_MAX`].
+    async fn has_work(&self) -> bool {
+        while self.entries.borrow().is_empty() {
+            self.idle_tasks.update(|it| it + 1);
+            let woken = tokio::time::timeout(IDLE_MAX, self.arrived.notified()).await;
+            self.idle_tasks.update(|it| it - 1);
+            if woken.is_err() {
+                break;
+            }
+        }
+        !self.entries.borrow().is_empty()
+    }
+
+    /// The oldest entries that are still wanted, as many as one request may have.
+    fn take(&self) -> (Vec<E>, Vec<Reply>) {
+        let (mut queued, mut taken) = (self.entries.borrow_mut(), (Vec::new(), Vec::new()));
+        let (mut keys, mut partitions) = (BTreeSet::new(), 0);
+        while let Some((entry, reply)) = queued.pop_front() {
+            if reply.is_closed() {
+                continue;
+            }
+            partitions += entry.partitions().len();
+            let is_full = JOINED_MAX <= keys.len() || TRANSACTION_PARTITIONS_MAX < partitions;
+            if (is_full && !keys.is_empty()) || !keys.insert(entry.key()) {
+                queued.push_front((entry, reply));
+                self.arrived.notify_one();
+                break;
+            }
+            taken.0.push(entry);
+            taken.1.push(reply);
+        }
+        taken
+    }
+
+    async fn send(&self, peer: &Peer) -> Result<(), ClientError> {
+        let (entries, replies) = self.take();
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let answer = peer.call(&TxnRequest(&entries), self.request_timeout).await?;
+        let mut is_denied = false;
+        for (entry, reply) in entries.iter().zip(replies) {
+            let code = |partition| match &answer {
+                Ok(transactions) => error_of(transactions.get(&entry.key()), partition),
+                Err(code) => *code,
+            };
+            let codes = Vec::from_iter(entry.partitions().iter().map(code));
+            is_denied |= codes.contains(&ErrorCode::ClusterAuthorizationFailed);
+            // Whoever asked may be gone.
+            drop(reply.send(codes));
+        }
+        self.tell(is_denied.then(|| "this broker's principal needs CLUSTER_ACTION".to_owned()));
+        Ok(())
+    }
+
+    fn tell(&self, failure: Option<String>) {
+        let (api, id) = (E::API.name, self.target.id);
+        match (self.is_failing.replace(failure.is_some()), failure) {
+            (false, Some(why)) => tracing::warn!("{api} to broker {id} fails: {why}"),
+            (true, None) => tracing::info!("broker {id} answers {api} again"),
+            (true, Some(_)) | (false, None) => {}
+        }
+    }
+}
+
+fn error_of(errors: Option<&PartitionErrors>, partition: &TopicPartition) -> ErrorCode {
+    let key = (StrBytes::from_string(partition.topic.to_string()), partition.partition);
+    errors.and_then(|it| it.get(&key)).copied().unwrap_or(UNANSWERED)
+}

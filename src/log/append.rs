@@ -41,7 +41,7 @@ impl PartitionLog {
         origin: AppendOrigin,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.check_serving()?;
+        self.check_leading()?;
         let Validated { mut batch, log_append_time } = validate(batch, &self.config, now)?;
         let base_offset = self.base_offset_for(&batch)?;
         batch.assign(base_offset, self.leader_epoch);
@@ -78,7 +78,7 @@ impl PartitionLog {
         marker: &Marker,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.check_serving()?;
+        self.check_leading()?;
         let mut batch = marker_batch(marker, now);
         let base_offset = self.base_offset_for(&batch)?;
         batch.assign(base_offset, self.leader_epoch);

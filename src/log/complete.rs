@@ -144,7 +144,7 @@ impl PartitionLog {
             self.cursors.set_durable_end(durable.next);
         }
         let stored = if self.is_device_tier() { durable } else { self.end };
-        let shown = self.replication.as_mut().map_or(stored, |it| it.store(stored));
+        let shown = self.store(stored);
         self.show(shown);
         // Kafka does not read the journal, so its recovery point follows the files alone.
         let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);

@@ -12,6 +12,9 @@ use crate::units::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 /// so that its answer may become larger than the request.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
+/// The reason in [`AppendError::not_leader`].
+const NOT_LEADER: &str = "this broker does not lead the partition";
+
 /// One refused record of a batch (`record_errors` of the Produce answer).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordError {
@@ -184,9 +187,23 @@ pub enum AppendError {
 }
 
 impl AppendError {
+    /// NOT_LEADER_OR_FOLLOWER (6), from a replica that follows. The library's users never get it,
+    /// and match this enum exhaustively, so it is a case of [`AppendError::Offline`].
+    #[doc(hidden)]
+    pub fn not_leader() -> AppendError {
+        AppendError::Offline { reason: NOT_LEADER.to_owned() }
+    }
+
+    /// Whether it is [`AppendError::not_leader`].
+    #[doc(hidden)]
+    pub fn is_not_leader(&self) -> bool {
+        matches!(self, AppendError::Offline { reason } if reason == NOT_LEADER)
+    }
+
     /// The message for a replica, which is recovered without a restart.
     pub(crate) fn replica_message(&self) -> String {
         match self {
+            _ if self.is_not_leader() => NOT_LEADER.to_owned(),
             AppendError::Offline { reason } => format!("the partition is offline: {reason}"),
             other => other.to_string(),
         }

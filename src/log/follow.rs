@@ -51,6 +51,9 @@ pub enum ReplicateError {
     /// The log's end is about to change.
     #[error("the log is being truncated")]
     Truncating,
+    /// The log has been elected since the batches were asked for.
+    #[error("this broker leads the partition")]
+    Leading,
     /// The log is read-only, offline or closed.
     #[error("{}", .0.replica_message())]
     NotServing(#[from] AppendError),
@@ -93,6 +96,9 @@ impl PartitionLog {
     /// Returns where the log would end with these batches.
     fn check_replicated(&self, batches: &[RecordBatch]) -> Result<Offset, ReplicateError> {
         assert!(self.is_replica(), "only a replica follows");
+        if self.leadership().is_some() {
+            return Err(ReplicateError::Leading);
+        }
         self.check_serving()?;
         if self.is_truncating() {
             return Err(ReplicateError::Truncating);

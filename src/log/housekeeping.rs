@@ -588,6 +588,9 @@ impl PartitionLog {
                 self.housekeeping.renamed.push_back(pending_delete)
             }
             (Job::Unlink(_), Ok(())) => completed.has_freed = true,
+            (Job::Epochs, Ok(())) if !self.housekeeping.has_new_epochs => {
+                self.stop_awaiting_epochs();
+            }
             (Job::Epochs | Job::Close, Ok(())) => {}
         }
         completed
@@ -609,6 +612,9 @@ impl PartitionLog {
         // The epochs are written anew as a whole, so their failed sync hides nothing.
         if is_failed_sync(&plan.steps[failure.step], error) && !matches!(job, Job::Epochs) {
             return Some(self.stop(LogState::Offline(Cause::Sync { file, error })));
+        }
+        if matches!(job, Job::Epochs) {
+            self.stop_awaiting_epochs();
         }
         let is_repeated = self.housekeeping.again(job);
         (!is_repeated).then(|| self.stop(LogState::ReadOnly(Cause::Write { file, error })))

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::complete::Completed;
-use super::partition::{LogState, PartitionLog};
+use super::partition::{LogState, PartitionLog, Target};
 use super::segment::{Loaded, SealedSegment, place, relative};
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
@@ -15,6 +15,15 @@ use bytes::BytesMut;
 
 /// How many exact batch starts are remembered: the ends of the last plans and of the last fetches.
 const NOTES_MAX: usize = 32;
+
+/// Where a read stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadLimit {
+    /// As for consumers.
+    HighWatermark,
+    /// At [`PartitionLog::stored_end`], as for followers.
+    Stored,
+}
 
 /// Where an offset is to be read.
 #[expect(clippy::large_enum_variant, reason = "a load is rare, and its plan is handed on at once")]
@@ -114,6 +123,18 @@ impl PartitionLog {
     /// [`ReadError::OffsetOutOfRange`] before the log start and beyond the log end,
     /// [`ReadError::Offline`].
     pub fn locate(&mut self, offset: Offset) -> Result<Located, ReadError> {
+        self.locate_to(offset, ReadLimit::HighWatermark)
+    }
+
+    /// The same up to a limit.
+    ///
+    /// # Errors
+    /// As [`PartitionLog::locate`].
+    pub fn locate_to(&mut self, offset: Offset, limit: ReadLimit) -> Result<Located, ReadError> {
+        let end = match limit {
+            ReadLimit::HighWatermark => self.readable,
+            ReadLimit::Stored => self.stored_target(),
+        };
         self.check_readable()?;
         self.cache.was_read = true;
         let (log_start, log_end) = (self.cursors.log_start, self.cursors.next);
@@ -121,21 +142,21 @@ impl PartitionLog {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
         let offset = self.offset_past_corruption(offset);
-        if offset >= self.cursors.high_watermark {
+        if offset >= end.next {
             return Ok(Located::Empty);
         }
         if offset >= self.active.base {
-            return Ok(Located::Slice(self.locate_active(offset)));
+            return Ok(Located::Slice(self.locate_active(offset, end)));
         }
         let number = self.sealed_floor(offset).expect("the log start lies in a segment");
         // Cleaning may leave nothing of a segment.
         let rest = self.sealed.range(number..);
         let number = number + rest.take_while(|segment| segment.size == ByteCount(0)).count();
         match self.sealed.get(number).map(|segment| offset.max(segment.base)) {
-            Some(offset) if offset >= self.cursors.high_watermark => Ok(Located::Empty),
-            Some(offset) => Ok(self.locate_sealed(number, offset)),
-            None if self.active.base < self.cursors.high_watermark => {
-                Ok(Located::Slice(self.locate_active(self.active.base)))
+            Some(offset) if offset >= end.next => Ok(Located::Empty),
+            Some(offset) => Ok(self.locate_sealed(number, offset, end)),
+            None if self.active.base < end.next => {
+                Ok(Located::Slice(self.locate_active(self.active.base, end)))
             }
             None => Ok(Located::Empty),
         }
@@ -153,22 +174,22 @@ impl PartitionLog {
         self.sealed.partition_point(|segment| segment.base <= offset).checked_sub(1)
     }
 
-    fn locate_active(&self, offset: Offset) -> Slice {
+    fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
         let (segment, file) = (self.active.base, self.active.files.log);
         let (at, exact) = self.start((segment, file), &self.active.index.offsets, offset);
-        let end = self.readable_end(segment, Position(self.active.size.0));
+        let end = limit.end_in(segment, Position(self.active.size.0));
         let slice = Slice { segment, file, at, end, exact, next_segment: None };
         self.between_corrupt_ranges(slice, offset)
     }
 
-    fn locate_sealed(&mut self, number: usize, offset: Offset) -> Located {
+    fn locate_sealed(&mut self, number: usize, offset: Offset, limit: Target) -> Located {
         if let Some(wait) = self.ensure_loaded(number) {
             return wait;
         }
         let segment = &self.sealed[number];
         let (file, loaded) = segment.readable().expect("it was just loaded");
         let (at, exact) = self.start((segment.base, file), &loaded.offsets, offset);
-        let end = self.readable_end(segment.base, Position(segment.size.0));
+        let end = limit.end_in(segment.base, Position(segment.size.0));
         let next_segment = Some(segment.next_base);
         let segment = segment.base;
         let slice = Slice { segment, file, at, end, exact, next_segment };
@@ -193,11 +214,12 @@ impl PartitionLog {
     }
 
     pub(super) fn readable_end(&self, segment: Offset, size: Position) -> Position {
-        match segment.cmp(&self.readable.segment) {
-            std::cmp::Ordering::Less => size,
-            std::cmp::Ordering::Equal => self.readable.at,
-            std::cmp::Ordering::Greater => Position(0),
-        }
+        self.readable.end_in(segment, size)
+    }
+
+    /// Whether a segment's bytes before a position lie before the high watermark.
+    pub(crate) fn is_committed(&self, segment: Offset, end: Position) -> bool {
+        end <= self.readable_end(segment, end)
     }
 
     /// The last batch start of a slice's segment that is known to lie at or before `limit`, or
@@ -218,7 +240,7 @@ impl PartitionLog {
         if file != Some(slice.file) {
             return if limit >= slice.end { slice.end } else { from };
         }
-        let end = self.readable_end(segment, Position(size.0));
+        let end = self.readable_end(segment, Position(size.0)).max(slice.end);
         if limit >= end {
             return end;
         }
@@ -386,6 +408,17 @@ impl PartitionLog {
         let file = sealed.log.take()?;
         let steps = Steps::from_iter([Step::Close { file }]);
         Some(Plan { tag: self.tag(Lane::Read, u64::MAX), steps })
+    }
+}
+
+impl Target {
+    /// How much of a segment of this size lies before it.
+    fn end_in(self, segment: Offset, size: Position) -> Position {
+        match segment.cmp(&self.segment) {
+            std::cmp::Ordering::Less => size,
+            std::cmp::Ordering::Equal => self.at,
+            std::cmp::Ordering::Greater => Position(0),
+        }
     }
 }
 

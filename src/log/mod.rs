@@ -46,6 +46,8 @@ pub mod complete;
 
 pub mod replication;
 
+mod leading;
+
 pub mod locate;
 
 pub mod corrupt_ranges;
@@ -88,7 +90,7 @@ pub use follow::ReplicateError;
 pub use housekeeping::{AdvanceError, Retained};
 pub use index_check::IndexComparison;
 pub use journal::{Journal, JournalError, JournalReplay};
-pub use locate::{Located, ReadError, Slice};
+pub use locate::{Located, ReadError, ReadLimit, Slice};
 pub use log_manager::{CacheStats, Logs, SyncPolicy};
 pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};

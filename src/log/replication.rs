@@ -6,11 +6,12 @@
 //! ```
 //!
 //! Reads end at a file position, and a plan knows only the one where it ends. So the log remembers
-//! where each batch ends until it is committed. Who says what is committed makes no difference
-//! here: a follower hears it from its leader, and a leader would take it from its ISR.
+//! where each batch ends until it is committed. A follower hears from its leader what is committed,
+//! and a [leader](super::leading) takes it from its ISR.
 
 use std::collections::VecDeque;
 
+use super::leading::Leading;
 use super::partition::{Cause, LogSpec, LogState, PartitionLog, Target};
 use crate::disk::{FileId, Plan};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
@@ -34,12 +35,15 @@ pub(super) struct Replication {
     /// How many batches share an entry of `ends`, and how many the last entry has.
     stride: u64,
     in_last: u64,
+    /// `None` while the log follows.
+    pub leading: Option<Leading>,
 }
 
 impl Replication {
     /// For a log that has nothing staged, and no batch ends yet after `committed`.
     pub fn new(committed: Target, stored: Target) -> Box<Replication> {
-        Box::new(Replication { stored, committed, ends: VecDeque::new(), stride: 1, in_last: 0 })
+        let ends = VecDeque::new();
+        Box::new(Replication { stored, committed, ends, stride: 1, in_last: 0, leading: None })
     }
 
     /// One more batch ends here.
@@ -75,10 +79,23 @@ impl Replication {
     }
 
     /// Takes a new end of what is stored; returns how far readers may go.
-    pub fn store(&mut self, end: Target) -> Target {
+    fn store(&mut self, end: Target) -> Target {
+        let held_at = self.leading.and_then(|it| it.unrecorded_from).unwrap_or(Offset::MAX);
         // A change to the device tier takes back nothing.
-        if self.stored.next <= end.next {
+        if (self.stored.next..=held_at).contains(&end.next) {
             self.stored = end;
+        }
+        self.commit_to_limit()
+    }
+
+    /// A leader commits what is stored as far as its limit allows. Returns how far readers may go.
+    pub fn commit_to_limit(&mut self) -> Target {
+        if let Some(Leading { limit, .. }) = self.leading {
+            self.commit(limit.min(self.stored.next));
+            // That end is known exactly, even where `ends` has lost it.
+            if (self.committed.next..=limit).contains(&self.stored.next) {
+                self.committed = self.stored;
+            }
         }
         self.visible()
     }
@@ -111,13 +128,14 @@ impl PartitionLog {
     }
 
     /// The batches before `offset` are committed, as far as the log has them now. Returns the high
-    /// watermark if it has moved; it follows later for batches that are not stored yet.
+    /// watermark if it has moved; it follows later for batches that are not stored yet. A log that
+    /// leads takes no notice.
     ///
     /// # Panics
     /// When the log is no replica.
     pub fn follow_high_watermark(&mut self, offset: Offset) -> Option<Offset> {
         let replication = self.replication.as_mut().expect("only a replica follows");
-        if matches!(self.state, LogState::Offline(_)) {
+        if replication.leading.is_some() || matches!(self.state, LogState::Offline(_)) {
             return None;
         }
         replication.commit(offset);
@@ -133,6 +151,7 @@ impl PartitionLog {
 
     /// Another broker leads the partition in `epoch`, which enters the cache with its first batch.
     pub fn become_follower(&mut self, epoch: LeaderEpoch) {
+        self.resign();
         self.leader_epoch = epoch;
     }
 
@@ -154,6 +173,26 @@ impl PartitionLog {
         assert!(!self.is_in_flight(), "a plan is still under way");
         self.stop(LogState::Offline(Cause::Retired));
         self.open_files().collect()
+    }
+
+    /// Where [`PartitionLog::stored_end`] stands.
+    pub(super) fn stored_target(&self) -> Target {
+        // The cleaner moves the positions before the high watermark, and corrects only `readable`.
+        let stored = self.replication.as_ref().map(|it| it.stored);
+        stored.filter(|it| self.readable.next < it.next).unwrap_or(self.readable)
+    }
+
+    /// Takes a new end of what is stored; returns how far consumers may go.
+    pub(super) fn store(&mut self, end: Target) -> Target {
+        let Target { next, segment, at, .. } = self.stored_target();
+        let Some(replication) = &mut self.replication else { return end };
+        let visible = replication.store(end);
+        // Followers that keep up ask for this offset next.
+        let is_asked_for = replication.leading.is_some() && next < replication.stored.next;
+        if is_asked_for && let Some(file) = self.open_log(segment) {
+            self.note(next, file, at);
+        }
+        visible
     }
 
     /// A batch was just staged.

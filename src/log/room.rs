@@ -129,6 +129,7 @@ impl PartitionLog {
         let before = std::mem::replace(self, empty);
         self.state = before.state;
         self.replication = before.is_replica().then(|| Replication::new(self.end, self.end));
+        self.inherit_leadership(&before);
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_record(&before);
         self.inherit_mismatches(&before);

@@ -79,6 +79,7 @@ impl PartitionLog {
 
     pub(super) fn begin_truncation(&mut self) -> Result<(), AppendError> {
         assert!(self.is_replica(), "only a replica is truncated");
+        assert!(self.leadership().is_none(), "a leader is never truncated");
         self.check_serving()?;
         if self.is_truncating() {
             return Err(AppendError::Offline { reason: "a truncation was not ended".to_owned() });

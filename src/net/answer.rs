@@ -181,7 +181,7 @@ pub async fn send(
     Ok(())
 }
 
-/// `false` when the engine can't splice now; what is left of the slice has to be copied then.
+/// `false` when what is left of the slice can't be spliced now, and has to be copied.
 async fn splice(
     socket: &Socket,
     slice: &mut ReadSlice,
@@ -195,6 +195,9 @@ async fn splice(
         cached::send(socket, slice, &progress).await?;
         if slice.length.0 == 0 {
             break;
+        }
+        if !slice.is_immutable() {
+            return Ok(false);
         }
         let in_file = slice.prefix(slice.cached().start() - slice.at);
         match slice.core.send_slice(&in_file, socket.descriptor()) {

@@ -341,6 +341,7 @@ impl Core {
                 // What the recovery synced may be visible now.
                 let end = cell.log().cursors().high_watermark;
                 cell.waiting.borrow_mut().release(end);
+                cell.waiting.borrow_mut().release_stored(|| cell.log().stored_end());
                 tracing::warn!(partition = %directory, "there is space again: writing goes on");
             }
             Err(OpenError::Disk { error, .. })

@@ -18,7 +18,7 @@ use crate::format::producer_snapshot::ProducerEntry;
 use crate::log::producers::{Marker, ProducerState};
 use crate::log::{
     AdvanceError, AppendError, AppendOrigin, Appended, Completed, Cursors, LogConfig, LogState,
-    Logs, PartitionLog,
+    Logs, PartitionLog, ReadLimit,
 };
 use crate::shard::engine::{Core, now};
 use crate::shard::error::EngineError;
@@ -309,35 +309,34 @@ impl Partition {
 
     /// Waits until the high watermark is beyond `offset`, or the partition stops serving.
     pub async fn changed(&self, beyond: Offset) {
-        let place = self.cell.waiting.borrow_mut().place();
-        let waiting = Waits { cell: &self.cell, place };
-        poll_fn(|context| {
-            let log = waiting.cell.log();
-            let serving = matches!(log.state(), LogState::Serving | LogState::ReadOnly(_));
-            if beyond < log.cursors().high_watermark || !serving {
-                return Poll::Ready(());
-            }
-            let mut waits = waiting.cell.waiting.borrow_mut();
-            waits.for_more(waiting.place, beyond, context.waker());
-            Poll::Pending
-        })
-        .await;
+        let awaited =
+            |log: &PartitionLog| (log.cursors().high_watermark <= beyond).then_some(beyond);
+        self.wait_as_reader(ReadLimit::HighWatermark, awaited).await;
     }
 
     /// Waits until the last stable offset is beyond `offset`, or the partition stops serving.
     pub async fn changed_stable(&self, beyond: Offset) {
+        // It only ever moves with the high watermark: a marker counts when that has passed it.
+        self.wait_as_reader(ReadLimit::HighWatermark, |log| {
+            (log.last_stable() <= beyond).then(|| log.cursors().high_watermark)
+        })
+        .await;
+    }
+
+    /// Waits for as long as `awaited` names an offset that the limit has yet to pass. In a replica
+    /// the wait also ends with a new leader or epoch.
+    pub(super) async fn wait_as_reader(
+        &self,
+        limit: ReadLimit,
+        awaited: impl Fn(&PartitionLog) -> Option<Offset>,
+    ) {
         let place = self.cell.waiting.borrow_mut().place();
-        let waiting = Waits { cell: &self.cell, place };
+        let waits = Waits { cell: &self.cell, place };
         poll_fn(|context| {
-            let log = waiting.cell.log();
-            let serving = matches!(log.state(), LogState::Serving | LogState::ReadOnly(_));
-            if beyond < log.last_stable() || !serving {
-                return Poll::Ready(());
-            }
-            // It only ever moves with the high watermark: a marker counts when that has passed it.
-            let high_watermark = log.cursors().high_watermark;
-            let mut waits = waiting.cell.waiting.borrow_mut();
-            waits.for_more(waiting.place, high_watermark, context.waker());
+            let (log, mut waiting) = (waits.cell.log(), waits.cell.waiting.borrow_mut());
+            let goes_on = log.check_readable().is_ok() && !waiting.is_interrupted(place);
+            let Some(beyond) = awaited(&log).filter(|_| goes_on) else { return Poll::Ready(()) };
+            waiting.for_more(place, (limit, beyond), context.waker());
             Poll::Pending
         })
         .await;
@@ -466,6 +465,7 @@ impl Partition {
     /// # Errors
     /// [`EngineError::Disk`] when the renaming fails.
     pub async fn retire(&self, renamed: Place) -> Result<(), EngineError> {
+        self.resign();
         self.core.drained(&self.cell).await;
         // Answers that are under way go on from the file. On a full disk they fail instead.
         let _ =
@@ -529,12 +529,23 @@ impl HighWatermarkWait {
     }
 }
 
+impl Drop for HighWatermarkWait {
+    fn drop(&mut self) {
+        if let Some(waker) = &self.waker {
+            self.cell.waiting.borrow_mut().forget_ack(self.due, waker);
+        }
+    }
+}
+
 impl Future for HighWatermarkWait {
     type Output = Result<(), AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match self.outcome() {
-            Some(outcome) => Poll::Ready(outcome),
+            Some(outcome) => {
+                self.waker = None;
+                Poll::Ready(outcome)
+            }
             None => {
                 let known = self.waker.as_ref().is_some_and(|it| it.will_wake(context.waker()));
                 if !known {

@@ -23,7 +23,7 @@ use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
 use crate::format::batch::BatchHeader;
 use crate::format::scan::{self, Scan, Window};
 use crate::log::producers::Ended;
-use crate::log::{Located, Slice};
+use crate::log::{Located, ReadLimit, Slice};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
 use crate::shard::runtime;
@@ -83,7 +83,8 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        self.past_damage(|| self.locate_once((offset, None), (bytes_max, at_least_one))).await
+        let range = (offset, ReadLimit::HighWatermark, None);
+        self.past_damage(|| self.locate_once(range, (bytes_max, at_least_one))).await
     }
 
     /// The same with no batch from `stable` on.
@@ -93,23 +94,23 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let limits = (bytes_max, at_least_one);
-        self.past_damage(|| self.locate_once((offset, Some(stable)), limits)).await
+        let range = (offset, ReadLimit::HighWatermark, Some(stable));
+        self.past_damage(|| self.locate_once(range, (bytes_max, at_least_one))).await
     }
 
-    async fn locate_once(
+    pub(super) async fn locate_once(
         &self,
-        (offset, stable): (Offset, Option<Offset>),
+        (offset, limit, stable): (Offset, ReadLimit, Option<Offset>),
         limits: (ByteCount, bool),
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let found = self.start(offset, limits.0).await?;
+        let found = self.start(offset, limit, limits.0).await?;
         let Some((mut slice, start, _pin)) = found else { return Ok(None) };
         if stable.is_some_and(|it| it <= offset) {
             return Ok(None);
         }
         // The end is a batch's, too: transactions begin with one.
         if let Some(stable) = stable.filter(|it| slice.next_segment.is_none_or(|next| *it < next))
-            && let Some((end, at, _pin)) = self.start(stable, ByteCount(0)).await?
+            && let Some((end, at, _pin)) = self.start(stable, limit, ByteCount(0)).await?
             && end.file == slice.file
         {
             slice.end = slice.end.min(at);
@@ -165,10 +166,11 @@ impl Partition {
     async fn start(
         &self,
         mut offset: Offset,
+        limit: ReadLimit,
         bytes: ByteCount,
     ) -> Result<Option<(Slice, Position, FilePin)>, ReadError> {
         loop {
-            let Some(slice) = self.slice(offset).await? else { return Ok(None) };
+            let Some(slice) = self.slice(offset, limit).await? else { return Ok(None) };
             let (log, mut from) = ((slice.segment, slice.file), slice.at);
             let pin = FilePin::new(self, slice.segment, slice.file);
             let is_known = slice.exact && self.entry_at(log, slice.at).is_none();
@@ -200,9 +202,9 @@ impl Partition {
         }
     }
 
-    async fn slice(&self, offset: Offset) -> Result<Option<Slice>, ReadError> {
+    async fn slice(&self, offset: Offset, limit: ReadLimit) -> Result<Option<Slice>, ReadError> {
         loop {
-            let located = self.cell.log_mut().locate(offset)?;
+            let located = self.cell.log_mut().locate_to(offset, limit)?;
             match located {
                 Located::Empty => return Ok(None),
                 Located::Load(plan) => self.load(plan).await?,

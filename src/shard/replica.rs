@@ -1,8 +1,9 @@
 //! A partition as a follower uses it: the leader's batches, high watermark and log start go in.
 //! None of this is part of the library's interface.
 
-use std::future::{Future, poll_fn};
-use std::task::{Poll, Waker};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 
 use crate::format::batch::RecordBatch;
 use crate::log::{AppendError, Opening, PartitionLog, RecoveryReport, ReplicateError};
@@ -10,6 +11,16 @@ use crate::shard::engine::{Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{Partition, PartitionCell, Term};
 use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
+
+/// The future of [`Partition::wait_until_stored`].
+#[doc(hidden)]
+pub struct StoredWait {
+    cell: Rc<PartitionCell>,
+    due: Offset,
+    term: Term,
+    /// Who is woken already when it is due.
+    waker: Option<Waker>,
+}
 
 #[doc(hidden)]
 impl Engine {
@@ -62,22 +73,8 @@ impl Partition {
     ///
     /// # Errors
     /// The future's [`AppendError`] when the partition has dropped these batches before that.
-    pub fn wait_until_stored(
-        &self,
-        due: Offset,
-    ) -> impl Future<Output = Result<(), AppendError>> + Unpin + use<> {
-        let (cell, term) = (self.cell.clone(), self.cell.term());
-        let mut registered: Option<Waker> = None;
-        poll_fn(move |context| {
-            if let Some(outcome) = stored_outcome(&cell, &term, due) {
-                return Poll::Ready(outcome);
-            }
-            if !registered.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
-                cell.waiting.borrow_mut().for_store(due, context.waker());
-                registered = Some(context.waker().clone());
-            }
-            Poll::Pending
-        })
+    pub fn wait_until_stored(&self, due: Offset) -> StoredWait {
+        StoredWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
     }
 
     /// First offset that is not as durable as the tier promises.
@@ -99,8 +96,12 @@ impl Partition {
         self.cell.log_mut().follow_log_start(offset);
     }
 
-    /// Another broker leads the partition in `epoch`.
+    /// Another broker leads the partition in `epoch`, so this one [resigns](Partition::resign).
     pub fn become_follower(&self, epoch: LeaderEpoch) {
+        self.resign();
+        if self.leader_epoch() != epoch {
+            self.cell.waiting.borrow_mut().interrupt_readers();
+        }
         self.cell.log_mut().become_follower(epoch);
     }
 
@@ -112,6 +113,21 @@ impl Partition {
     /// Whether it was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.cell.log().is_replica()
+    }
+}
+
+impl Future for StoredWait {
+    type Output = Result<(), AppendError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(outcome) = stored_outcome(&self.cell, &self.term, self.due) {
+            return Poll::Ready(outcome);
+        }
+        if !self.waker.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
+            self.cell.waiting.borrow_mut().for_store(self.due, context.waker());
+            self.waker = Some(context.waker().clone());
+        }
+        Poll::Pending
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::disk::{FileId, Plan, PlanTag, Step, plain};
+use crate::disk::{DiskError, FileId, Plan, PlanTag, Step, plain};
 use crate::log::{CachedSuffix, WeakSuffix};
 use crate::ring::Source;
 use crate::shard::engine::{Core, Engine};
@@ -23,6 +23,7 @@ use crate::shard::lent;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::{ReadError, fill_start};
 use crate::shard::storage::{EngineKind, Storage};
+use crate::shard::truncation::CutFlag;
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
@@ -32,6 +33,8 @@ pub struct ReadSlice {
     /// How many bytes.
     pub length: ByteCount,
     pub(crate) core: Rc<Core>,
+    /// Of a slice beyond the high watermark, where a truncation cuts the file in place.
+    cut: Option<CutFlag>,
 }
 
 #[derive(Clone)]
@@ -53,6 +56,7 @@ pub(crate) struct LentSlice {
     loan: Loan,
     at: Position,
     length: ByteCount,
+    cut: Option<CutFlag>,
 }
 
 /// A slice's file, which is not parked meanwhile.
@@ -84,7 +88,20 @@ pub(crate) struct Pinned {
 
 impl ReadSlice {
     pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
-        ReadSlice { core: pin.partition.core.clone(), origin: Origin::Own(pin), at, length }
+        let core = pin.partition.core.clone();
+        ReadSlice { core, origin: Origin::Own(pin), at, length, cut: None }
+    }
+
+    /// For a slice that was just located, and may reach beyond the high watermark.
+    pub(super) fn guarded(self) -> ReadSlice {
+        let end = self.at + self.length;
+        let pin = self.pin().filter(|it| !it.partition.cell.log().is_committed(it.segment, end));
+        ReadSlice { cut: pin.map(|it| it.partition.cell.next_cut()), ..self }
+    }
+
+    /// Whether its bytes in the file never change, so that a socket may refer to their pages.
+    pub(crate) fn is_immutable(&self) -> bool {
+        self.cut.is_none()
     }
 
     /// Whether its segment will never have more: a reader behind it has no reason to wait.
@@ -114,7 +131,14 @@ impl ReadSlice {
         fill_start(buffer, missing, |start| self.read_file(start)).await
     }
 
-    async fn read_file(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
+    async fn read_file(&self, buffer: BytesMut) -> Result<BytesMut, ReadError> {
+        let read = self.read_origin(buffer).await;
+        // Other batches may stand there now, with good checksums.
+        let is_cut = self.cut.as_ref().is_some_and(CutFlag::is_set);
+        if is_cut { Err(ReadError::Disk(DiskError::UnexpectedEnd)) } else { read }
+    }
+
+    async fn read_origin(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
         match &self.origin {
             Origin::Own(pin) => self.core.read_file(pin.file, self.at, buffer).await,
             Origin::Lent(loan) if self.core.options.kind == EngineKind::Ring => {
@@ -191,7 +215,8 @@ impl ReadSlice {
     /// Its first `length` bytes.
     pub(crate) fn prefix(&self, length: ByteCount) -> ReadSlice {
         assert!(length <= self.length);
-        ReadSlice { origin: self.origin.clone(), at: self.at, length, core: self.core.clone() }
+        let (origin, core, cut) = (self.origin.clone(), self.core.clone(), self.cut.clone());
+        ReadSlice { origin, at: self.at, length, core, cut }
     }
 
     /// Takes the first `length` bytes off, to be read on their own.
@@ -208,7 +233,7 @@ impl ReadSlice {
         let file = self.core.loan_of(self.pin()?.file, files_max)?;
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
-        Some(LentSlice { loan, at: self.at, length: self.length })
+        Some(LentSlice { loan, at: self.at, length: self.length, cut: self.cut.clone() })
     }
 }
 
@@ -222,8 +247,8 @@ impl Drop for HeldFile<'_> {
 
 impl Engine {
     /// What another shard has lent, to be sent by this one.
-    pub(crate) fn borrow_slice(&self, LentSlice { loan, at, length }: LentSlice) -> ReadSlice {
-        ReadSlice { origin: Origin::Lent(Rc::new(loan)), at, length, core: self.core.clone() }
+    pub(crate) fn borrow_slice(&self, LentSlice { loan, at, length, cut }: LentSlice) -> ReadSlice {
+        ReadSlice { origin: Origin::Lent(Rc::new(loan)), at, length, core: self.core.clone(), cut }
     }
 }
 

@@ -4,6 +4,8 @@
 use std::cell::{Cell, OnceCell};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
@@ -38,6 +40,9 @@ pub enum TruncateError {
     /// The log is read-only, offline or closed.
     #[error("{}", .0.replica_message())]
     NotServing(#[from] AppendError),
+    /// The log has been elected since the truncation was asked for.
+    #[error("this broker leads the partition")]
+    Leading,
     /// The log is offline now.
     #[error("the truncation has failed: {0}")]
     Failed(String),
@@ -62,7 +67,14 @@ pub(super) struct Cuts {
     turn: Mutex<()>,
     begun: Cell<u64>,
     blocks_reads: Cell<bool>,
+    /// The flag of the next one, if anybody has asked for it.
+    next: Cell<Option<CutFlag>>,
 }
+
+/// Tells readers on any shard that a truncation has begun. It is set before a file changes, so
+/// what was read while it is still clear is from before the cut.
+#[derive(Clone, Default)]
+pub(super) struct CutFlag(Arc<AtomicBool>);
 
 /// Why a partition goes offline, and the same in more words.
 struct Failure(Cause, String);
@@ -112,11 +124,17 @@ impl Partition {
 
     async fn truncate_alone(&self, truncation: Truncation) -> Result<Offset, TruncateError> {
         self.check_attached()?;
+        if self.leadership().is_some() {
+            return Err(TruncateError::Leading);
+        }
         self.cell.log().append_refusal().map_or(Ok(()), Err)?;
         if !self.cell.log().is_changed_by(truncation) {
             return Ok(self.cursors().next);
         }
         self.core.in_turn(|logs| logs.begin_truncation(self.cell.number))?;
+        if let Some(CutFlag(flag)) = self.cell.cuts.next.take() {
+            flag.store(true, Ordering::SeqCst);
+        }
         self.cell.block_reads(true);
         let replaced = self.replace_log(truncation).await;
         self.cell.block_reads(false);
@@ -217,6 +235,13 @@ impl PartitionCell {
         self.cuts.begun.get()
     }
 
+    /// The flag that the next truncation sets.
+    pub(super) fn next_cut(&self) -> CutFlag {
+        let flag = self.cuts.next.take().unwrap_or_default();
+        self.cuts.next.set(Some(flag.clone()));
+        flag
+    }
+
     /// Waits until no truncation keeps reads waiting; returns [`PartitionCell::cuts_begun`].
     pub(super) async fn between_cuts(&self) -> u64 {
         while self.cuts.blocks_reads.get() {
@@ -229,6 +254,12 @@ impl PartitionCell {
         self.cuts.begun.set(self.cuts_begun() + u64::from(blocks));
         self.cuts.blocks_reads.set(blocks);
         self.loaded.notify_waiters();
+    }
+}
+
+impl CutFlag {
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
+use crate::log::ReadLimit;
 use crate::units::Offset;
 
 /// The tasks that wait on one partition's high watermark.
@@ -16,7 +17,11 @@ pub struct Waiting {
     stores: VecDeque<(Offset, Waker)>,
     /// Fetches by place; whatever moves the watermark wakes those that it passes.
     readers: BTreeMap<u64, Reader>,
+    /// The same for followers' fetches, which wait for what is stored.
+    followers: BTreeMap<u64, Reader>,
     places: u64,
+    /// The wait of this place and of all earlier ones is over, whatever has moved.
+    interrupted: u64,
 }
 
 struct Reader {
@@ -37,8 +42,20 @@ impl Waiting {
 
     /// Wakes those for whom enough is stored. `end` is asked only if anybody waits.
     pub fn release_stored(&mut self, end: impl FnOnce() -> Offset) {
-        if !self.stores.is_empty() {
-            wake_due(&mut self.stores, end());
+        if !(self.stores.is_empty() && self.followers.is_empty()) {
+            let end = end();
+            wake_due(&mut self.stores, end);
+            wake_passed(&mut self.followers, end);
+        }
+    }
+
+    /// Takes back a [`Waiting::for_ack`] whose producer has given up. The high watermark may stand
+    /// still for long, while producers try again and again.
+    pub fn forget_ack(&mut self, due: Offset, waker: &Waker) {
+        let first = self.acks.partition_point(|(other, _)| *other < due);
+        let mut same = self.acks.range(first..).take_while(|(other, _)| *other == due);
+        if let Some(at) = same.position(|(_, other)| other.will_wake(waker)) {
+            self.acks.remove(first + at);
         }
     }
 
@@ -48,38 +65,58 @@ impl Waiting {
         self.places
     }
 
-    /// Wakes `waker` once the high watermark is beyond `offset`; a place holds one waker.
-    pub fn for_more(&mut self, place: u64, beyond: Offset, waker: &Waker) {
-        self.readers.insert(place, Reader { beyond, waker: waker.clone() });
+    /// Wakes `waker` once the limit is beyond an offset; a place holds one waker.
+    pub fn for_more(&mut self, place: u64, (limit, beyond): (ReadLimit, Offset), waker: &Waker) {
+        let readers = match limit {
+            ReadLimit::HighWatermark => &mut self.readers,
+            ReadLimit::Stored => &mut self.followers,
+        };
+        readers.insert(place, Reader { beyond, waker: waker.clone() });
+    }
+
+    /// Ends the waits of all readers: the partition has another leader or epoch.
+    pub fn interrupt_readers(&mut self) {
+        self.interrupted = self.places;
+        wake_passed(&mut self.readers, Offset::MAX);
+        wake_passed(&mut self.followers, Offset::MAX);
+    }
+
+    pub fn is_interrupted(&self, place: u64) -> bool {
+        place <= self.interrupted
     }
 
     /// The reader of this place waits no longer: a long poll may have timed out.
     pub fn forget(&mut self, place: u64) {
-        self.readers.remove(&place);
+        self.readers.remove(&place).or_else(|| self.followers.remove(&place));
     }
 
     /// The high watermark is now `end`: wakes everything that is due.
     pub fn release(&mut self, end: Offset) {
         wake_due(&mut self.acks, end);
-        self.readers.retain(|_, reader| {
-            let waits = end <= reader.beyond;
-            if !waits {
-                reader.waker.wake_by_ref();
-            }
-            waits
-        });
+        wake_passed(&mut self.readers, end);
     }
 
     /// Wakes everything: the partition went offline, and each must look for itself.
     pub fn release_all(&mut self) {
         self.acks.drain(..).chain(self.stores.drain(..)).for_each(|(_, waker)| waker.wake());
         std::mem::take(&mut self.readers).into_values().for_each(|reader| reader.waker.wake());
+        wake_passed(&mut self.followers, Offset::MAX);
     }
 }
 
 fn insert(queue: &mut VecDeque<(Offset, Waker)>, due: Offset, waker: &Waker) {
     let at = queue.partition_point(|(other, _)| *other <= due);
     queue.insert(at, (due, waker.clone()));
+}
+
+fn wake_passed(readers: &mut BTreeMap<u64, Reader>, end: Offset) {
+    readers.retain(|_, reader| {
+        let waits = end <= reader.beyond;
+        if !waits {
+            reader.waker.wake_by_ref();
+        }
+        waits
+    });
 }
 
 fn wake_due(queue: &mut VecDeque<(Offset, Waker)>, end: Offset) {
@@ -118,9 +155,9 @@ mod tests {
         waiting.for_ack(Offset(5), &ack_waker);
         waiting.for_ack(Offset(3), &ack_waker);
         let (place, gone) = (waiting.place(), waiting.place());
-        waiting.for_more(place, Offset(3), &reader_waker);
-        waiting.for_more(place, Offset(3), &reader_waker);
-        waiting.for_more(gone, Offset(3), &reader_waker);
+        for place in [place, place, gone] {
+            waiting.for_more(place, (ReadLimit::HighWatermark, Offset(3)), &reader_waker);
+        }
         waiting.forget(gone);
         waiting.release(Offset(3));
         assert_eq!(ack.0.load(Ordering::Relaxed), 1);

@@ -14,7 +14,7 @@ impl Logs {
     /// It does not serve, or is being truncated.
     ///
     /// # Panics
-    /// When it is no replica.
+    /// When it is no replica, or leads.
     pub fn begin_truncation(&mut self, number: u32) -> Result<(), AppendError> {
         self.log_mut(number).begin_truncation()
     }

@@ -303,9 +303,10 @@ impl PartitionLog {
         self.inherit_txn_indexes(&before);
         self.inherit_mismatches(&before);
         self.set_first_dirty(before.first_dirty());
+        self.inherit_leadership(&before);
         self.epochs = before.epochs;
         self.epochs.truncate_from_end(self.cursors.log_end);
-        if !self.is_replica() {
+        if self.leadership().is_some() {
             self.become_leader(before.leader_epoch, now);
         }
         self.housekeeping.has_new_epochs = true;

@@ -9,6 +9,7 @@ mod coordinators;
 mod follower;
 #[cfg(feature = "server")]
 mod image;
+mod leader;
 mod lifecycle;
 #[cfg(feature = "server")]
 mod observer;

@@ -17,7 +17,7 @@ pub(super) struct Pending {
 enum Stage {
     Unsent,
     Queued,
-    /// The answer says that this broker's state is old.
+    /// It was answered, and only the image can end it.
     AwaitingImage,
 }
 
@@ -59,7 +59,9 @@ impl Leadership {
         };
         pending.stage = Stage::AwaitingImage;
         match &outcome.result {
-            Ok(state) if self.is_own(state) => {
+            // A smaller ISR counts only from the image, which also has the min ISR by which the
+            // controller has decided whether those who left may still be elected.
+            Ok(state) if self.is_own_expansion(state) => {
                 return self.commit(&state.isr, state.partition_epoch, now);
             }
             // The controller checks the partition epoch first, so it has not made the change.
@@ -117,10 +119,11 @@ impl Leadership {
         self.pending = Some(Pending { change, stage: Stage::Unsent });
     }
 
-    /// Whether an answer is a state of this leadership, with no member that it has not waited for.
-    fn is_own(&self, state: &Committed) -> bool {
+    /// Whether an answer is a state of this leadership whose ISR is the maximal one.
+    fn is_own_expansion(&self, state: &Committed) -> bool {
         (state.leader, state.leader_epoch) == (self.settings.broker, self.leader_epoch)
             && state.partition_epoch >= self.partition_epoch
-            && state.isr.iter().all(|member| self.maximal_isr().any(|it| it == *member))
+            && state.isr.len() == self.maximal_isr().count()
+            && self.maximal_isr().all(|it| state.isr.contains(&it))
     }
 }

@@ -38,7 +38,7 @@ impl Leadership {
         let has_offset = |it: &Progress| {
             it.last_fetch.is_some_and(|it| it.log_start <= Some(offset) && offset <= it.offset)
         };
-        let members = self.followers.iter().filter(|it| it.is_in_isr && it.is_eligible());
+        let members = self.followers.iter().filter(|it| it.is_in_isr && it.is_available());
         let candidates = members.filter(|it| has_offset(it) && is_in_consumers_rack(it.broker));
         candidates.max_by_key(|it| (it.end(), it.caught_up_at)).map(|it| it.broker)
     }

@@ -108,7 +108,7 @@ impl Leadership {
         }
         // Without this, a follower that returns under load might never reach the high watermark.
         let is_about_to_join = |it: &Progress| {
-            it.is_eligible() && it.was_caught_up_within(self.settings.lag_ms_max, now)
+            it.is_available() && it.was_caught_up_within(self.settings.lag_ms_max, now)
         };
         let counts = |it: &&Progress| self.is_in_maximal_isr(it) || is_about_to_join(it);
         self.followers.iter().filter(counts).map(|it| it.end().unwrap_or(Offset(0))).min()

@@ -47,10 +47,16 @@ impl Progress {
     }
 
     /// Whether the controller would take it into the ISR, as far as the image tells (KIP-841).
+    /// An offline replica may join: that is how one that was cut while in the ELR leaves it.
     pub fn is_eligible(&self) -> bool {
         let (Some(peer), Some(fetch)) = (self.peer, self.last_fetch) else { return false };
-        let is_active = !peer.is_fenced && !peer.is_shutting_down && !peer.is_offline;
+        let is_active = !peer.is_fenced && !peer.is_shutting_down;
         is_active && [BROKER_EPOCH_NONE, peer.broker_epoch].contains(&fetch.broker_epoch)
+    }
+
+    /// Whether it is eligible and online, so that it can be expected to go on fetching.
+    pub fn is_available(&self) -> bool {
+        self.is_eligible() && self.peer.is_some_and(|it| !it.is_offline)
     }
 
     pub fn was_caught_up_within(&self, lag_ms_max: i64, now: Timestamp) -> bool {

@@ -46,6 +46,14 @@ fn a_follower_joins_only_as_the_active_process_that_has_fetched() {
 }
 
 #[test]
+fn an_offline_replica_that_has_caught_up_joins() {
+    let mut scene = Scene::new(&[1], 2);
+    scene.publish(|it| it.peer(2).is_offline = true);
+    scene.fetch(2, START);
+    assert_eq!(members(&scene.change()), [(1, 10), (2, 20)]);
+}
+
+#[test]
 fn a_member_leaves_when_it_has_not_been_caught_up_for_the_lag_time() {
     let mut scene = Scene::new(&[1, 2, 3], 2);
     // Neither is ever at the end, but broker 2 always reaches where the end was.

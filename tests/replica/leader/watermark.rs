@@ -72,7 +72,7 @@ fn it_waits_for_a_follower_that_keeps_up_until_that_can_join() {
 }
 
 #[test]
-fn it_does_not_wait_for_a_follower_that_cannot_join() {
+fn it_does_not_wait_for_a_follower_that_has_left() {
     let hindrances: [fn(&mut Peer); 4] = [
         |it| it.is_shutting_down = true,
         |it| it.is_fenced = true,

@@ -146,14 +146,25 @@ fn apis_json(apis: &[(i16, i16, i16)]) -> Value {
 type Found = Vec<(i32, LogDirectory)>;
 
 async fn log_directories(client: &Client, only: Option<i32>) -> Result<Found, ClientError> {
-    let ids: Vec<i32> = match only {
-        Some(id) => vec![id],
-        None => client.describe_cluster().await?.brokers.iter().map(|one| one.id).collect(),
+    let nodes = match only {
+        Some(id) => vec![(id, false)],
+        None => {
+            client.describe_cluster().await?.brokers.iter().map(|it| (it.id, it.fenced)).collect()
+        }
     };
     let mut found = Vec::new();
-    for id in ids {
-        let directories = client.log_directories(id).await?;
-        found.extend(directories.into_iter().map(|directory| (id, directory)));
+    for &(id, is_fenced) in &nodes {
+        if is_fenced {
+            output::say(&format!("warning: broker {id} is fenced, and left out"));
+            continue;
+        }
+        match client.log_directories(id).await {
+            Ok(directories) => found.extend(directories.into_iter().map(|it| (id, it))),
+            Err(error) if 1 < nodes.len() && error.is_retriable() => {
+                output::say(&format!("warning: broker {id} is left out: {error}"));
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok(found)
 }

@@ -87,7 +87,10 @@ async fn create_one<W: Write>(
         configs: create.config.clone(),
     };
     let (line, id) = match client.create_topic(&topic).await {
-        Ok(id) => (format!("created topic {name} ({id})"), Some(id.to_string())),
+        Ok(id) => {
+            client.await_topic(name.as_str(), topic.partitions).await;
+            (format!("created topic {name} ({id})"), Some(id.to_string()))
+        }
         Err(error)
             if create.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) =>
         {
@@ -128,7 +131,10 @@ async fn delete_one<W: Write>(
 
 async fn add_partitions(client: &Client, name: &str, total: i32) -> Result<(), CommandError> {
     let present = find(client, name).await?.partitions.len();
-    let Err(error) = client.add_partitions(name, total).await else { return Ok(()) };
+    let Err(error) = client.add_partitions(name, total).await else {
+        client.await_topic(name, total).await;
+        return Ok(());
+    };
     if usize::try_from(total).is_ok_and(|total| total > present) {
         return Err(error.into());
     }

@@ -1,9 +1,11 @@
 //! A client of a whole cluster: connections, leaders, and another try when they change.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use kafka_protocol::messages::{MetadataRequest, TopicName};
@@ -14,8 +16,10 @@ use super::error::ClientError;
 use super::login;
 use super::produce::check_topic;
 use super::security::Security;
+use super::silence;
 use crate::units::TopicId;
 use crate::wire::StrBytes;
+use crate::wire::error::ErrorCode;
 use crate::wire::versions::api;
 
 /// How a client behaves.
@@ -53,14 +57,41 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     security: Security,
-    /// The connection that stands for every address, if there is one.
-    only: Option<Connection>,
+    /// The connection that is asked for metadata, if it is a given one. Without `connect` it also
+    /// stands for every address.
+    given: Option<Connection>,
+    connect: Option<Connect>,
     /// Never held across a wait.
     state: Mutex<State>,
 }
 
+/// Gives a gateway's client its connection to an address.
+pub(crate) struct Connect(pub Box<dyn Fn(String) -> Connecting + Send + Sync>);
+
+type Connecting = BoxFuture<'static, Result<Connection, ClientError>>;
+
+impl std::fmt::Debug for Connect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Connect")
+    }
+}
+
+/// A client that is not kept alive by this.
+pub(super) struct WeakClient(Weak<Inner>);
+
+impl WeakClient {
+    pub(super) fn upgrade(&self) -> Option<Client> {
+        Some(Client { inner: self.0.upgrade()? })
+    }
+}
+
 #[derive(Debug, Default)]
 struct State {
+    /// Where the last question for any broker went. Brokers learn of a change at different times,
+    /// so staying with one keeps the answers from going back.
+    asked: Option<String>,
+    /// Whether an answer has ever named more than one broker.
+    has_several_brokers: bool,
     /// By address.
     connections: HashMap<String, Connection>,
     /// Addresses of brokers, by their number.
@@ -145,17 +176,23 @@ impl Client {
         for address in &bootstrap {
             check_address(address)?;
         }
-        let inner = Inner { bootstrap, options, security, only: None, state: Mutex::default() };
+        let state = Mutex::default();
+        let inner = Inner { bootstrap, options, security, given: None, connect: None, state };
         let client = Client { inner: Arc::new(inner) };
         client.any_connection().await?;
         Ok(client)
     }
 
-    /// A client that uses this connection for everything, whatever addresses the broker tells.
-    pub(crate) fn over(connection: Connection, options: ClientOptions) -> Client {
-        let (bootstrap, only) = (vec![connection.address().to_owned()], Some(connection));
+    /// A client that asks this connection for metadata. Without `connect` it uses it for
+    /// everything, whatever addresses the broker tells.
+    pub(crate) fn over(
+        connection: Connection,
+        connect: Option<Connect>,
+        options: ClientOptions,
+    ) -> Client {
+        let (bootstrap, given) = (vec![connection.address().to_owned()], Some(connection));
         let (security, state) = (Security::default(), Mutex::default());
-        Client { inner: Arc::new(Inner { bootstrap, options, security, only, state }) }
+        Client { inner: Arc::new(Inner { bootstrap, options, security, given, connect, state }) }
     }
 
     /// Another client of the same brokers, as the same user, with connections of its own.
@@ -163,16 +200,47 @@ impl Client {
     /// # Errors
     /// As [`Client::connect`].
     pub async fn sibling(&self, options: ClientOptions) -> Result<Client, ClientError> {
-        let Inner { bootstrap, security, .. } = &*self.inner;
-        Client::connect_secured(&bootstrap.join(","), options, security.clone()).await
+        let security = self.inner.security.clone();
+        Client::connect_secured(&self.addresses().join(","), options, security).await
     }
 
     /// A connection that nobody shares, unless the client has only one.
     pub(super) async fn open(&self, address: &str) -> Result<Connection, ClientError> {
-        if let Some(only) = &self.inner.only {
-            return if only.is_closed() { Err(only.lost()) } else { Ok(only.clone()) };
+        let Inner { options, security, given, connect, .. } = &*self.inner;
+        let opened = match (connect, given) {
+            (Some(connect), _) => connect.0(address.to_owned()).await,
+            (None, Some(given)) => return unless_closed(given),
+            (None, None) => Connection::open_secured(address, &options.connection, security).await,
+        };
+        match opened {
+            // Another broker takes its work over, so this is worth another try.
+            Err(ClientError::Timeout { .. }) if self.has_several_brokers() => {
+                let source = io::ErrorKind::TimedOut.into();
+                Err(ClientError::Connect { address: address.to_owned(), source })
+            }
+            other => other,
         }
-        Connection::open_secured(address, &self.options().connection, &self.inner.security).await
+    }
+
+    /// Whether the cluster has had more than one broker, as far as the client has seen.
+    pub(crate) fn has_several_brokers(&self) -> bool {
+        self.state().has_several_brokers
+    }
+
+    /// Those that it was given, then those of the other brokers that it knows.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let (mut all, state) = (self.inner.bootstrap.clone(), self.state());
+        if state.has_several_brokers {
+            let mut others = Vec::from_iter(state.brokers.values().cloned());
+            others.retain(|it| !all.contains(it));
+            others.sort();
+            all.extend(others);
+        }
+        all
+    }
+
+    pub(super) fn connections(&self) -> Vec<Connection> {
+        self.state().connections.values().filter(|it| !it.is_closed()).cloned().collect()
     }
 
     /// The options that it was made with.
@@ -196,7 +264,15 @@ impl Client {
 
     async fn try_metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
         topics.unwrap_or_default().iter().try_for_each(|topic| check_topic(topic))?;
-        let connection = self.any_connection().await?;
+        self.metadata_at(&self.any_connection().await?, topics).await
+    }
+
+    /// What one broker says.
+    pub(super) async fn metadata_at(
+        &self,
+        connection: &Connection,
+        topics: Option<&[&str]>,
+    ) -> Result<Cluster, ClientError> {
         let header = connection.header(api::METADATA)?;
         let name = |topic: &&str| {
             let name = TopicName(StrBytes::from_string((*topic).to_owned()));
@@ -221,22 +297,25 @@ impl Client {
     /// [`ClientError::NoLeader`], [`ClientError::Refused`] for an unknown topic, and what keeps it
     /// from connecting.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<Connection, ClientError> {
+        self.connection_to(&self.leader_address(topic, partition).await?).await
+    }
+
+    /// Host and port of the partition's leader.
+    pub(crate) async fn leader_address(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<String, ClientError> {
         let known = |state: &State| state.leaders.get(topic)?.get(&partition).cloned();
         let found = known(&self.state());
-        let address = match found {
-            Some(address) => address,
-            None => {
-                let cluster = self.try_metadata(Some(&[topic])).await?;
-                for topic in &cluster.topics {
-                    let what = || format!("looking for topic {:?}", topic.name);
-                    ClientError::check(topic.error_code, what)?;
-                }
-                let found = known(&self.state());
-                let topic = topic.to_owned();
-                found.ok_or(ClientError::NoLeader { topic, partition })?
-            }
-        };
-        self.connection_to(&address).await
+        if let Some(address) = found {
+            return Ok(address);
+        }
+        for topic in &self.try_metadata(Some(&[topic])).await?.topics {
+            ClientError::check(topic.error_code, || format!("looking for topic {:?}", topic.name))?;
+        }
+        let found = known(&self.state());
+        found.ok_or(ClientError::NoLeader { topic: topic.to_owned(), partition })
     }
 
     /// A connection to the broker with this number.
@@ -270,7 +349,13 @@ impl Client {
         match cluster.controller {
             // No broker says so: each passes changes on.
             -1 => self.any_connection().await,
-            id => self.broker(id).await,
+            id => match self.broker(id).await {
+                // With KRaft it is any broker, and one that has died is named until it is fenced.
+                Err(ClientError::Connect { .. }) if self.has_several_brokers() => {
+                    self.any_connection().await
+                }
+                other => other,
+            },
         }
     }
 
@@ -284,23 +369,35 @@ impl Client {
     /// # Errors
     /// What the last of the brokers failed with.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
-        let open = self.state().connections.values().find(|one| !one.is_closed()).cloned();
-        if let Some(connection) = open {
+        if let Some(given) = &self.inner.given {
+            return unless_closed(given);
+        }
+        let asked = self.state().asked.clone();
+        if let Some(connection) = asked.as_ref().and_then(|it| self.connected(it)) {
             return Ok(connection);
         }
+        let mut addresses = self.addresses();
+        // The one whose connection has ended may take long to refuse another.
+        addresses.sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
         let mut failed = None;
-        for address in &self.inner.bootstrap {
-            match self.connection_to(address).await {
-                Ok(connection) => return Ok(connection),
+        for address in addresses {
+            match self.connection_to(&address).await {
+                Ok(connection) => {
+                    self.state().asked = Some(address);
+                    return Ok(connection);
+                }
                 Err(error) => failed = Some(error),
             }
         }
         Err(failed.expect("splitting a text yields at least one address"))
     }
 
-    pub(super) async fn connection_to(&self, address: &str) -> Result<Connection, ClientError> {
-        let open = self.state().connections.get(address).filter(|one| !one.is_closed()).cloned();
-        if let Some(connection) = open {
+    fn connected(&self, address: &str) -> Option<Connection> {
+        self.state().connections.get(address).filter(|one| !one.is_closed()).cloned()
+    }
+
+    pub(crate) async fn connection_to(&self, address: &str) -> Result<Connection, ClientError> {
+        if let Some(connection) = self.connected(address) {
             return Ok(connection);
         }
         let connection = self.open(address).await?;
@@ -314,6 +411,14 @@ impl Client {
         let mut state = self.state();
         let owned = |broker: &Broker| (broker.id, broker.address.clone());
         state.brokers = cluster.brokers.iter().map(owned).collect();
+        let mut partitions = cluster.topics.iter().flat_map(|it| &it.partitions);
+        let has_several = 1 < cluster.brokers.len() || partitions.any(|it| 1 < it.replicas.len());
+        if has_several
+            && !std::mem::replace(&mut state.has_several_brokers, true)
+            && self.inner.given.is_none()
+        {
+            tokio::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
+        }
         for topic in &cluster.topics {
             let leader = |partition: &Partition| {
                 Some((partition.index, (*addresses.get(&partition.leader)?).clone()))
@@ -345,9 +450,41 @@ impl Client {
         }
     }
 
+    /// The same where another broker may take the work over. A broker that is alone is asked once,
+    /// and an unknown topic is never waited for.
+    pub(super) async fn retried_elsewhere<T, F>(
+        &self,
+        what: String,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut tries = self.tries(what);
+        loop {
+            let error = match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) || !error.is_retriable() {
+                return Err(error);
+            }
+            // The attempt may not have asked who the brokers are.
+            let _ = tries.limited(self.try_metadata(Some(&[]))).await;
+            if !self.has_several_brokers() {
+                return Err(error);
+            }
+            tries.pause(error).await?;
+        }
+    }
+
     pub(super) fn tries(&self, what: String) -> Tries<'_> {
         Tries { client: self, what, start: Instant::now(), last: "no answer came".to_owned() }
     }
+}
+
+fn unless_closed(connection: &Connection) -> Result<Connection, ClientError> {
+    if connection.is_closed() { Err(connection.lost()) } else { Ok(connection.clone()) }
 }
 
 /// Fails unless the address is of the form host:port.
@@ -371,13 +508,14 @@ impl Tries<'_> {
     /// Waits before the next try, if there may be one after `error`.
     pub(super) async fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable()
-            || self.client.inner.only.as_ref().is_some_and(Connection::is_closed)
+            || self.client.inner.given.as_ref().is_some_and(Connection::is_closed)
         {
             return Err(error);
         }
         let before = std::mem::replace(&mut self.last, error.to_string());
         if let ClientError::Lost { address, .. } = &error
             && before == self.last
+            && self.client.inner.given.is_none()
             && self.client.inner.security.sasl.is_none()
             && let Ok(Some(refusal)) =
                 self.limited(async { login::demand(&self.client.open(address).await?).await }).await

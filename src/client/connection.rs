@@ -17,6 +17,7 @@ use tokio::io::{
 };
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::AbortHandle;
 
 use super::apis;
 use super::error::{ClientError, OTHER_PROTOCOLS};
@@ -128,6 +129,8 @@ struct Inner {
     /// What the broker said: API, lowest and highest version.
     theirs: Vec<(i16, i16, i16)>,
     ending: Ending,
+    /// The one that writes and the one that reads.
+    tasks: [AbortHandle; 2],
 }
 
 /// Why the connection ended, once it has.
@@ -181,6 +184,16 @@ impl Connection {
         security: &Security,
     ) -> Result<Connection, ClientError> {
         Connection::open_with(address, options, security, Receiving::Apart(None)).await
+    }
+
+    /// The same for a gateway, whose connections share a budget.
+    pub(crate) async fn open_within(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+        budget: ReceiveBudget,
+    ) -> Result<Connection, ClientError> {
+        Connection::open_with(address, options, security, Receiving::Apart(Some(budget))).await
     }
 
     pub(super) async fn open_with(
@@ -283,9 +296,27 @@ impl Connection {
 
     /// Whether it is open, has no clone, and no answer is due, not even one that nobody awaits.
     pub(crate) fn is_unused(&self) -> bool {
-        Arc::strong_count(&self.inner) == 1
-            && self.inner.permits.available_permits() == self.inner.outgoing.max_capacity()
+        // A session has a clone of its own.
+        Arc::strong_count(&self.inner) == 1 + usize::from(self.session.is_some())
+            && self.answers_due() == 0
             && !self.is_closed()
+    }
+
+    /// A number that stays the same for as long as an answer is due and none comes.
+    pub(super) fn awaited(&self) -> Option<i32> {
+        let due = i32::try_from(self.answers_due()).ok().filter(|it| *it != 0)?;
+        Some(self.inner.next_id.load(Ordering::Relaxed).wrapping_sub(due))
+    }
+
+    fn answers_due(&self) -> usize {
+        self.inner.outgoing.max_capacity() - self.inner.permits.available_permits()
+    }
+
+    /// Ends it for all clones; whoever waits for an answer gets [`ClientError::Lost`].
+    pub(super) fn close(&self, why: &str) {
+        let _ = self.inner.ending.set(why.to_owned());
+        self.inner.permits.close();
+        self.inner.tasks.iter().for_each(AbortHandle::abort);
     }
 
     /// A header with a new correlation id, in the highest version that both sides know.
@@ -441,9 +472,9 @@ impl Inner {
         let (sent, waiting) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(options.in_flight_max.max(1)));
         let ending = Ending::default();
-        tokio::spawn(write_requests(write, requests, (sent, Arc::clone(&ending))));
+        let writer = tokio::spawn(write_requests(write, requests, (sent, Arc::clone(&ending))));
         let closing = (Arc::clone(&permits), Arc::clone(&ending));
-        tokio::spawn(read_answers(read, waiting, receiving, closing));
+        let reader = tokio::spawn(read_answers(read, waiting, receiving, closing));
         Inner {
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),
@@ -453,6 +484,7 @@ impl Inner {
             versions: HashMap::new(),
             theirs: Vec::new(),
             ending,
+            tasks: [writer.abort_handle(), reader.abort_handle()],
         }
     }
 }

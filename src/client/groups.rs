@@ -166,6 +166,10 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; one broker that can't be asked is enough.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
+        self.retried_elsewhere("listing groups".to_owned(), move || self.try_list_groups()).await
+    }
+
+    async fn try_list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let cluster = self.metadata(Some(&[])).await?;
         let mut all = Vec::new();
         for broker in &cluster.brokers {
@@ -308,6 +312,15 @@ impl Client {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
+        let what = format!("deleting offsets of group {group:?}");
+        self.retried_elsewhere(what, move || self.try_delete_offsets(group, partitions)).await
+    }
+
+    async fn try_delete_offsets(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
         let connection = self.coordinator(group).await?;
         let one = |one: &TopicPartition| {
             OffsetDeleteRequestPartition::default().with_partition_index(one.partition)
@@ -335,6 +348,11 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`]: NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
+        let what = format!("deleting group {group:?}");
+        self.retried_elsewhere(what, move || self.try_delete_group(group)).await
+    }
+
+    async fn try_delete_group(&self, group: &str) -> Result<(), ClientError> {
         let connection = self.coordinator(group).await?;
         let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
         let answer = connection.ask(&request).await?;

@@ -85,6 +85,9 @@ impl Session {
                 }
                 outcome?
             }
+            Credentials::GivenToken(token) => {
+                self.bearer(format!("n,,\x01auth=Bearer {token}\x01\x01")).await?
+            }
         };
         let lifetime_ms = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms != 0);
         let early = lifetime_ms.map(|ms| Duration::from_millis(ms) / 5 * 4);

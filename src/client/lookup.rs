@@ -1,20 +1,24 @@
 //! Offsets of many partitions at once: one request for each leader.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
 use super::cluster::Client;
-use super::cluster_admin::FoundOffset;
+use super::cluster_admin::{FoundOffset, timestamp};
 use super::connection::Connection;
 use super::error::ClientError;
 use super::groups::{TopicPartition, text};
+use crate::wire::error::ErrorCode;
 
 /// What a consumer sends for its replica id.
 const CONSUMER: BrokerId = BrokerId(-1);
 /// What Kafka calls a debugging consumer: it is shown what lies behind the high watermark too.
 const DEBUGGING: BrokerId = BrokerId(-2);
+
+const NEW_TOPIC_WAIT: Duration = Duration::from_secs(10);
 
 /// Who asks for an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +37,7 @@ pub type Lookup = (TopicPartition, Result<FoundOffset, ClientError>);
 
 impl Client {
     /// The first offset at or after `target` (milliseconds, or one of
-    /// [`timestamp`](super::timestamp)'s) in each of the partitions. The partitions of one topic
+    /// [`timestamp`]'s) in each of the partitions. The partitions of one topic
     /// should stand together; the answers come in their order.
     ///
     /// # Errors
@@ -60,29 +64,81 @@ impl Client {
         self.retried(what, all).await
     }
 
-    /// The same without waiting for partitions whose error may pass.
+    /// The same without waiting for partitions whose error may pass. One broker of several that
+    /// can't be reached is an error of its partitions only.
     pub(crate) async fn try_lookup_offsets(
         &self,
         wanted: &[TopicPartition],
         target: i64,
         asker: Asker,
     ) -> Result<Vec<Lookup>, ClientError> {
-        let mut leaders: Vec<(Connection, Vec<TopicPartition>)> = Vec::new();
+        let (mut leaders, mut found) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for one in wanted {
-            let connection = self.leader(&one.topic, one.partition).await?;
-            let own = leaders.iter_mut().find(|(it, _)| it.address() == connection.address());
-            match own {
-                Some((_, list)) => list.push(one.clone()),
-                None => leaders.push((connection, vec![one.clone()])),
+            match self.leader_address(&one.topic, one.partition).await {
+                Ok(address) => leaders.entry(address).or_default().push(one.clone()),
+                Err(error) => found.extend(self.unreached(std::slice::from_ref(one), error)?),
             }
         }
-        let mut found = Vec::new();
-        for (connection, own) in &leaders {
-            found.extend(lookup_at(connection, own, (target, asker)).await?);
+        for (address, own) in &leaders {
+            let asking = async {
+                lookup_at(&self.connection_to(address).await?, own, (target, asker)).await
+            };
+            found.extend(asking.await.or_else(|error| self.unreached(own, error))?);
         }
         let places = BTreeMap::from_iter(wanted.iter().zip(0_usize..));
         found.sort_by_cached_key(|(at, _)| places.get(at).copied());
         Ok(found)
+    }
+
+    fn unreached(
+        &self,
+        wanted: &[TopicPartition],
+        error: ClientError,
+    ) -> Result<Vec<Lookup>, ClientError> {
+        if !self.has_several_brokers() || !error.is_retriable() || error.code().is_some() {
+            return Err(error);
+        }
+        let refusal = |at: &TopicPartition| ClientError::Refused {
+            what: format!(
+                "look for an offset in partition {} of topic {:?}",
+                at.partition, at.topic
+            ),
+            code: ErrorCode::LeaderNotAvailable.to_wire(),
+            message: error.to_string(),
+        };
+        Ok(wanted.iter().map(|at| (at.clone(), Err(refusal(at)))).collect())
+    }
+
+    /// Waits until every broker shows a new topic with at least so many partitions, and their
+    /// leaders serve them. The controller answers before the brokers have heard of it. Gives up
+    /// without an error, since the topic exists all the same.
+    pub(crate) async fn await_topic(&self, topic: &str, partitions: i32) {
+        let shown = move || async move {
+            let mut wanted = Vec::new();
+            for broker in self.metadata(Some(&[])).await?.brokers {
+                // One that is down hears of it when it is back.
+                let Ok(connection) = self.broker(broker.id).await else { continue };
+                let found = self.metadata_at(&connection, Some(&[topic])).await?.topics.pop();
+                let Some(found) = found else { continue };
+                ClientError::check(found.error_code, String::new)?;
+                let partition = partitions.max(1) - 1;
+                if !found.partitions.iter().any(|it| it.index == partition) {
+                    return Err(ClientError::NoLeader { topic: found.name, partition });
+                }
+                wanted = found
+                    .partitions
+                    .iter()
+                    .map(|it| TopicPartition::new(topic, it.index))
+                    .collect();
+            }
+            self.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await.map(drop)
+        };
+        let waiting = async {
+            if self.metadata(Some(&[])).await.is_ok() && self.has_several_brokers() {
+                let _ = self.retried(String::new(), shown).await;
+            }
+        };
+        let _ = tokio::time::timeout(NEW_TOPIC_WAIT, waiting).await;
     }
 }
 

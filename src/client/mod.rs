@@ -31,6 +31,8 @@ mod aborted;
 
 mod cluster;
 
+mod silence;
+
 mod cluster_admin;
 
 mod cluster_records;
@@ -57,8 +59,8 @@ mod controllers;
 
 pub(crate) use aborted::Aborted;
 pub(crate) use batches::Batches;
-pub(crate) use cluster::join_address;
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
+pub(crate) use cluster::{Connect, join_address};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;
 pub(crate) use connection::ReceiveBudget;

@@ -191,6 +191,15 @@ impl Client {
         at: &TopicPartition,
         offset: i64,
     ) -> Result<i64, ClientError> {
+        let what = format!("deleting records of partition {} of {:?}", at.partition, at.topic);
+        self.retried_elsewhere(what, move || self.try_delete_records(at, offset)).await
+    }
+
+    async fn try_delete_records(
+        &self,
+        at: &TopicPartition,
+        offset: i64,
+    ) -> Result<i64, ClientError> {
         let connection = self.leader(&at.topic, at.partition).await?;
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(at.partition)

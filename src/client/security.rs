@@ -26,6 +26,8 @@ pub(super) enum Credentials {
     Password { scram: Option<Scram>, user: String, password: String },
     /// With OAUTHBEARER.
     Token(Tokens),
+    /// The same with one that can't be renewed.
+    GivenToken(String),
 }
 
 impl fmt::Debug for Security {
@@ -43,6 +45,22 @@ impl Security {
     /// [`ClientError::Argument`] names the setting that can't be obeyed.
     pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Security, ClientError> {
         read(properties).map_err(|error| ClientError::Argument(error.to_string()))
+    }
+
+    /// The same TLS, with a login by SCRAM or else by PLAIN.
+    pub(crate) fn with_password(
+        &self,
+        scram: Option<Scram>,
+        user: String,
+        password: String,
+    ) -> Security {
+        let sasl = Some(Arc::new(Credentials::Password { scram, user, password }));
+        Security { tls: self.tls.clone(), sasl }
+    }
+
+    /// The same TLS, with a login by a token that somebody else has got.
+    pub(crate) fn with_token(&self, token: String) -> Security {
+        Security { tls: self.tls.clone(), sasl: Some(Arc::new(Credentials::GivenToken(token))) }
     }
 }
 

@@ -132,11 +132,19 @@ impl Client {
         self.retried(format!("fencing the producer of {id:?}"), fence).await
     }
 
-    /// The open transactions of a partition, oldest first. It is asked once.
+    /// The open transactions of a partition, oldest first.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn open_transactions(
+        &self,
+        at: &TopicPartition,
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
+        let what = format!("describing the producers of {}-{}", at.topic, at.partition);
+        self.retried_elsewhere(what, move || self.try_open_transactions(at)).await
+    }
+
+    async fn try_open_transactions(
         &self,
         at: &TopicPartition,
     ) -> Result<Vec<OpenTransaction>, ClientError> {

@@ -1,6 +1,7 @@
 //! `uringlog bench consume`: one fetch in flight at each leader, from the beginning to the end that
 //! the topic has at the start.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -12,8 +13,8 @@ use crate::cli::args::bench::BenchConsume;
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::{output, topic};
 use crate::client::{
-    Asker, Batches, Client, ClientError, Connection, FetchFrom, FetchLimits, TopicPartition,
-    decode_fetched, encode_fetch, timestamp,
+    Asker, Batches, Client, ClientError, FetchFrom, FetchLimits, TopicPartition, decode_fetched,
+    encode_fetch, timestamp,
 };
 use crate::units::u64_of;
 
@@ -33,8 +34,8 @@ struct Place {
     end: i64,
 }
 
-/// The places of each leader.
-type Leaders = Vec<(Connection, Vec<Place>)>;
+/// The places of each leader, by its address.
+type Leaders = BTreeMap<String, Vec<Place>>;
 
 pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summary, CommandError> {
     let mut interrupt = Interrupt::install()?;
@@ -44,8 +45,8 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     let (sender, mut answers) = mpsc::channel(ANSWERS_MAX);
     let start = Instant::now();
     let mut tasks: JoinSet<Result<(), ClientError>> = JoinSet::new();
-    for (connection, places) in leaders {
-        tasks.spawn(read(connection, places, sender.clone()));
+    for places in leaders.into_values() {
+        tasks.spawn(read(client.clone(), places, sender.clone()));
     }
     drop(sender);
     let limit = options.duration.map_or(Duration::MAX, |span| {
@@ -86,56 +87,76 @@ async fn places(
 ) -> Result<(Leaders, u64), CommandError> {
     let starts = client.lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await?;
     let ends = client.lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await?;
-    let (mut leaders, mut held): (Leaders, u64) = (Vec::new(), 0);
+    let (mut leaders, mut held): (Leaders, u64) = (BTreeMap::new(), 0);
     for ((at, start), (_, end)) in starts.into_iter().zip(ends) {
         let (start, end) = (start?.offset, end?.offset);
         held += u64::try_from(end - start).unwrap_or(0);
         let (topic, partition) = (at.topic, at.partition);
-        let connection = client.leader(&topic, partition).await?;
+        let leader = client.leader_address(&topic, partition).await?;
         let from = FetchFrom { topic, partition, offset: start, bytes_max };
-        let place = Place { from, end };
-        let own = leaders.iter_mut().find(|(it, _)| it.address() == connection.address());
-        match own {
-            Some((_, list)) => list.push(place),
-            None => leaders.push((connection, vec![place])),
-        }
+        leaders.entry(leader).or_default().push(Place { from, end });
     }
     Ok((leaders, held))
 }
 
 async fn read(
-    connection: Connection,
+    client: Client,
     mut places: Vec<Place>,
     answers: mpsc::Sender<Counted>,
 ) -> Result<(), ClientError> {
+    let mut progress = Instant::now();
     loop {
         places.retain(|place| place.from.offset < place.end);
         if places.is_empty() {
             return Ok(());
         }
-        let from: Vec<_> = places.iter().map(|place| place.from.clone()).collect();
-        let sent = Instant::now();
-        let request = encode_fetch(&connection, &from, FetchLimits::default())?;
-        let version = request.header.version;
-        let body = connection.send(request).await?.body().await?;
-        let latency = sent.elapsed();
-        let mut counted = Counted { records: 0, bytes: 0, latency };
-        for fetched in decode_fetched(&connection, version, body)? {
-            fetched.check()?;
-            counted.bytes += u64_of(fetched.records.len());
-            let own = places.iter_mut().find(|place| place.from.partition == fetched.partition);
-            let Some(place) = own else { continue };
-            for batch in Batches::new(&fetched.records) {
-                let (header, _) = batch.map_err(|error| {
-                    ClientError::Argument(format!("partition {}: {error}", fetched.partition))
-                })?;
-                counted.records += u64::try_from(header.record_count).unwrap_or(0);
-                let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
-                place.from.offset = place.from.offset.max(last.saturating_add(1));
+        match fetch(&client, &mut places).await {
+            Ok(counted) => {
+                progress = Instant::now();
+                if answers.send(counted).await.is_err() {
+                    return Ok(());
+                }
+            }
+            Err(error) => {
+                let may_move = client.has_several_brokers() && error.is_retriable();
+                if !may_move || client.options().timeout < progress.elapsed() {
+                    return Err(error);
+                }
+                client.forget_leaders();
+                tokio::time::sleep(client.options().retry_pause).await;
             }
         }
-        if answers.send(counted).await.is_err() {
-            return Ok(());
+    }
+}
+
+/// Asks the leader of the first place for those that it leads: all, unless some have moved.
+async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientError> {
+    let leader = client.leader_address(&places[0].from.topic, places[0].from.partition).await?;
+    let mut from = Vec::with_capacity(places.len());
+    for place in places.iter() {
+        if client.leader_address(&place.from.topic, place.from.partition).await? == leader {
+            from.push(place.from.clone());
         }
     }
+    let (connection, sent) = (client.connection_to(&leader).await?, Instant::now());
+    let request = encode_fetch(&connection, &from, FetchLimits::default())?;
+    let version = request.header.version;
+    let body = connection.send(request).await?.body().await?;
+    let mut counted = Counted { records: 0, bytes: 0, latency: sent.elapsed() };
+    let all = decode_fetched(&connection, version, body)?;
+    all.iter().try_for_each(|it| it.check())?;
+    for fetched in all {
+        counted.bytes += u64_of(fetched.records.len());
+        let own = places.iter_mut().find(|place| place.from.partition == fetched.partition);
+        let Some(place) = own else { continue };
+        for batch in Batches::new(&fetched.records) {
+            let (header, _) = batch.map_err(|error| {
+                ClientError::Argument(format!("partition {}: {error}", fetched.partition))
+            })?;
+            counted.records += u64::try_from(header.record_count).unwrap_or(0);
+            let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
+            place.from.offset = place.from.offset.max(last.saturating_add(1));
+        }
+    }
+    Ok(counted)
 }

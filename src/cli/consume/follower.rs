@@ -4,6 +4,8 @@
 //! through a bounded channel. When a leader changes or goes away the task ends and gives its
 //! partitions back, to be asked for elsewhere.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
@@ -62,8 +64,15 @@ pub(super) struct Chunk {
     pub records: Bytes,
 }
 
-/// What a task leaves behind: partitions that aren't done, and why they aren't.
-pub(super) type Left = (Vec<Cursor>, Option<ClientError>);
+/// What a task leaves behind.
+pub(super) struct Left {
+    /// Partitions that aren't done.
+    pub cursors: Vec<Cursor>,
+    /// Why they aren't.
+    pub error: Option<ClientError>,
+    /// Whether the leader had served them all before, if only with empty answers.
+    pub was_served: bool,
+}
 
 /// Reads until all cursors are done, the receiver is gone, or something fails.
 pub(super) async fn follow(
@@ -72,30 +81,38 @@ pub(super) async fn follow(
     mut cursors: Vec<Cursor>,
     chunks: mpsc::Sender<Chunk>,
 ) -> Left {
-    while !cursors.is_empty() {
-        let fetched = match fetch(&connection, &source, &cursors).await {
-            Ok(fetched) => fetched,
-            Err(error) => return (cursors, Some(error)),
-        };
-        for one in fetched {
-            let is_of = |cursor: &Cursor| {
-                cursor.partition == one.partition && source.topics[cursor.topic] == *one.topic
-            };
-            let own = cursors.iter_mut().find(|cursor| is_of(cursor));
-            let Some(cursor) = own else { continue };
-            match advance(cursor, one) {
-                Ok(Some(chunk)) => {
-                    if chunks.send(chunk).await.is_err() {
-                        return (cursors, None);
-                    }
-                }
-                Ok(None) => {}
-                Err(error) => return (cursors, Some(error)),
-            }
+    let mut was_served = false;
+    while !cursors.is_empty() && !chunks.is_closed() {
+        if let Err(error) = read_once(&connection, &source, &mut cursors, &chunks).await {
+            return Left { cursors, error: Some(error), was_served };
         }
+        was_served = true;
         cursors.retain(|cursor| !cursor.is_done());
     }
-    (cursors, None)
+    Left { cursors, error: None, was_served }
+}
+
+/// A partition that fails does not keep the others of the answer from being read.
+async fn read_once(
+    connection: &Connection,
+    source: &Source,
+    cursors: &mut [Cursor],
+    chunks: &mpsc::Sender<Chunk>,
+) -> Result<(), ClientError> {
+    let mut outcome = Ok(());
+    for one in fetch(connection, source, cursors).await? {
+        let is_of = |cursor: &Cursor| {
+            cursor.partition == one.partition && source.topics[cursor.topic] == *one.topic
+        };
+        let Some(cursor) = cursors.iter_mut().find(|cursor| is_of(cursor)) else { continue };
+        match advance(cursor, one) {
+            Ok(Some(chunk)) => drop(chunks.send(chunk).await),
+            Ok(None) => {}
+            Err(error) if error.is_retriable() => outcome = Err(error),
+            Err(error) => return Err(error),
+        }
+    }
+    outcome
 }
 
 async fn fetch(
@@ -137,22 +154,38 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
     Ok(has_more.then_some(Chunk { cursor: before, next: cursor.next, aborted, records }))
 }
 
-/// The leaders of these partitions, with those that each leads.
+/// The leaders of these partitions, with those that each leads; and the partitions whose leader
+/// can't be reached.
 pub(super) async fn by_leader(
     client: &Client,
     topics: &[String],
     cursors: &[Cursor],
-) -> Result<Vec<(Connection, Vec<Cursor>)>, ClientError> {
-    let mut groups: Vec<(Connection, Vec<Cursor>)> = Vec::new();
+) -> (Vec<(Connection, Vec<Cursor>)>, Left) {
+    let mut left = Left { cursors: Vec::new(), error: None, was_served: false };
+    let mut addresses = BTreeMap::<String, Vec<Cursor>>::new();
     for cursor in cursors {
-        let connection = client.leader(&topics[cursor.topic], cursor.partition).await?;
-        let own = groups.iter_mut().find(|(other, _)| other.address() == connection.address());
-        match own {
-            Some((_, list)) => list.push(*cursor),
-            None => groups.push((connection, vec![*cursor])),
+        match client.leader_address(&topics[cursor.topic], cursor.partition).await {
+            Ok(address) => addresses.entry(address).or_default().push(*cursor),
+            Err(error) => left.add(&[*cursor], error),
         }
     }
-    Ok(groups)
+    let mut groups = Vec::new();
+    for (address, own) in addresses {
+        match client.connection_to(&address).await {
+            Ok(connection) => groups.push((connection, own)),
+            Err(error) => left.add(&own, error),
+        }
+    }
+    (groups, left)
+}
+
+impl Left {
+    fn add(&mut self, cursors: &[Cursor], error: ClientError) {
+        self.cursors.extend(cursors);
+        if self.error.as_ref().is_none_or(ClientError::is_retriable) {
+            self.error = Some(error);
+        }
+    }
 }
 
 #[cfg(test)]

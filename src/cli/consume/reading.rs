@@ -1,9 +1,10 @@
 //! Reading a topic's partitions from wherever they are led, through changes of leaders.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::follower::{Chunk, Cursor, Left, Source, by_leader, follow};
 use crate::client::{Client, ClientError, ClientOptions};
@@ -21,7 +22,10 @@ pub(super) struct Reading {
     tasks: JoinSet<Left>,
     sender: mpsc::Sender<Chunk>,
     chunks: mpsc::Receiver<Chunk>,
+    /// When a record last came, or a leader was last known to serve.
     progress: Instant,
+    /// When the leaders of `waiting` are looked for.
+    next_try: Instant,
 }
 
 impl Reading {
@@ -35,6 +39,7 @@ impl Reading {
             sender,
             chunks,
             progress: Instant::now(),
+            next_try: Instant::now(),
         }
     }
 
@@ -50,19 +55,13 @@ impl Reading {
     /// [`ClientError`], when there has been no progress for too long or no other try helps.
     pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
-            if !self.waiting.is_empty() {
-                // Those of one topic stand together in a request.
-                self.waiting.sort_unstable();
-                match by_leader(&self.client, &self.source.topics, &self.waiting).await {
-                    Ok(groups) => {
-                        self.waiting.clear();
-                        for (connection, own) in groups {
-                            let (source, sender) = (self.source.clone(), self.sender.clone());
-                            self.tasks.spawn(follow(connection, source, own, sender));
-                        }
-                    }
-                    Err(error) => self.pause(error).await?,
-                }
+            let is_waiting = !self.waiting.is_empty();
+            if is_waiting && self.next_try <= Instant::now() {
+                self.begin().await?;
+                continue;
+            }
+            if !is_waiting && self.tasks.is_empty() && self.chunks.is_empty() {
+                return Ok(None);
             }
             tokio::select! {
                 // Chunks first: a task that has ended may have left some behind.
@@ -71,30 +70,40 @@ impl Reading {
                     self.progress = Instant::now();
                     return Ok(Some(chunk));
                 }
-                ended = self.tasks.join_next() => match ended {
-                    None if self.waiting.is_empty() => return Ok(None),
-                    None => {}
-                    Some(left) => {
-                        let left = left.expect("a task neither panics nor is cancelled");
-                        let (cursors, error) = left;
-                        self.waiting.extend(cursors);
-                        if let Some(error) = error {
-                            self.pause(named(error)).await?;
-                        }
-                    }
-                },
+                Some(left) = self.tasks.join_next() => {
+                    self.take_back(left.expect("a task neither panics nor is cancelled"))?;
+                }
+                () = tokio::time::sleep_until(self.next_try), if is_waiting => {}
             }
         }
     }
 
-    /// Waits before the next try; gives up when there has been no progress for too long.
-    async fn pause(&self, error: ClientError) -> Result<(), ClientError> {
+    /// Starts a task for each leader of the partitions that wait.
+    async fn begin(&mut self) -> Result<(), ClientError> {
+        // Those of one topic stand together in a request.
+        self.waiting.sort_unstable();
+        let (groups, left) = by_leader(&self.client, &self.source.topics, &self.waiting).await;
+        self.waiting.clear();
+        for (connection, own) in groups {
+            let (source, sender) = (self.source.clone(), self.sender.clone());
+            self.tasks.spawn(follow(connection, source, own, sender));
+        }
+        self.take_back(left)
+    }
+
+    /// Plans the next try; gives up when there has been no progress for too long.
+    fn take_back(&mut self, left: Left) -> Result<(), ClientError> {
+        self.waiting.extend(left.cursors.into_iter().filter(|it| !it.is_done()));
+        if left.was_served {
+            self.progress = Instant::now();
+        }
+        let Some(error) = left.error else { return Ok(()) };
         let ClientOptions { timeout, retry_pause, .. } = *self.client.options();
         if !error.is_retriable() || self.progress.elapsed() > timeout {
-            return Err(error);
+            return Err(named(error));
         }
         self.client.forget_leaders();
-        tokio::time::sleep(Duration::max(retry_pause, Duration::from_millis(1))).await;
+        self.next_try = Instant::now() + retry_pause.max(Duration::from_millis(1));
         Ok(())
     }
 }

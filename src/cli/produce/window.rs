@@ -63,6 +63,8 @@ struct InFlight {
     partition: i32,
     batch: Bytes,
     records: u32,
+    /// Whether no other batch of its partition may be sent before its answer.
+    is_alone: bool,
     sent: Result<Sent, ClientError>,
 }
 
@@ -194,18 +196,22 @@ impl Window {
 
     async fn send(&mut self, slot: usize) -> Result<(), CommandError> {
         let in_flight_max = if self.identity.is_some() { IN_FLIGHT_MAX } else { 1 };
-        while self.in_flight.len() >= in_flight_max {
+        let partition = self.place.partitions[slot];
+        let holds_back = |it: &InFlight| it.is_alone && it.partition == partition;
+        while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(holds_back) {
             let oldest = self.in_flight.pop_front().expect("at least one is under way");
             self.await_answer(oldest).await?;
         }
+        // A leader takes any sequence number from a producer that it doesn't know. If it refused
+        // the first batch because it was still being elected, the second would take its place.
+        let is_alone = self.slots[slot].next == Sequence(0) && self.client.has_several_brokers();
         let (batch, records) = self.close(slot);
         self.largest = self.largest.max(batch.len());
-        let partition = self.place.partitions[slot];
         if self.place.acks == Acks::None {
             return self.send_each(vec![(partition, batch, records)], Instant::now()).await;
         }
         let sent = self.try_send(partition, batch.clone()).await;
-        self.in_flight.push_back(InFlight { partition, batch, records, sent });
+        self.in_flight.push_back(InFlight { partition, batch, records, is_alone, sent });
         Ok(())
     }
 

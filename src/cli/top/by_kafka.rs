@@ -42,8 +42,11 @@ impl ByKafka {
         let before = std::mem::replace(&mut self.last, Ends::of(&self.client).await?);
         let (now, mut problems) = (&self.last, Vec::new());
         // A user may have the right to see topics, and not these.
-        let directories = or_problem(self.directories().await, &mut problems);
-        let sizes = BTreeMap::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
+        let directories = self.directories(&mut problems).await;
+        let mut sizes = Vec::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
+        // The largest of a partition's replicas comes last, and stays.
+        sizes.sort_unstable_by_key(|(_, size)| *size);
+        let sizes = BTreeMap::from_iter(sizes);
         let seconds = (now.at - before.at).as_secs_f64();
         let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
             let old = before.offsets.get(at).copied().flatten();
@@ -87,12 +90,15 @@ impl ByKafka {
         Ok(status)
     }
 
-    async fn directories(&self) -> Result<Vec<LogDirectory>, CommandError> {
+    async fn directories(&self, problems: &mut Vec<String>) -> Vec<LogDirectory> {
         let mut all = Vec::new();
         for broker in &self.last.cluster.brokers {
-            all.extend(self.client.log_directories(broker.id).await?);
+            match self.client.log_directories(broker.id).await {
+                Ok(directories) => all.extend(directories),
+                Err(error) => problems.push(error.to_string()),
+            }
         }
-        Ok(all)
+        all
     }
 }
 
@@ -112,8 +118,4 @@ impl Ends {
         offsets.extend(found.into_iter().map(|(at, end)| (at, end.ok().map(|it| it.offset))));
         Ok(Ends { at, cluster, offsets })
     }
-}
-
-fn or_problem<T>(found: Result<Vec<T>, CommandError>, problems: &mut Vec<String>) -> Vec<T> {
-    found.inspect_err(|error| problems.push(error.to_string())).unwrap_or_default()
 }

@@ -198,8 +198,11 @@ impl Member {
             .with_member_id(text(&identity.member_id))
             .with_group_instance_id(instance)
             .with_topics(commit_topics(offsets));
-        let connection = self.client.coordinator(&self.options.group).await?;
-        check_commit(&self.options.group, connection.ask(&request).await?)
+        let (client, group, request) = (&self.client, self.options.group.as_str(), &request);
+        let attempt = move || async move {
+            check_commit(group, client.coordinator(group).await?.ask(request).await?)
+        };
+        client.retried_elsewhere(format!("committing offsets of group {group:?}"), attempt).await
     }
 
     /// Leaves the group, so that the others get its partitions at once, and waits until that is

@@ -101,7 +101,11 @@ impl Peer {
             login = shared.logins.prove(&request.headers, self.address).await?;
         }
         let fetches = fetches(request);
-        let caller = Caller { shared: shared.clone(), login, peer: self.address, fetches };
+        let to_brokers = shared.to_brokers.as_ref();
+        let identity =
+            to_brokers.and_then(|it| shared.logins.identity(&login, &request.headers, it));
+        let caller =
+            Caller { shared: shared.clone(), login, identity, peer: self.address, fetches };
         if !request.method.is_safe() {
             caller.await_quota().await?;
         }

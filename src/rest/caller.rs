@@ -1,5 +1,10 @@
 //! The sender of a request, and the Kafka client that acts for it.
+//!
+//! In a cluster it needs each right twice. This broker checks it for the caller's address, which
+//! other brokers don't see. The leader checks it for the caller's own credentials, shown at its
+//! listener of the same name, so that the port lends nobody this broker's rights.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +15,11 @@ use axum::http::request::Parts;
 use super::error::RestError;
 use super::gateway::{Gateway, Shared};
 use super::links::CLIENT_ID;
-use super::login::Login;
+use super::login::{Identity, Login};
 use crate::broker::state::write_rules::WriteRules;
-use crate::client::{Client, ClientOptions};
+use crate::client::{
+    Client, ClientError, ClientOptions, Connect, Connection, FetchFrom, FetchLimits, encode_fetch,
+};
 use crate::format::names::TopicName;
 
 /// Of one call to the broker. Telegraf waits 5 s for an answer.
@@ -27,6 +34,8 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_secs(3);
 pub struct Caller {
     pub(super) shared: Arc<Shared>,
     pub(super) login: Arc<Login>,
+    /// Towards other brokers; `None` in standalone mode, and for the subject of a certificate.
+    pub(super) identity: Option<Identity>,
     pub(super) peer: SocketAddr,
     /// Whether the request reads records.
     pub(super) fetches: bool,
@@ -56,6 +65,35 @@ impl Caller {
         self.shared.broker.write_rules(topic.clone(), who).await
     }
 
+    /// Fails for a caller whom the port can't represent at other brokers. That holds for this
+    /// broker's partitions too, or the answer would change with every election.
+    pub(super) fn check_reach(&self) -> Result<(), RestError> {
+        if self.shared.to_brokers.is_some() && self.identity.is_none() {
+            return Err(RestError::forbidden(format!(
+                "{} has logged in by a client certificate, which this port can't show to other \
+                 brokers; name a listener with SASL in uringlog.rest.listener",
+                self.login.principal
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails unless this broker would let it read the topic from its address.
+    pub(super) async fn check_read(&self, client: &Client, topic: &str) -> Result<(), RestError> {
+        let who = (self.login.principal.clone(), self.peer.ip());
+        let may_read = self.shared.broker.may_read(topic.to_owned(), who).await;
+        if may_read.ok_or_else(|| RestError::unavailable("the server is stopping"))? {
+            return Ok(());
+        }
+        // The broker logs and counts the denial as it does for a Kafka client.
+        let from = FetchFrom { topic: topic.to_owned(), partition: -1, offset: 0, bytes_max: 0 };
+        let link = client.any_connection().await?;
+        let limits = FetchLimits { wait_max_ms: 0, ..FetchLimits::default() };
+        link.send(encode_fetch(&link, &[from], limits)?).await?.body().await?;
+        let principal = &self.login.principal;
+        Err(RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}")))
+    }
+
     /// Waits until the producer's quota has paid for the writes so far. Muting a link, as the Kafka
     /// port does, would stop a request between two of its batches and leave other links free.
     pub(super) async fn await_quota(&self) -> Result<(), RestError> {
@@ -75,17 +113,44 @@ impl Caller {
     }
 
     async fn connect(&self, auto_create: bool) -> Result<Client, RestError> {
-        let Shared { broker, links, .. } = &*self.shared;
-        self.login.check(broker)?;
-        let who = (self.login.principal.clone(), self.peer);
-        let link = links.take(broker, who, self.fetches).await?;
+        self.login.check(&self.shared.broker)?;
+        let link = self.link().await?;
+        let connect = self.identity.clone().map(|identity| {
+            let (caller, link) = (self.clone(), link.clone());
+            Connect(Box::new(move |address| {
+                Box::pin(caller.clone().link_to(address, identity.clone(), link.clone()))
+            }))
+        });
         let options = ClientOptions {
             timeout: CALL_TIMEOUT,
             retry_pause: RETRY_PAUSE,
             auto_create,
             ..Default::default()
         };
-        Ok(Client::over(link, options))
+        Ok(Client::over(link, connect, options))
+    }
+
+    async fn link(&self) -> Result<Connection, RestError> {
+        let who = (self.login.principal.clone(), self.peer);
+        self.shared.links.take(&self.shared.broker, who, self.fetches).await
+    }
+
+    /// The link to a leader. `first` is the one that is asked for metadata.
+    async fn link_to(
+        self,
+        address: String,
+        identity: Identity,
+        first: Connection,
+    ) -> Result<Connection, ClientError> {
+        if address != self.shared.broker.address() {
+            return self.shared.links.take_remote(&address, &identity, self.fetches).await;
+        }
+        if !self.fetches {
+            return Ok(first);
+        }
+        // A fetch that waits here must not hold up the questions about other leaders' records.
+        let link = self.link().await;
+        link.map_err(|why| ClientError::Connect { address, source: io::Error::other(why) })
     }
 }
 

@@ -123,6 +123,12 @@ impl From<ClientError> for RestError {
             Some(ErrorCode::BrokerNotAvailable | ErrorCode::PolicyViolation) => {
                 RestError::unavailable(message)
             }
+            // This broker has taken the login, so another lags or is set up otherwise.
+            Some(
+                ErrorCode::SaslAuthenticationFailed
+                | ErrorCode::UnsupportedSaslMechanism
+                | ErrorCode::IllegalSaslState,
+            ) => RestError::unavailable(message),
             _ if matches!(error, ClientError::Argument(_)) => RestError::bad_request(message),
             _ if error.is_retriable() || matches!(error, ClientError::Timeout { .. }) => {
                 RestError::unavailable(message)

@@ -14,6 +14,7 @@ use super::login::Logins;
 pub use crate::broker::config::RestLimits as Limits;
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::start::in_process::InProcess;
+use crate::client::Security;
 
 /// Threads that decompress, parse and encode; fewer on a host with fewer cores.
 pub(super) const COMPUTE_THREADS_MAX: usize = 4;
@@ -40,6 +41,8 @@ pub struct Gateway {
 
 pub(super) struct Shared {
     pub broker: InProcess,
+    /// TLS towards other brokers, without a login; `None` in standalone mode.
+    pub to_brokers: Option<Security>,
     pub browsers: Browsers,
     pub logins: Logins,
     pub links: Links,
@@ -52,7 +55,11 @@ pub(super) struct Shared {
 }
 
 impl Gateway {
-    pub(super) fn new(broker: InProcess, stage: watch::Receiver<Stage>) -> Gateway {
+    pub(super) fn new(
+        broker: InProcess,
+        to_brokers: Option<Security>,
+        stage: watch::Receiver<Stage>,
+    ) -> Gateway {
         let config = broker.config().rest.clone();
         let browsers = Browsers {
             hosts: config.hosts.into_iter().chain(broker.host_names()).collect(),
@@ -71,9 +78,15 @@ impl Gateway {
                 config.limits.followers_max.min(Semaphore::MAX_PERMITS),
             )),
             readers_bytes: Arc::default(),
+            to_brokers,
             broker,
         };
         Gateway { limits: config.limits, shared: Arc::new(shared) }
+    }
+
+    /// Whether partitions may be led by other brokers.
+    pub(super) fn is_in_cluster(&self) -> bool {
+        self.shared.to_brokers.is_some()
     }
 
     /// A writer's share of the bytes in flight, still empty.

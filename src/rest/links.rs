@@ -1,4 +1,5 @@
-//! Links: connections to the broker inside the process, kept for the next request.
+//! Links: connections to the broker inside the process, and to the others of its cluster, kept for
+//! the next request.
 //!
 //! A link serves one request at a time, because the broker answers a connection in order and a
 //! long poll would hold up everything after it. So there are about as many as requests at a time.
@@ -9,8 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::error::RestError;
+use super::login::Identity;
 use crate::broker::start::in_process::InProcess;
-use crate::client::{Connection, ConnectionOptions, ReceiveBudget};
+use crate::client::{ClientError, Connection, ConnectionOptions, ReceiveBudget};
 
 /// As quotas and logs know the port.
 pub(super) const CLIENT_ID: &str = "uringlog-rest";
@@ -26,10 +28,22 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The requests that may use the same link.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Owner {
-    principal: Arc<str>,
-    address: IpAddr,
+    way: Way,
     /// The consumer's quota mutes such links, which must not delay the same client's writes.
     fetches: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Way {
+    InProcess {
+        principal: Arc<str>,
+        peer: IpAddr,
+    },
+    /// To another broker, with the credentials that have this digest.
+    Remote {
+        address: String,
+        digest: Vec<u8>,
+    },
 }
 
 struct Link {
@@ -57,19 +71,35 @@ impl Links {
         (principal, peer): (Arc<str>, SocketAddr),
         fetches: bool,
     ) -> Result<Connection, RestError> {
-        let owner = Owner { principal, address: peer.ip(), fetches };
+        let owner = Owner {
+            way: Way::InProcess { principal: principal.clone(), peer: peer.ip() },
+            fetches,
+        };
         if let Some(connection) = self.unused(&owner) {
             return Ok(connection);
         }
-        let stream = broker.connect(owner.principal.clone(), peer).map_err(|why| {
+        let stream = broker.connect(principal, peer).map_err(|why| {
             RestError::unavailable(format!("the broker takes no connection: {why}"))
         })?;
-        let options = ConnectionOptions {
-            client_id: CLIENT_ID.to_owned(),
-            connect_timeout: CONNECT_TIMEOUT,
-            ..ConnectionOptions::default()
-        };
-        let connection = Connection::over(stream, &options, self.budget.clone()).await?;
+        let connection = Connection::over(stream, &options(), self.budget.clone()).await?;
+        self.keep(owner, connection.clone());
+        Ok(connection)
+    }
+
+    /// The same to another broker.
+    pub async fn take_remote(
+        &self,
+        address: &str,
+        Identity { security, digest }: &Identity,
+        fetches: bool,
+    ) -> Result<Connection, ClientError> {
+        let way = Way::Remote { address: address.to_owned(), digest: digest.clone() };
+        let owner = Owner { way, fetches };
+        if let Some(connection) = self.unused(&owner) {
+            return Ok(connection);
+        }
+        let budget = self.budget.clone();
+        let connection = Connection::open_within(address, &options(), security, budget).await?;
         self.keep(owner, connection.clone());
         Ok(connection)
     }
@@ -100,4 +130,9 @@ impl Links {
     fn kept(&self) -> MutexGuard<'_, HashMap<Owner, Vec<Link>>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn options() -> ConnectionOptions {
+    let (client_id, connect_timeout) = (CLIENT_ID.to_owned(), CONNECT_TIMEOUT);
+    ConnectionOptions { client_id, connect_timeout, ..ConnectionOptions::default() }
 }

@@ -84,6 +84,7 @@ async fn partitions(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) 
 }
 
 async fn offsets(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> Listed {
+    caller.check_reach()?;
     let client = client(&caller, &uri).await?;
     find(&client, &place).await?;
     let (topic, partition) = (place.topic.as_str(), place.partition.expect("the route has it"));

@@ -19,7 +19,9 @@ use super::error::RestError;
 use crate::broker::listeners::mechanisms::{Enabled, Verifier};
 use crate::broker::metadata::errors::Complaints;
 use crate::broker::start::in_process::InProcess;
+use crate::client::Security;
 use crate::format::kraft_users::ScramRecord;
+use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
 
@@ -51,6 +53,14 @@ enum Proof {
 enum Credentials {
     Password { user: String, password: String },
     Token(String),
+}
+
+/// What a caller shows to other brokers: its own credentials, and never this broker's.
+#[derive(Clone)]
+pub(super) struct Identity {
+    pub security: Security,
+    /// Equal for equal credentials.
+    pub digest: Vec<u8>,
 }
 
 /// The logins of the port.
@@ -121,7 +131,7 @@ impl Logins {
         peer: SocketAddr,
     ) -> Result<Arc<Login>, RestError> {
         let offered = headers.get(header::AUTHORIZATION).ok_or_else(|| self.demand())?;
-        let digest = hmac::sign(&self.key, offered.as_bytes()).as_ref().to_vec();
+        let digest = self.digest(offered);
         if let Some(login) = self.known(&digest) {
             return Ok(login);
         }
@@ -152,6 +162,29 @@ impl Logins {
         // The same words for an unknown user and a wrong password; the cause is in the log.
         let what = if is_token { "token" } else { "user name or password" };
         Err(RestError::unauthorized(format!("the login failed: invalid {what}")))
+    }
+
+    /// What the sender of a request that was admitted as `login` shows to other brokers. `None` for
+    /// the subject of a certificate, whose key only the client has.
+    pub fn identity(&self, login: &Login, headers: &HeaderMap, tls: &Security) -> Option<Identity> {
+        if !self.are_demanded() {
+            let anonymous = Identity { security: tls.clone(), digest: Vec::new() };
+            return (&*login.principal == ANONYMOUS).then_some(anonymous);
+        }
+        let offered = headers.get(header::AUTHORIZATION)?;
+        let scram = match &login.proof {
+            Proof::Scram(record) => Scram::of_code(record.mechanism),
+            Proof::Lasting | Proof::Token { .. } => None,
+        };
+        let security = match credentials(offered)? {
+            Credentials::Password { user, password } => tls.with_password(scram, user, password),
+            Credentials::Token(token) => tls.with_token(token),
+        };
+        Some(Identity { security, digest: self.digest(offered) })
+    }
+
+    fn digest(&self, offered: &HeaderValue) -> Vec<u8> {
+        hmac::sign(&self.key, offered.as_bytes()).as_ref().to_vec()
     }
 
     /// Logs a warning, unless there are too many a second.

@@ -2,7 +2,8 @@
 //!
 //! It is a client of the broker. A request becomes Kafka requests on a connection inside the
 //! process, as its principal and from its address, so validation, ACLs, quotas and durability are
-//! those of the Kafka port. It runs on threads of its own, never on a shard's.
+//! those of the Kafka port. In a cluster it also logs in at other brokers, as the caller. It runs
+//! on threads of its own, never on a shard's.
 //!
 //! ```text
 //! port -> connection -> admission (browser, login) -> a route -> Caller -> links -> a shard

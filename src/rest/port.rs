@@ -19,6 +19,7 @@ use super::login::Login;
 use super::{connection, router};
 use crate::broker::listeners::Bound;
 use crate::broker::start::in_process::InProcess;
+use crate::client::Security;
 use crate::security::principal::ANONYMOUS;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
@@ -44,11 +45,16 @@ pub struct RestPort {
 }
 
 impl RestPort {
-    /// Serves at these sockets; 503 until [`RestPort::say_ready`].
+    /// Serves at these sockets; 503 until [`RestPort::say_ready`]. A cluster's member gives the TLS
+    /// towards other brokers.
     ///
     /// # Errors
     /// No thread or no descriptor is left.
-    pub fn start(sockets: Bound, broker: InProcess) -> io::Result<RestPort> {
+    pub fn start(
+        sockets: Bound,
+        broker: InProcess,
+        to_brokers: Option<Security>,
+    ) -> io::Result<RestPort> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .thread_name("rest-compute")
@@ -61,7 +67,7 @@ impl RestPort {
             runtime.spawn(accept(TcpListener::from_std(socket)?, arrive.clone()));
         }
         let (stage, told) = watch::channel(Stage::Starting);
-        let gateway = Gateway::new(broker, told);
+        let gateway = Gateway::new(broker, to_brokers, told);
         let (router, tasks) = (router(gateway.clone()), JoinSet::new());
         let connections = Connections { gateway, router, tasks, open: Vec::new() };
         let work = move || runtime.block_on(connections.serve(arrivals));

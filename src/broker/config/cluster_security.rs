@@ -96,6 +96,23 @@ impl ClientSettings {
     }
 }
 
+impl ServerConfig {
+    /// TLS of the REST port towards the same listener of other brokers. The login is the caller's.
+    ///
+    /// Without SASL a certificate is an identity, so this broker's is never shown there. With SASL
+    /// it is shown only if the port has demanded one of the caller too.
+    pub(crate) fn rest_to_brokers(&self) -> ClientSettings {
+        let ListenerConfig { name, protocol, .. } = &self.listeners[self.rest_listeners().0];
+        let transport = SecurityProtocol { has_sasl: false, ..*protocol };
+        let mut settings = ClientSettings::read(self, (name, transport), INTER_BROKER_MECHANISM)
+            .expect("only a login can be at fault");
+        if !(protocol.has_sasl && self.of_listener(name).tls(true).requires_certificate()) {
+            settings.properties.retain(|name, _| !name.starts_with("ssl.key"));
+        }
+        settings
+    }
+}
+
 /// Whether a setting of the controllers' listener is one that their clients read.
 pub(super) fn is_of_clients(base: &str) -> bool {
     TLS.contains(&base) || TOKENS.contains(&base) || [JAAS, NAME_CHECK].contains(&base)

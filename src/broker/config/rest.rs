@@ -173,6 +173,13 @@ impl ServerConfig {
             let why = format!("there is no such listener; choose of {}", names.join(", "));
             faults.push(self.fault(LISTENER, &why));
         }
+        if self.cluster.is_some() && self.rest.address.is_some() && self.rest_takes_certificates() {
+            let why = format!(
+                "the REST port would know its callers by their certificates, which it can't show \
+                 to other brokers in their name; name a listener with SASL in {LISTENER}"
+            );
+            faults.push(self.fault(ADDRESS, &why));
+        }
         for wrong in list(ORIGINS).filter(|it| origin(it).is_none()) {
             let why = format!("{wrong:?} is no origin; write https://HOST[:PORT], or *");
             faults.push(self.fault(ORIGINS, &why));
@@ -181,6 +188,15 @@ impl ServerConfig {
             faults.push(self.fault(HOSTS, &format!("{wrong:?} is no name of a host, nor *")));
         }
         faults
+    }
+
+    /// Whether every caller of the port is the subject of a client certificate.
+    fn rest_takes_certificates(&self) -> bool {
+        self.listeners.get(self.rest_listeners().0).is_some_and(|it| {
+            it.protocol.has_tls
+                && !it.protocol.has_sasl
+                && self.of_listener(&it.name).tls(false).requires_certificate()
+        })
     }
 
     fn named_rest_listener(&self) -> Option<usize> {

@@ -14,6 +14,8 @@ use crate::broker::monitor::Monitor;
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::state::Shared;
 use crate::broker::state::write_rules::WriteRules;
+use crate::client::join_address;
+use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::net::{Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
@@ -88,6 +90,21 @@ impl InProcess {
     ) -> WriteRules {
         let rules = self.monitor.ask_any(move |it| it.write_rules(&topic, &principal, peer)).await;
         rules.unwrap_or(WriteRules::Unavailable)
+    }
+
+    /// Whether this principal at this address may read a topic; `None` when the broker has stopped.
+    pub async fn may_read(
+        &self,
+        topic: String,
+        (principal, peer): (Arc<str>, IpAddr),
+    ) -> Option<bool> {
+        self.monitor.ask_any(move |it| it.allows(Operation::Read, &topic, (&principal, peer))).await
+    }
+
+    /// Host and port by which the port's listener names this broker.
+    pub fn address(&self) -> String {
+        let own = &self.shared.endpoints[self.policy.number];
+        join_address(&own.host, own.port.into())
     }
 
     /// How long the principal has to wait for its quota because of what it has produced here.

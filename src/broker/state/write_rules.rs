@@ -48,11 +48,8 @@ impl BrokerShard {
             return WriteRules::Unavailable;
         }
         let (image, server) = (self.image(), &self.shared.config);
-        let may = |operation: Operation, topic: &TopicName| {
-            server.authorizer.as_ref().is_none_or(|config| {
-                let rights = Rights { config, acls: image.acls(), principal, address: peer };
-                rights.rule(operation, Resource::Topic(topic.as_str())).allows()
-            })
+        let may = |operation, topic: &TopicName| {
+            self.allows(operation, topic.as_str(), (principal, peer))
         };
         if !may(Operation::Write, name) {
             return WriteRules::Denied;
@@ -69,5 +66,19 @@ impl BrokerShard {
         }
         let config = TopicConfigs::new(&self.config()).resolve(&Overrides::new());
         WriteRules::Creatable(TopicRules { partitions: server.partitions_default, config })
+    }
+
+    /// Whether a principal at an address has a right on a topic. Nothing is logged.
+    pub fn allows(
+        &self,
+        operation: Operation,
+        topic: &str,
+        (principal, address): (&Arc<str>, IpAddr),
+    ) -> bool {
+        let image = self.image();
+        self.shared.config.authorizer.as_ref().is_none_or(|config| {
+            let rights = Rights { config, acls: image.acls(), principal, address };
+            rights.rule(operation, Resource::Topic(topic)).allows()
+        })
     }
 }

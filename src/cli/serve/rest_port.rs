@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{ServeError, resolve};
 use crate::broker::Server;
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{ConfigError, ServerConfig};
 use crate::broker::listeners::Bound;
 use crate::cli::logging::say;
 use crate::rest::RestPort;
@@ -43,7 +43,9 @@ pub fn start(bound: Bound, server: &Server) -> Result<RestPort, ServeError> {
     if let Some((address, risk)) = bound.iter().map(|it| it.0).find(is_exposed).zip(risk(config)) {
         tracing::warn!("whoever reaches {address} {risk} (docs/security.md)");
     }
-    RestPort::start(bound, broker).map_err(ServeError::Process)
+    let to_brokers = config.cluster.as_ref().map(|_| config.rest_to_brokers().security());
+    let to_brokers = to_brokers.transpose().map_err(|it| ConfigError(vec![it]))?;
+    RestPort::start(bound, broker, to_brokers).map_err(ServeError::Process)
 }
 
 fn risk(config: &ServerConfig) -> Option<&'static str> {

@@ -11,7 +11,7 @@ use super::output::Output;
 use super::progress::Progress;
 use super::refusal;
 use super::shape::Shape;
-use crate::client::{Aborted, Batches, Fetched};
+use crate::client::{Aborted, Batches, Client, Fetched};
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::codec::CodecError;
 use crate::format::legacy::{self, OldFault};
@@ -19,7 +19,7 @@ use crate::format::record::RecordsIter;
 use crate::format::stored::{self, UnpackError};
 use crate::inspect::record_json::Located;
 use crate::rest::error::RestError;
-use crate::rest::{Gateway, Reservation};
+use crate::rest::{Caller, Gateway, Reservation};
 use crate::units::byte_count;
 
 /// A piece ends with the record that takes it to this size.
@@ -36,8 +36,17 @@ const OLD_COPIES: usize = 4;
 #[derive(Clone)]
 pub struct Context {
     pub gateway: Gateway,
+    pub caller: Caller,
     pub topic: String,
     pub shape: Shape,
+}
+
+impl Context {
+    /// The caller's client, which reaches every leader.
+    pub async fn client(&self) -> Result<Client, RestError> {
+        self.caller.check_reach()?;
+        self.caller.client().await
+    }
 }
 
 #[derive(Default)]

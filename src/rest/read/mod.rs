@@ -19,6 +19,8 @@ mod start;
 
 mod last;
 
+mod leaders;
+
 mod reader;
 
 mod backlog;
@@ -61,7 +63,7 @@ async fn of_topic(
     let query = Query::parse(raw.as_deref(), &[request::PARAMETERS, &["partition"]].concat())?;
     let shape = request::shape(&query, &headers, |it| !it.is_array())?.unwrap_or(Shape::Ndjson);
     let wanted = Wanted::of(query.parsed("partition")?, &query, &headers)?;
-    streamed(Context { gateway, topic, shape }, &caller, &wanted).await
+    streamed(Context { gateway, caller, topic, shape }, &wanted).await
 }
 
 async fn of_partition(
@@ -77,24 +79,20 @@ async fn of_partition(
     let usual = (!is_stateless && request::accepts_any(&headers)).then_some(Shape::Ndjson);
     let shape = request::shape(&query, &headers, |_| true)?.or(usual);
     let shape = shape.ok_or_else(refusal::not_acceptable)?;
-    let context = Context { gateway, topic, shape };
+    let context = Context { gateway, caller, topic, shape };
     if shape.is_array() {
-        return Ok(answer(shape, stateless::read(context, &caller, partition, &query).await?));
+        return Ok(answer(shape, stateless::read(context, partition, &query).await?));
     }
-    streamed(context, &caller, &Wanted::of(Some(partition), &query, &headers)?).await
+    streamed(context, &Wanted::of(Some(partition), &query, &headers)?).await
 }
 
-async fn streamed(
-    context: Context,
-    caller: &Caller,
-    wanted: &Wanted,
-) -> Result<Response, RestError> {
+async fn streamed(context: Context, wanted: &Wanted) -> Result<Response, RestError> {
     let shape = context.shape;
     // EventSource comes back after every end of a stream, and stops at any status but 200.
     if shape == Shape::Events && wanted.is_over() {
         return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
     }
-    match open(context, caller, wanted).await {
+    match open(context, wanted).await {
         Ok(body) => Ok(answer(shape, body)),
         Err(error) if shape == Shape::Events && refusal::may_pass(&error) => {
             Ok(answer(shape, Body::from(shape::error_event(&error))))
@@ -111,10 +109,10 @@ pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response
         .then(|| answer(Shape::Events, Body::from(shape::error_event(error))))
 }
 
-async fn open(context: Context, caller: &Caller, wanted: &Wanted) -> Result<Body, RestError> {
+async fn open(context: Context, wanted: &Wanted) -> Result<Body, RestError> {
     let (gateway, shape) = (context.gateway.clone(), context.shape);
     let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;
-    let client = caller.client().await?;
+    let client = context.client().await?;
     let progress = start::locate(&context, &client, wanted).await?;
     let grows = wanted.follows && wanted.partition.is_none();
     let added_end = grows.then(|| wanted.offset_end());

@@ -1,4 +1,4 @@
-//! Fetches a topic's partitions for one answer, one request at a time.
+//! Fetches a topic's partitions for one answer, one request at a time at each leader.
 //!
 //! A reader at the end of the log holds no memory while it waits, and asks for little. One that
 //! lags reserves a large answer first and doesn't wait.
@@ -9,12 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::{Backlog, Context};
+use super::leaders::{self, Leaders};
 use super::progress::{Cursor, EVENT_PARTITIONS_MAX, Progress};
 use super::refusal;
 use super::shape::Shape;
-use crate::client::{
-    Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
-};
+use crate::client::{Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 use crate::wire::error::ErrorCode;
@@ -45,6 +44,8 @@ impl Fetching {
 pub struct Reader {
     context: Context,
     client: Client,
+    /// In a cluster.
+    leaders: Option<Leaders>,
     fetching: Fetching,
     progress: Progress,
     backlog: Backlog,
@@ -63,11 +64,28 @@ impl Reader {
         // An array is made of one fetch.
         let expected = if context.shape.is_array() { fetching.bytes_max } else { 0 };
         let backlog = Backlog::default();
-        Reader { context, client, fetching, progress, backlog, expected, least: 0, first: 0 }
+        let leaders = context.gateway.is_in_cluster().then(Leaders::default);
+        Reader {
+            context,
+            client,
+            leaders,
+            fetching,
+            progress,
+            backlog,
+            expected,
+            least: 0,
+            first: 0,
+        }
     }
 
     pub fn progress(&self) -> &Progress {
         &self.progress
+    }
+
+    /// How long a fault that may pass is tried again. A leader that has died is replaced only
+    /// after its session with the controller has run out.
+    pub fn patience(&self) -> Duration {
+        Duration::from_secs(if self.leaders.is_some() { 30 } else { 10 })
     }
 
     pub fn has_backlog(&self) -> bool {
@@ -77,6 +95,7 @@ impl Reader {
     /// Frees what was fetched; it will be fetched again.
     pub fn release(&mut self) {
         self.backlog = Backlog::default();
+        self.leaders.iter_mut().for_each(|it| *it = Leaders::default());
     }
 
     /// The next piece of the answer; empty when no wanted record came within `wait`. After an error
@@ -130,7 +149,7 @@ impl Reader {
         Ok(())
     }
 
-    async fn ask(&self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
+    async fn ask(&mut self, wait: Duration) -> Result<Vec<Fetched>, RestError> {
         let Fetching { isolation, bytes_max, .. } = self.fetching;
         let bytes_max = bytes_max.min(self.expected.max(WAITING_BYTES_MAX));
         let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
@@ -149,11 +168,13 @@ impl Reader {
         let from: Vec<FetchFrom> = cursors.into_iter().map(from).collect();
         let wait_max_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let limits = FetchLimits { wait_max_ms, bytes_min: 1, bytes_max, isolation };
-        let connection = self.client.any_connection().await?;
-        let request = encode_fetch(&connection, &from, limits)?;
-        let version = request.header.version;
-        let body = connection.send(request).await?.body().await?;
-        Ok(decode_fetched(&connection, version, body)?)
+        let Some(leaders) = &mut self.leaders else {
+            return Ok(leaders::ask(&self.client.any_connection().await?, &from, limits).await?);
+        };
+        let fetched = leaders.fetch(&self.client, from, (limits, self.expected != 0)).await;
+        // After the wait, during which the right may have ended.
+        self.context.caller.check_read(&self.client, &self.context.topic).await?;
+        Ok(fetched.inspect_err(|_| self.client.forget_leaders())?)
     }
 
     /// Whether the partition has more to read than came.

@@ -13,7 +13,6 @@ use super::progress::{Cursor, Progress};
 use super::reader::{Fetching, Reader, SHARES};
 use super::stream::WAIT;
 use super::{refusal, request};
-use crate::rest::Caller;
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 use crate::rest::query::Query;
@@ -28,12 +27,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const FETCH_BYTES_MAX: usize = 4 << 20;
 
 /// The array. It is empty when no record came in time.
-pub async fn read(
-    context: Context,
-    caller: &Caller,
-    partition: i32,
-    query: &Query,
-) -> Result<Body, RestError> {
+pub async fn read(context: Context, partition: i32, query: &Query) -> Result<Body, RestError> {
     if let Some(name) = OF_STREAMS.iter().find(|name| query.get(name).is_some()) {
         return Err(refusal::bad(format!("{name} needs Accept: application/x-ndjson")));
     }
@@ -42,7 +36,7 @@ pub async fn read(
     let bytes_max = required::<usize>(query, "max_bytes")?.min(FETCH_BYTES_MAX);
     let fetching = Fetching { isolation: request::isolation(query)?, bytes_max, added_end: None };
     let deadline = Instant::now() + patience;
-    let client = caller.client().await?;
+    let client = context.client().await?;
     // Redpanda has one code for an unknown topic and an unknown partition.
     let topic =
         find_topic(&client, &context.topic).await.map_err(|error| match error.error_code {

@@ -22,8 +22,7 @@ pub const WAIT: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// What was fetched for a client that takes nothing for so long is freed.
 const HOLD_MAX: Duration = Duration::from_secs(2);
-/// How long a fault that may pass is tried again, and the pause before each try.
-const FAULT_PATIENCE: Duration = Duration::from_secs(10);
+/// The pause before a fault that may pass is tried again.
 const FAULT_PAUSE: Duration = Duration::from_millis(200);
 
 type Sender = mpsc::Sender<io::Result<Bytes>>;
@@ -94,7 +93,7 @@ async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), R
             }
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(Instant::now);
-                if !refusal::may_pass(&error) || FAULT_PATIENCE < since.elapsed() {
+                if !refusal::may_pass(&error) || reader.patience() < since.elapsed() {
                     return Err(error);
                 }
                 reader.release();

@@ -1,6 +1,7 @@
 //! The topic of a request: whether the caller may write to it, what it accepts, and its creation.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -17,6 +18,10 @@ use crate::wire::error::ErrorCode;
 
 /// What a Produce request has beside its batch, with the longest name of a topic.
 const REQUEST_OVERHEAD_BYTES: usize = 512;
+
+/// A cluster's controller creates a topic after the answer that asked for it.
+const CREATION_WAIT: Duration = Duration::from_secs(3);
+const CREATION_PAUSE: Duration = Duration::from_millis(5);
 
 /// Requests so far, by a hash of the topic's name. With one counter for all, a client that
 /// alternates between two topics would reach only every other partition of each.
@@ -45,9 +50,15 @@ impl Destination {
         Destination::ask(caller, name, requests.fetch_add(1, Ordering::Relaxed)).await
     }
 
-    /// The same topic as it is now.
-    pub async fn find_again(&self, caller: &Caller) -> Result<Destination, RestError> {
-        Destination::ask(caller, &self.name, self.request).await
+    /// The same topic once it is there; the shards don't show it at the same moment.
+    pub async fn find_created(&self, caller: &Caller) -> Result<Destination, RestError> {
+        loop {
+            let found = Destination::ask(caller, &self.name, self.request).await?;
+            if !found.is_new {
+                return Ok(found);
+            }
+            tokio::time::sleep(CREATION_PAUSE).await;
+        }
     }
 
     async fn ask(caller: &Caller, name: &TopicName, request: usize) -> Result<Self, RestError> {
@@ -89,8 +100,9 @@ impl Destination {
 
     /// Asks for the topic's metadata as a producer does, which creates a new topic. Returns the
     /// cluster's id.
-    pub async fn open(&self, client: &Client) -> Result<String, RestError> {
-        let name = &self.name;
+    pub async fn open(&self, client: &Client, is_in_cluster: bool) -> Result<String, RestError> {
+        let (name, began) = (&self.name, Instant::now());
+        let may_still_come = || is_in_cluster && began.elapsed() < CREATION_WAIT;
         loop {
             let cluster = client.metadata(Some(&[name.as_str()])).await?;
             let code = cluster.topics.first().map_or(0, |it| it.error_code);
@@ -100,7 +112,7 @@ impl Destination {
                         "there is no topic {name}, and this user may not create it"
                     )));
                 }
-                Some(ErrorCode::UnknownTopicOrPartition) if self.is_new => {
+                Some(ErrorCode::UnknownTopicOrPartition) if self.is_new && !may_still_come() => {
                     return Err(RestError::unavailable(format!(
                         "topic {name} could not be created; the server's log has the cause"
                     )));

@@ -126,6 +126,10 @@ async fn write(
     let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short, has_expired };
     let answer_bytes = answer.bytes_max(batches.len());
     let share = memory.split_off(answer_bytes)?;
+    if gateway.is_in_cluster() {
+        send::reach_leaders(&client, topic.as_str(), &batches).await?;
+        deadline = Instant::now() + BROKER_WAIT_MAX;
+    }
     let stored = send::store(&client, topic.as_str(), (batches, memory), deadline).await?;
     drop(client);
     gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
@@ -149,6 +153,7 @@ async fn receive(
         let message = format!("topic {topic} is internal: only the broker writes to it");
         return Err(RestError::bad_request(message));
     }
+    caller.check_reach()?;
     body::check_length(&body, &gateway.limits)?;
     let found =
         timeout_at(Instant::now() + BROKER_WAIT_MAX, Destination::find(caller, topic)).await;
@@ -167,7 +172,7 @@ async fn open(
     to: &Destination,
 ) -> Result<(Client, String, Option<Destination>), RestError> {
     let client = if to.is_new { caller.creating_client().await? } else { caller.client().await? };
-    let cluster_id = to.open(&client).await?;
-    let created = if to.is_new { Some(to.find_again(caller).await?) } else { None };
+    let cluster_id = to.open(&client, caller.shared.to_brokers.is_some()).await?;
+    let created = if to.is_new { Some(to.find_created(caller).await?) } else { None };
     Ok((client, cluster_id, created))
 }

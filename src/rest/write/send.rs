@@ -3,7 +3,7 @@
 //! Nothing is sent again: without idempotence a batch whose answer is missing may be stored. The
 //! HTTP client decides on another try, which may store records twice but loses none.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::batches::Batch;
 use super::memory::{Counted, Memory};
-use crate::client::{Acks, Answering, Client, ClientError, decode_produced, encode_produce};
+use crate::client::{
+    Acks, Answering, Asker, Client, ClientError, TopicPartition, decode_produced, encode_produce,
+    timestamp,
+};
 use crate::rest::error::RestError;
 
 /// How long the broker may leave a request without progress. Telegraf waits 5 s for an answer.
@@ -40,6 +43,21 @@ struct Sent {
     records: i32,
     version: i16,
     answer: Answering,
+}
+
+/// Waits until a leader answers for each partition. A leader that is being elected, or is gone,
+/// is waited out here, where another try can't store anything twice.
+pub async fn reach_leaders(
+    client: &Client,
+    topic: &str,
+    batches: &[Batch],
+) -> Result<(), RestError> {
+    let numbers = BTreeSet::from_iter(batches.iter().map(|it| it.partition));
+    let wanted = Vec::from_iter(numbers.into_iter().map(|it| TopicPartition::new(topic, it)));
+    for (_, found) in client.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await? {
+        found?;
+    }
+    Ok(())
 }
 
 /// Stores the batches in their order. Each acknowledgement renews the deadline: a large body on a

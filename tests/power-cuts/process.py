@@ -48,7 +48,7 @@ class Server:
             command += ["--set", f"{name}={value}"]
         with open(log, "ab") as out:
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=out, bufsize=0)
-        self.address = None
+        self.address, self.log = None, log
 
     def __enter__(self):
         return self
@@ -76,4 +76,5 @@ class Server:
     def stop(self):
         self.process.terminate()
         status = self.process.wait(PATIENCE_S)
-        expect(status == 0, f"an orderly stop ends with status {status}")
+        said = self.log.read_text(errors="replace").splitlines()[-1:]
+        expect(status == 0, f"an orderly stop ends with status {status}: {said}")

@@ -475,6 +475,25 @@ fn a_fetch_from_an_older_segment_waits_for_nothing() {
     }
 }
 
+#[test]
+fn a_stop_waits_for_the_topic_that_is_being_made() {
+    let (directory, faults) = (temporary(), FaultHook::new());
+    let setup = Setup { faults: Some(faults.clone()), ..Setup::new(EngineChoice::PlainFile, 2) };
+    let server = setup.start(directory.path());
+    let port = server.addresses().next().expect("it listens").port();
+    let mut client = crate::support::client::Client::open(port);
+    faults.hold_syncs_from_opening(1);
+    let creating = std::thread::spawn(move || client.try_create("late", 4, &[]));
+    crate::support::wait::until("a sync is held", || 0 < faults.syncs_waiting());
+    let stopping = std::thread::spawn(move || server.stop());
+    // Longer than the time that answers get to leave once the shards are told to stop.
+    std::thread::sleep(Duration::from_secs(1));
+    faults.release_syncs();
+    assert_eq!(creating.join().expect("it is answered"), 0);
+    stopping.join().expect("it ends").expect("a clean stop");
+    assert!(directory.path().join("late-3/partition.metadata").is_file());
+}
+
 /// After a crash it would otherwise never be recovered, and its log start be forgotten.
 #[test]
 fn a_stop_is_unclean_while_a_partition_could_not_be_opened() {

@@ -111,6 +111,7 @@ impl<'a> Publisher<'a> {
                 ControllerCommand::ProducerIds { answer } => {
                     drop(answer.send(Err(refusal.clone())))
                 }
+                ControllerCommand::Drain { answer } => drop(answer),
             }
         }
     }

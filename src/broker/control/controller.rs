@@ -8,6 +8,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
@@ -130,6 +131,12 @@ impl Controller {
     pub async fn run(mut self) {
         while let Some(order) = self.next_order().await {
             match order {
+                // Shards are about to close, and could not follow. No answer is a refusal.
+                ControllerCommand::CreateTopics { .. }
+                | ControllerCommand::DeleteTopics { .. }
+                | ControllerCommand::Change { .. }
+                    if self.broker.shared.is_stopping.load(Ordering::Relaxed) => {}
+                ControllerCommand::Drain { answer } => drop(answer),
                 // Whoever asked may have given up waiting; what was done stays done.
                 ControllerCommand::CreateTopics { topics, answer } => {
                     drop(answer.send(self.create_topics(topics).await));

@@ -320,6 +320,7 @@ impl Server {
         drop(self.backups);
         self.background_tasks.request_stop();
         self.shared.log_dir().reserve.release();
+        self.shards.drain_controller();
         let mut all = Closed::default();
         for closed in self.shards.stop() {
             match closed {

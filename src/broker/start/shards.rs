@@ -33,6 +33,7 @@ use crate::units::usize_of;
 pub(super) struct Shards {
     pub mailboxes: Vec<Mailbox<ShardCommand>>,
     pub claims: Vec<Claim>,
+    controller: Mailbox<ControllerCommand>,
     threads: Vec<JoinHandle<io::Result<Result<Closed, EngineError>>>>,
 }
 
@@ -124,8 +125,8 @@ impl Shards {
         let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
             (0..shared.shards).map(|_| Mailbox::new()).unzip();
         let mut control = control(mailboxes.clone());
-        let mut shards =
-            Shards { mailboxes, claims: cores::claim(shared.shards), threads: Vec::new() };
+        let claims = cores::claim(shared.shards);
+        let mut shards = Shards { mailboxes, claims, controller, threads: Vec::new() };
         let Starting { chosen, arrivals, faults } = starting;
         let engine = engine_options(shared, chosen, faults);
         let deserted = Arc::new(Barrier::new(shared.shards));
@@ -137,7 +138,7 @@ impl Shards {
                 engine: engine.clone(),
                 arrivals,
                 inbox,
-                controller: controller.clone(),
+                controller: shards.controller.clone(),
                 cluster_shards: shared.cluster.is_some().then(|| shards.mailboxes.clone()),
                 control: control.take(),
                 deserted: deserted.clone(),
@@ -169,6 +170,14 @@ impl Shards {
         }
         drop(answer);
         Ok(answers.into_iter().collect::<Result<(), _>>()?)
+    }
+
+    /// Waits until the controller has ended the change that it is at. A partition that it had a
+    /// closing shard make would count as failed.
+    pub fn drain_controller(&self) {
+        let (answer, answered) = mpsc::channel();
+        let _ = self.controller.send_blocking(ControllerCommand::Drain { answer });
+        let _ = answered.recv();
     }
 
     /// Orders all to stop, then waits for each.

@@ -60,6 +60,11 @@ pub enum ControllerCommand {
         /// Where the block goes.
         answer: oneshot::Sender<Result<ProducerIdBlock, Refusal>>,
     },
+    /// Nothing; it tells a stop that the orders before it are over.
+    Drain {
+        /// Dropped then.
+        answer: std::sync::mpsc::Sender<()>,
+    },
 }
 
 /// Producer ids that may be given out.

@@ -43,6 +43,9 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Acl(own) => run_client(acl::run(&own, &mut out())),
         Command::Cluster(Cluster::Live(own)) => run_client(cluster::run(&own, &mut out())),
         Command::Cluster(Cluster::Image(own)) => exit_advised(cluster_image::run(&own, &mut out())),
+        Command::Cluster(Cluster::Convert(own)) => {
+            exit_advised(super::cluster_convert::run(&own, &mut out()))
+        }
         Command::User(own) => run_client(user::run(&own, &mut out())),
         Command::Health(own) => run_client(health::run(&own, &mut out())),
         Command::Top(own) => run_client(top::run(&own, &mut out())),

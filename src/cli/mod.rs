@@ -46,6 +46,8 @@ pub mod cluster;
 
 pub mod cluster_image;
 
+pub mod cluster_convert;
+
 pub mod produce;
 
 pub mod consume;

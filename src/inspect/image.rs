@@ -12,6 +12,7 @@ use crate::broker::control::metadata_log::{MetadataError, Replay};
 use crate::broker::metadata::image::Image;
 use crate::format::batch::RecordBatch;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
+use crate::format::loss_report;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, Suffix};
 use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
 use crate::inspect::places::{parent, partition_of};
@@ -70,6 +71,26 @@ pub fn read(path: &Path) -> Result<Found, ReadError> {
     Ok(files.replay()?)
 }
 
+/// Reads the metadata log of a standalone server that has stopped in order, as its next start
+/// would.
+pub(super) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
+    let files = Files::of_folder(folder)?;
+    let has_losses = folder.join(loss_report::FILE_NAME).exists();
+    let replay = Replay::of_standalone(folder, has_losses).map_err(|it| refused(folder, it))?;
+    let from = replay.snapshot.map_or(Offset(0), |it| it.end);
+    let Found { image, warnings } = files.replay_from((replay, from), Vec::new())?;
+    match warnings.first() {
+        Some(warning) => Err(LogFileError::corrupt(folder, warning).into()),
+        None if image.features().is_empty() => Err(ReadError::NoLog(folder.to_owned())),
+        None => Ok(image),
+    }
+}
+
+/// The segments of any log, in order.
+pub(super) fn segments_of(folder: &Path) -> Result<Vec<(Offset, PathBuf)>, LogFileError> {
+    Ok(Files::of_folder(folder)?.segments)
+}
+
 impl Files {
     fn of_folder(folder: &Path) -> Result<Files, LogFileError> {
         let mut files = Files::default();
@@ -97,8 +118,16 @@ impl Files {
 
     fn replay(&self) -> Result<Found, LogFileError> {
         let mut warnings = Vec::new();
-        let mut replay = self.newest_snapshot(&mut warnings)?;
+        let replay = self.newest_snapshot(&mut warnings)?;
         let from = replay.image().log_end;
+        self.replay_from((replay, from), warnings)
+    }
+
+    fn replay_from(
+        &self,
+        (mut replay, from): (Replay, Offset),
+        mut warnings: Vec<String>,
+    ) -> Result<Found, LogFileError> {
         let first = self.segments.iter().rposition(|(base, _)| *base <= from);
         if let (None, Some((base, path))) = (first, self.segments.first()) {
             let what = format!("the log begins at {base}, and no sound snapshot reaches that far");
@@ -170,7 +199,7 @@ fn take_segment(
 }
 
 /// Whether the file ends here, or goes on with the zeros of a preallocation.
-fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
+pub(super) fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
     const SAMPLE_BYTES: u64 = 64;
     let count = SAMPLE_BYTES.min(log.length() - at);
     Ok(count == 0 || log.bytes(at, count)?.iter().all(|byte| *byte == 0))

@@ -1,5 +1,5 @@
-//! The offline tools `dump`, `verify`, `explain`, `repair` and `cluster image`. They work on the
-//! files of a log directory, ours or Kafka's, and need no server.
+//! The offline tools `dump`, `verify`, `explain`, `repair`, and `cluster image`, `found`, `seed`
+//! and `leave`. They work on the files of a log directory, ours or Kafka's, and need no server.
 //!
 //! This module is not a stable interface.
 
@@ -28,6 +28,8 @@ pub mod explain;
 pub mod repair;
 
 pub mod image;
+
+pub mod convert;
 
 mod places;
 

@@ -87,7 +87,8 @@ pub enum NotAdmitted {
     /// The directory has a metadata log of its own.
     #[error(
         "the data directory was served standalone, so the cluster does not know its records; join \
-         with an empty directory, and copy the topics with a client or MirrorMaker"
+         with an empty directory and copy the topics with a client or MirrorMaker, or make it the \
+         first broker of a new cluster with `uringlog cluster found`"
     )]
     Standalone,
     /// The directory has a backup's manifest.

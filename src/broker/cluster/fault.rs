@@ -2,6 +2,7 @@
 
 use crate::broker::config::ConfigFault;
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::founding::FILE_NAME as FOUNDING_NAME;
 use crate::replica::admission::NotAdmitted;
 use crate::units::BrokerId;
 
@@ -20,6 +21,13 @@ pub enum ClusterFault {
     /// Directory, settings and cluster don't fit together.
     #[error(transparent)]
     NotAdmitted(#[from] NotAdmitted),
+    /// The node has founded a cluster, and these controllers did not begin with its metadata.
+    #[error(
+        "the data directory has founded this cluster, but the controllers lack {0}; stop them, \
+         format them anew, and run `uringlog cluster seed` on each before any is started. If that \
+         topic was deleted on purpose, remove the directory's {FOUNDING_NAME}"
+    )]
+    NotSeeded(String),
     /// A restriction in the cluster's settings can't be obeyed.
     #[error("{0}")]
     Unprotected(String),

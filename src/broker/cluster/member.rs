@@ -264,6 +264,9 @@ fn admit(
     let mut facts = admission::facts(&observed.cluster_id, &observed.image);
     facts.controllers.extend(observed.controller_ids.iter().chain(&cluster.voters));
     admission::applicant(config, cluster).check(&candidate.facts, &facts)?;
+    if let Some(lacking) = candidate.founding()?.and_then(|it| it.lacking_in(&observed.image)) {
+        return Err(ClusterFault::NotSeeded(lacking));
+    }
     listeners.check_stored(config, observed.image.settings()).map_err(ClusterFault::Unprotected)
 }
 

@@ -20,6 +20,7 @@ pub use replay::Replay;
 pub(super) use replay::formatted_users;
 use snapshots::Snapshots;
 pub use state::State;
+pub(crate) use state::settings_records;
 
 use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::log_loader::tell;

@@ -79,8 +79,8 @@ pub enum DirectoryError {
     /// A standalone server would take the cluster's partitions for its own.
     #[error(
         "{}: the directory belongs to a broker of a cluster; start it with --join. To serve it \
-         standalone and never join with it again, remove its file {}",
-        .0.display(), member::FILE_NAME
+         standalone, run `uringlog cluster leave` on it",
+        .0.display()
     )]
     Member(PathBuf),
 }
@@ -485,7 +485,7 @@ fn identity(
 }
 
 /// What `meta.properties` says, and its bytes; `None` if there is no such file.
-pub(super) fn read_identity(
+pub(crate) fn read_identity(
     directory: &Path,
 ) -> Result<Option<(MetaProperties, Vec<u8>)>, DirectoryError> {
     let path = directory.join(properties::FILE_NAME);
@@ -613,7 +613,7 @@ pub fn warn_left_alone(strangers: &[String]) {
 
 /// Names of the directories in a directory, and of the links that may lead to one, sorted.
 /// A name that isn't UTF-8 is none of ours.
-pub(super) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
+pub(crate) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
     let failed = |error| DirectoryError::File { path: path.to_owned(), error };
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
@@ -647,7 +647,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     sync_directory(path.parent().expect("a file has its directory"))
 }
 
-pub(super) fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
+pub(crate) fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
     let synced = File::open(path).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }

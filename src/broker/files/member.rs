@@ -16,6 +16,7 @@ use crate::broker::files::directory::{
     DataDirectory, DirectoryError, look_into, read_identity, replace, subdirectories,
     write_identity,
 };
+use crate::broker::files::founding::{self, Founding};
 use crate::broker::files::unclean_shutdown;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE};
 use crate::disk::plain::create_directories;
@@ -29,7 +30,7 @@ use crate::units::{BrokerId, Timestamp, TopicId};
 /// Name of the file. Only its existence counts.
 pub const FILE_NAME: &str = "cluster-member";
 
-const TEXT: &str = "uringlog has used this directory as a broker of a Kafka cluster.\n";
+pub(crate) const TEXT: &str = "uringlog has used this directory as a broker of a Kafka cluster.\n";
 
 /// The file that `uringlog backup` leaves in its copy.
 pub const BACKUP_MANIFEST_NAME: &str = "uringlog-backup.json";
@@ -75,6 +76,14 @@ impl Candidate {
         Ok(Candidate { facts, id, path: path.to_owned(), node, lock })
     }
 
+    /// What the node has founded its cluster with, if it has not registered since.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn founding(&self) -> Result<Option<Founding>, DirectoryError> {
+        Founding::of_directory(&self.path)
+    }
+
     /// Puts an epoch into the clean marker, if the last stop has left one in it.
     ///
     /// # Errors
@@ -101,6 +110,12 @@ impl Candidate {
         }
         if !is_member(&path) {
             replace(&path.join(FILE_NAME), TEXT.as_bytes())?;
+        }
+        let founding = path.join(founding::FILE_NAME);
+        if founding.exists() {
+            // The sync that follows covers this.
+            fs::remove_file(&founding)
+                .map_err(|error| DirectoryError::File { path: founding.clone(), error })?;
         }
         let directory = DataDirectory::open_locked((&path, lock), node, None, now)?;
         directory.begin()?;
@@ -148,11 +163,13 @@ fn kind(root: &Path) -> Result<DirectoryKind, DirectoryError> {
     if has(BACKUP_MANIFEST_NAME) {
         return Ok(DirectoryKind::Backup);
     }
+    let metadata = root.join(format!("{CLUSTER_METADATA}-0"));
     if has(FILE_NAME) {
-        return Ok(DirectoryKind::Member);
+        // An interrupted founding leaves the standalone server's metadata log.
+        let is_halfway = has(founding::FILE_NAME) && metadata.exists();
+        return Ok(if is_halfway { DirectoryKind::Standalone } else { DirectoryKind::Member });
     }
     // Apache Kafka notes the quorum's state before it writes a metadata record.
-    let metadata = root.join(format!("{CLUSTER_METADATA}-0"));
     let has_own_metadata = !metadata.join("quorum-state").exists()
         && look_into(&metadata).is_ok_and(|it| it.has_records);
     if has_own_metadata || OWN_NAMES.into_iter().any(has) {

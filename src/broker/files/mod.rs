@@ -16,6 +16,8 @@ pub mod directory;
 
 pub mod log_dir;
 
+pub mod founding;
+
 pub mod member;
 
 pub mod metadata_segments;

@@ -131,6 +131,9 @@ pub enum Cluster {
     ///
     /// Reads the files of a controller or a broker, Apache Kafka's or ours, and changes nothing.
     Image(ClusterImage),
+    /// Between standalone and cluster.
+    #[command(flatten)]
+    Convert(super::convert::Convert),
 }
 
 /// `uringlog cluster image`.

@@ -7,6 +7,8 @@ pub mod acl;
 
 pub mod admin;
 
+pub mod convert;
+
 pub mod backup;
 
 pub mod bench;

@@ -98,6 +98,11 @@ impl Replay {
         Ok(replay)
     }
 
+    /// The same for a reader of a stopped server's files, which goes on with [`Replay::take`].
+    pub(crate) fn of_standalone(folder: &Path, has_losses: bool) -> Result<Replay, MetadataError> {
+        Ok(Replay { has_losses, ..Replay::of_snapshot(folder)? })
+    }
+
     fn take_snapshot(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), MetadataError> {
         (self.snapshot, self.state.quorum) = (Some(id), snapshot.quorum);
         // What `kafka-storage format` leaves has no record of the log.

@@ -23,31 +23,36 @@ pub struct State {
 impl State {
     /// The records that say the same, in the order of Kafka's snapshots (`MetadataImage#write`).
     pub fn snapshot(&self) -> Snapshot {
-        let (image, settings) = (&self.image, self.image.settings());
+        let image = &self.image;
         let mut values = Vec::from_iter(features(image).map(|it| it.encode()));
         values.extend(self.registrations.values());
         let of_topics = image
             .topics()
             .flat_map(|topic| configs(ConfigResource::Topic(topic.name.clone()), &topic.overrides));
-        let of_others = settings.resources().flat_map(|resource| {
-            configs(resource.clone(), settings.configs(resource).expect("it is listed"))
-        });
-        let quotas = settings.quotas().iter().flat_map(|(entity, quotas)| {
-            quotas.iter().map(move |(key, value)| {
-                let (entity, key, value) = (entity.clone(), key.clone(), Some(QuotaValue(*value)));
-                MetadataRecord::ClientQuota(QuotaRecord { entity, key, value })
-            })
-        });
-        let next = ProducerId(image.next_producer_id());
-        let block = MetadataRecord::ProducerIds { broker: BrokerId(-1), broker_epoch: -1, next };
-        let block = (0 < next.0).then_some(block);
-        let acls = image.acls().all().map(|it| MetadataRecord::Acl { id: it.0, acl: it.1.clone() });
-        let users = settings.credentials().values().cloned();
-        let records = of_topics.chain(of_others).chain(quotas).chain(block).chain(acls);
-        let records = records.chain(users.map(MetadataRecord::UserScramCredential));
-        values.extend(records.map(|it| it.encode()));
+        values.extend(of_topics.chain(settings_records(image)).map(|it| it.encode()));
         Snapshot { quorum: self.quorum.clone(), values }
     }
+}
+
+/// The records of all but features, brokers and topics.
+pub(crate) fn settings_records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
+    let settings = image.settings();
+    let of_others = settings.resources().flat_map(move |resource| {
+        configs(resource.clone(), settings.configs(resource).expect("it is listed"))
+    });
+    let quotas = settings.quotas().iter().flat_map(|(entity, quotas)| {
+        quotas.iter().map(move |(key, value)| {
+            let (entity, key, value) = (entity.clone(), key.clone(), Some(QuotaValue(*value)));
+            MetadataRecord::ClientQuota(QuotaRecord { entity, key, value })
+        })
+    });
+    let next = ProducerId(image.next_producer_id());
+    let block = MetadataRecord::ProducerIds { broker: BrokerId(-1), broker_epoch: -1, next };
+    let block = (0 < next.0).then_some(block);
+    let acls = image.acls().all().map(|it| MetadataRecord::Acl { id: it.0, acl: it.1.clone() });
+    let users = settings.credentials().values().cloned();
+    let records = of_others.chain(quotas).chain(block).chain(acls);
+    records.chain(users.map(MetadataRecord::UserScramCredential))
 }
 
 /// `metadata.version` comes first, because Kafka reads the other records by it. A level of 0 is

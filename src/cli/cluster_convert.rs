@@ -1,0 +1,94 @@
+//! `uringlog cluster found`, `seed` and `leave`: what was done, and what comes next.
+
+use std::io::Write;
+use std::path::Path;
+
+use super::args::convert::Convert;
+use super::command::CommandError;
+use super::output;
+use crate::inspect::convert::{
+    ConvertError, FoundOptions, Founded, LeaveOptions, Left, Seeded, found, leave, seed,
+};
+use crate::inspect::words::plural;
+use crate::units::{BrokerId, u64_of};
+
+const DRY_RUN: &str = "dry run, nothing was changed. A real one would say:";
+
+/// Runs the command.
+///
+/// # Errors
+/// [`CommandError::Usage`] when it is refused, or a file can't be written.
+pub fn run(action: &Convert, out: &mut impl Write) -> Result<(), CommandError> {
+    let lines = convert(action).map_err(|it| CommandError::Usage(it.to_string()))?;
+    if let Convert::Found { dry_run: true, .. } | Convert::Leave { dry_run: true, .. } = action {
+        output::print(out, &format!("{DRY_RUN}\n"))?;
+    }
+    output::print(out, &(lines.join("\n") + "\n"))
+}
+
+fn convert(action: &Convert) -> Result<Vec<String>, ConvertError> {
+    match action.clone() {
+        Convert::Found { dir, controller, node_id, cluster_id, dry_run } => {
+            let options = FoundOptions {
+                directory: dir,
+                controllers: controller,
+                node: node_id.map(BrokerId),
+                cluster_id,
+                is_dry_run: dry_run,
+            };
+            Ok(founded(&options, &found(&options)?))
+        }
+        Convert::Seed { file, dir } => {
+            let Seeded { cluster_id, contents } = seed(&file, &dir)?;
+            Ok(vec![format!("{} begins cluster {cluster_id} with {contents}", dir.display())])
+        }
+        Convert::Leave { dir, accept_loss, dry_run } => {
+            let options =
+                LeaveOptions { directory: dir, accepts_loss: accept_loss, is_dry_run: dry_run };
+            Ok(left(&options.directory, &leave(&options)?))
+        }
+    }
+}
+
+fn founded(options: &FoundOptions, founded: &Founded) -> Vec<String> {
+    let Founded { cluster_id, node, contents, file, old_metadata, warnings } = founded;
+    let (directory, file) = (options.directory.display(), file.display());
+    let mut lines =
+        vec![format!("{directory} is broker {node} of cluster {cluster_id}: {contents}")];
+    lines.extend(warnings.iter().map(|it| format!("warning: {}", output::printable(it))));
+    lines.extend(old_metadata.iter().map(|it| {
+        format!(
+            "its standalone metadata is now {}; delete that once the cluster runs",
+            it.display()
+        )
+    }));
+    lines.extend(options.controllers.iter().map(|it| format!("seeded {}", it.display())));
+    let which = if options.controllers.is_empty() { "each" } else { "each further" };
+    lines.extend([
+        format!("\nOn {which} controller, before any is started:"),
+        format!("  kafka-storage.sh format --cluster-id={cluster_id} ..."),
+        format!("  uringlog cluster seed {file} ITS_DIRECTORY"),
+        "Then start the controllers, and this broker:".to_owned(),
+        format!("  uringlog serve --dir {directory} --node-id {node} --join CONTROLLERS ..."),
+        "Every partition has one replica. When two more brokers have joined:".to_owned(),
+        "  uringlog cluster reassign --replicas 3 --min-isr 2".to_owned(),
+    ]);
+    lines
+}
+
+fn left(directory: &Path, left: &Left) -> Vec<String> {
+    let Left { node, contents, left_out, losses, strays } = left;
+    let directory = directory.display();
+    let mut lines = vec![format!("{directory} is a standalone server's: {contents}")];
+    lines.extend(left_out.iter().map(|it| format!("left out: {it}")));
+    lines.extend(losses.iter().map(|it| format!("accepted: {}", output::printable(it))));
+    if 0 < *strays {
+        lines.push(format!("renamed to *-stray: {}", plural(u64_of(*strays), "partition folder")));
+    }
+    lines.extend([
+        "\nKeep the cluster's other brokers away from clients, and start it without --join:"
+            .to_owned(),
+        format!("  uringlog serve --dir {directory} --node-id {node} ..."),
+    ]);
+    lines
+}

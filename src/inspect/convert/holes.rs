@@ -1,0 +1,105 @@
+//! What keeps a partition of a standalone server from being replicated.
+//!
+//! A standalone server serves around damage and missing segments. Replicas must be equal, so in a
+//! cluster such a log would wait for a sound copy that does not exist.
+
+use std::path::Path;
+
+use bytes::BytesMut;
+
+use super::root::Root;
+use crate::broker::files::directory::{PartitionKey, is_of_topic, look_into};
+use crate::broker::metadata::image::Topic;
+use crate::format::batch::RecordBatch;
+use crate::format::checkpoint::{self, LOG_STARTS, RECOVERY_POINTS};
+use crate::format::loss_report;
+use crate::inspect::image::{is_unwritten, segments_of};
+use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
+use crate::units::Offset;
+
+type Lines = std::collections::HashMap<PartitionKey, Offset>;
+
+/// A line for each such partition, with its remedy. Only logs that have reported a loss are read.
+pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
+    let (starts, points) = (lines(root, LOG_STARTS), lines(root, RECOVERY_POINTS));
+    let of = |lines: &Lines, key: &PartitionKey| lines.get(key).copied().unwrap_or_default();
+    let mut found = Vec::new();
+    for topic in topics {
+        for key in topic.partitions().map(|number| (topic.name.clone(), number)) {
+            let folder = root.folder(&key);
+            let fault = match is_of_topic(&folder, topic.id) {
+                true => hole(&folder, (topic, &key), of(&starts, &key)),
+                false => stranger(&folder, of(&points, &key)),
+            };
+            found.extend(fault.map(|it| format!("{}-{} {it}", key.0, key.1)));
+        }
+    }
+    found
+}
+
+fn lines(root: &Root, name: &str) -> Lines {
+    let bytes = read_whole(&root.path.join(name)).unwrap_or_default();
+    let entries = checkpoint::parse_offsets(&bytes).unwrap_or_default();
+    entries.into_iter().map(|it| ((it.topic, it.partition), it.offset)).collect()
+}
+
+/// A folder without the topic's id would become a stray, and the partition would begin empty.
+fn stranger(folder: &Path, reached: Offset) -> Option<String> {
+    let has_records = match look_into(folder) {
+        Ok(found) => found.has_records,
+        Err(error) if error.is_not_found() => false,
+        Err(error) => return Some(format!("can't be read ({error})")),
+    };
+    (has_records || Offset(0) < reached).then(|| {
+        "has no folder with its topic's id; serve the directory standalone, read from the \
+         partition, and see what the log says"
+            .to_owned()
+    })
+}
+
+fn hole(folder: &Path, (topic, key): (&Topic, &PartitionKey), start: Offset) -> Option<String> {
+    if !folder.join(loss_report::FILE_NAME).exists() {
+        return None;
+    }
+    let is_compacted =
+        topic.overrides.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+    match last_gap_end(folder, start) {
+        Err(error) => Some(format!("is damaged ({error}); run `uringlog repair`")),
+        Ok(Some(end)) if start < end && !is_compacted => Some(format!(
+            "lacks records before offset {end}; serve it standalone, copy what you need of the \
+             earlier ones, and run `uringlog topic trim {} --partition {} --before {end}`",
+            key.0, key.1
+        )),
+        Ok(_) => None,
+    }
+}
+
+/// Checks all batches of the segments that reach beyond `start`.
+fn last_gap_end(folder: &Path, start: Offset) -> Result<Option<Offset>, LogFileError> {
+    let segments = segments_of(folder)?;
+    let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
+    let (mut next, mut gap_end) = (None, None);
+    let mut reach = |base: Option<Offset>, end: Option<Offset>| {
+        if next.is_some() && next < base {
+            gap_end = base;
+        }
+        next = end;
+    };
+    for (base, path) in &segments[first..] {
+        reach(Some(*base), Some(*base));
+        let (mut log, mut at) = (LogFile::open(path)?, 0);
+        while !is_unwritten(&mut log, at)? {
+            let damaged = move || LogFileError::corrupt(path, format!("position {at}"));
+            let found = log.batch(at, log.length())?.ok_or_else(damaged)?;
+            if found.magic < 2 {
+                reach(None, None);
+            } else {
+                let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?));
+                let header = *batch.map_err(|_| damaged())?.header();
+                reach(header.base(), header.last_offset().map(|it| it + 1));
+            }
+            at = found.end();
+        }
+    }
+    Ok(gap_end)
+}

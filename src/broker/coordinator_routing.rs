@@ -114,7 +114,7 @@ pub async fn ensure_internal_topic(
 }
 
 async fn open_own_partitions(broker: &BrokerShard, kind: Kind) -> Result<(), ErrorCode> {
-    let topic = internal_topic(broker, kind).filter(|_| broker.can_lead());
+    let topic = internal_topic(broker, kind).filter(|_| !broker.is_member());
     let Some(topic) = topic else { return Ok(()) };
     // Those of other shards are not pending here.
     broker.open_all(topic.partitions().map(|it| broker.location_of(topic.id, it))).await;

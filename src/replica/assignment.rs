@@ -1,8 +1,12 @@
-//! Which AssignReplicasToDirs requests the broker owes the controller.
+//! Which AssignReplicasToDirs requests the broker owes the controller, and when a replica that has
+//! failed may be repaired.
 //!
-//! A replica that is assigned to the directory LOST counts as offline: it leaves the ISR, and
-//! another broker leads. That is how one replica is given up, because it has failed or because this
-//! broker was elected and cannot lead yet. Assigning it to the real directory takes it back.
+//! A replica that is assigned to the directory LOST counts as offline: it leaves the ISR and is not
+//! elected. Assigning it to the real directory takes it back.
+//!
+//! ```text
+//! Sound -> Failed -> LOST, out of the ISR, another leader -> cut -> Refilling -> Sound
+//! ```
 //!
 //! What is wanted follows from the newest image alone, so a lost request or answer does no harm.
 
@@ -34,8 +38,28 @@ pub struct Replica {
     pub leader: Leader,
     /// Its directory in the image; `None` if that is unassigned or one that the broker lacks.
     pub directory: Option<Directory>,
-    /// Whether its log is damaged or can't be written.
-    pub is_failed: bool,
+    /// Whether it is in the ISR.
+    pub is_in_isr: bool,
+    /// Whether it is among the eligible leader replicas.
+    pub is_in_elr: bool,
+    /// Whether another replica is in the ISR.
+    pub has_other_in_isr: bool,
+    /// Whether the controller would elect it without a leader, as long as it is not LOST.
+    pub is_next_leader: bool,
+    /// What its shard knows.
+    pub health: Health,
+}
+
+/// Whether a replica may be elected, as far as its log goes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Health {
+    /// It has all that it has confirmed.
+    Sound,
+    /// Its log is damaged or can't be written. It does not follow.
+    Failed,
+    /// It was cut, and fetches again what it had confirmed. The controller may still take it for
+    /// complete, so it stays LOST.
+    Refilling,
 }
 
 /// Who leads a partition.
@@ -61,14 +85,41 @@ pub enum Directory {
 impl Replica {
     /// The assignment to ask for, if any.
     pub fn wanted(&self) -> Option<Directory> {
-        let wanted = match (self.leader, self.directory) {
-            (Leader::This, _) => return Some(Directory::Lost),
-            _ if self.is_failed => Directory::Lost,
-            // Taken back now, it could only be elected and given up again.
-            (Leader::None, Some(Directory::Lost)) => Directory::Lost,
-            (Leader::None | Leader::Other, _) => Directory::Own,
+        let (wanted, is_needed_again) = match (self.health, self.leader) {
+            (Health::Failed | Health::Refilling, Leader::This) => (Directory::Lost, true),
+            // A fetch from before the failure has brought it back, and producers wait for it.
+            (Health::Failed, Leader::Other) => (Directory::Lost, self.is_in_isr),
+            (Health::Failed | Health::Refilling, _) => (Directory::Lost, false),
+            // The controller elects with each assignment, but by the directory before it.
+            (Health::Sound, Leader::None) => (Directory::Own, self.is_next_leader),
+            (Health::Sound, _) => (Directory::Own, false),
         };
-        (self.directory != Some(wanted)).then_some(wanted)
+        (self.directory != Some(wanted) || is_needed_again).then_some(wanted)
+    }
+
+    /// Whether a log that only lacks space is to fail. Without another replica to take over it is
+    /// of more use as it is: it serves consumers and followers, and deletes records.
+    pub fn is_dispensable(&self) -> bool {
+        self.leader == Leader::Other || (self.leader == Leader::This && self.has_other_in_isr)
+    }
+
+    /// Whether a failed replica may lose records. Until then the leader counts on them, or they
+    /// may be the last copy.
+    pub fn may_be_cut(&self) -> bool {
+        self.leader == Leader::Other && !self.is_in_isr && self.directory == Some(Directory::Lost)
+    }
+
+    /// Whether a replica that was cut is sound again. `lag` is behind the leader's high watermark,
+    /// by an answer after the cut.
+    ///
+    /// That high watermark may be an old one, so only the ISR ends a place in the ELR. The ISR
+    /// alone is no proof either, because a fetch from before the cut may have led there.
+    pub fn is_refilled(&self, lag: Option<u64>) -> bool {
+        match self.leader {
+            _ if self.is_in_elr => false,
+            Leader::Other => lag == Some(0),
+            Leader::This | Leader::None => !self.is_in_isr,
+        }
     }
 }
 
@@ -109,7 +160,7 @@ impl Assignments {
     }
 
     /// The request to send now; empty if there is none. Giving up comes first, because clients of
-    /// a partition that this broker leads are waiting.
+    /// a partition with a failed replica are waiting.
     pub fn request(&self, now_ms: u64) -> Vec<(ReplicaId, Directory)> {
         let is_due = |it: &Wanted| it.again_at_ms.unwrap_or(0).max(self.paused_until_ms) <= now_ms;
         let due = self.wanted.iter().filter(|(_, it)| is_due(it));

@@ -59,6 +59,7 @@ mod server {
     use std::time::Duration;
 
     use super::{LossReport, Offset, Partition, on};
+    use crate::log::LogState;
     use crate::shard::engine::Engine;
     use crate::shard::truncation::TruncateError;
 
@@ -70,6 +71,11 @@ mod server {
         /// Where the replica has to be cut before it follows or serves again.
         pub(crate) fn damaged_from(&self) -> Option<Offset> {
             self.cell.damaged_from.get()
+        }
+
+        /// Whether it is known to have and to serve all its records. It may be read-only.
+        pub(crate) fn is_intact(&self) -> bool {
+            self.damaged_from().is_none() && !matches!(self.state(), LogState::Offline(_))
         }
 
         /// Takes what its opening has found.

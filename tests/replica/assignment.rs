@@ -1,7 +1,7 @@
 //! Giving replicas up and taking them back, against a model of the controller.
 
 use uringlog::replica::assignment::{
-    Assignments, Directory, Leader, PARTITIONS_PER_REQUEST_MAX, Replica,
+    Assignments, Directory, Health, Leader, PARTITIONS_PER_REQUEST_MAX, Replica,
 };
 use uringlog::units::{PartitionId, TopicId};
 
@@ -9,7 +9,21 @@ use crate::random::Random;
 
 fn replica(number: u32, leader: Leader, directory: Option<Directory>) -> Replica {
     let id = (TopicId([1; 16]), PartitionId(number));
-    Replica { id, partition_epoch: 0, leader, directory, is_failed: false }
+    Replica {
+        id,
+        partition_epoch: 0,
+        leader,
+        directory,
+        is_in_isr: false,
+        is_in_elr: false,
+        has_other_in_isr: true,
+        is_next_leader: false,
+        health: Health::Sound,
+    }
+}
+
+fn failed(number: u32, leader: Leader, directory: Directory) -> Replica {
+    Replica { health: Health::Failed, ..replica(number, leader, Some(directory)) }
 }
 
 /// The controller's partitions, and the broker's image of them, which lags.
@@ -29,11 +43,13 @@ impl World {
             Some(Leader::This) if partition.directory != Some(Directory::Own) => {}
             Some(leader) => {
                 partition.leader = leader;
+                partition.is_next_leader = leader == Leader::None && self.random.one_in(2);
                 partition.partition_epoch += 1;
             }
             None => {
-                partition.is_failed ^= true;
-                self.image[number].is_failed ^= true;
+                let all = [Health::Sound, Health::Sound, Health::Failed, Health::Refilling];
+                partition.health = self.random.of(&all);
+                self.image[number].health = partition.health;
             }
         }
     }
@@ -55,10 +71,15 @@ impl World {
             if self.random.one_in(4) {
                 continue;
             }
+            // As Kafka's controller, it elects by the directory before the assignment.
+            if partition.is_next_leader && partition.directory == Some(Directory::Own) {
+                (partition.leader, partition.is_next_leader) = (Leader::This, false);
+            }
             partition.directory = Some(*directory);
             partition.partition_epoch += 1;
             if (*directory, partition.leader) == (Directory::Lost, Leader::This) {
                 partition.leader = self.random.of(&[Leader::Other, Leader::None]);
+                partition.is_next_leader = partition.leader == Leader::None;
             }
         }
         match self.random.one_in(4) {
@@ -69,7 +90,7 @@ impl World {
 }
 
 #[test]
-fn in_the_end_the_broker_leads_nothing_and_has_every_sound_replica_back() {
+fn in_the_end_every_sound_replica_is_back_and_no_other_leads() {
     for seed in 0..100 {
         let partitions = Vec::from_iter((0..6).map(|it| replica(it, Leader::Other, None)));
         let (random, image, assignments) =
@@ -81,26 +102,63 @@ fn in_the_end_the_broker_leads_nothing_and_has_every_sound_replica_back() {
         }
         (0..500).for_each(|_| world.step());
         for partition in &world.partitions {
-            assert_ne!(partition.leader, Leader::This, "seed {seed}");
-            let wanted = if partition.is_failed { Directory::Lost } else { Directory::Own };
-            let is_free = partition.leader == Leader::None && !partition.is_failed;
-            assert!(is_free || partition.directory == Some(wanted), "seed {seed}: {partition:?}");
+            let is_right = match partition.health {
+                Health::Sound => {
+                    partition.directory == Some(Directory::Own) && !partition.is_next_leader
+                }
+                Health::Failed | Health::Refilling => {
+                    partition.directory == Some(Directory::Lost) && partition.leader != Leader::This
+                }
+            };
+            assert!(is_right, "seed {seed}: {partition:?}");
         }
         assert_eq!(world.assignments.due_ms(), None, "seed {seed}");
     }
 }
 
 #[test]
-fn a_replica_that_nobody_leads_stays_given_up() {
-    assert_eq!(replica(0, Leader::None, Some(Directory::Lost)).wanted(), None);
-    assert_eq!(replica(0, Leader::None, None).wanted(), Some(Directory::Own));
+fn only_a_failed_replica_is_taken_out_of_the_isr_again() {
+    let back = Replica { is_in_isr: true, ..failed(0, Leader::Other, Directory::Lost) };
+    assert_eq!(back.wanted(), Some(Directory::Lost));
+    assert_eq!(Replica { health: Health::Refilling, ..back }.wanted(), None);
+    // Without eligible leader replicas the last member stays in the ISR.
+    assert_eq!(Replica { leader: Leader::None, ..back }.wanted(), None);
+}
+
+#[test]
+fn a_replica_is_cut_only_when_nobody_counts_on_it() {
+    let out = failed(0, Leader::Other, Directory::Lost);
+    assert!(out.may_be_cut());
+    assert!(!Replica { is_in_isr: true, ..out }.may_be_cut());
+    assert!(!Replica { leader: Leader::None, ..out }.may_be_cut());
+    assert!(!Replica { directory: Some(Directory::Own), ..out }.may_be_cut());
+}
+
+#[test]
+fn a_replica_that_was_cut_is_no_candidate_until_it_has_its_records_again() {
+    let cut = Replica { health: Health::Refilling, ..failed(0, Leader::Other, Directory::Lost) };
+    assert_eq!([None, Some(1), Some(0)].map(|lag| cut.is_refilled(lag)), [false, false, true]);
+    assert!(!Replica { is_in_isr: true, ..cut }.is_refilled(None));
+    assert!(!Replica { is_in_elr: true, ..cut }.is_refilled(Some(0)));
+    let leaderless = Replica { leader: Leader::None, ..cut };
+    assert!(leaderless.is_refilled(None));
+    assert!(!Replica { is_in_elr: true, ..leaderless }.is_refilled(None));
+    assert!(!Replica { is_in_isr: true, ..leaderless }.is_refilled(None));
+}
+
+#[test]
+fn a_full_disk_costs_a_partition_its_leader_only_if_there_is_another() {
+    let leader = replica(0, Leader::This, Some(Directory::Own));
+    assert!(leader.is_dispensable());
+    assert!(!Replica { has_other_in_isr: false, ..leader }.is_dispensable());
+    assert!(!Replica { leader: Leader::None, ..leader }.is_dispensable());
 }
 
 #[test]
 fn requests_have_a_limit_give_up_first_and_settle() {
     let mut assignments = Assignments::default();
     let others = (0..3000).map(|it| replica(it, Leader::Other, None));
-    let elected = replica(3000, Leader::This, Some(Directory::Own));
+    let elected = failed(3000, Leader::This, Directory::Own);
     assignments.follow(others.chain([elected]));
     let first = assignments.request(0);
     assert_eq!(
@@ -119,7 +177,7 @@ fn requests_have_a_limit_give_up_first_and_settle() {
 #[test]
 fn the_pause_after_failures_grows_to_a_limit() {
     let mut assignments = Assignments::default();
-    assignments.follow([replica(0, Leader::This, Some(Directory::Own))]);
+    assignments.follow([failed(0, Leader::This, Directory::Own)]);
     let pauses = [(); 7].map(|()| {
         assignments.back_off(0);
         assignments.due_ms().expect("it is still wanted")

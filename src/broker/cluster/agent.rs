@@ -34,6 +34,8 @@ pub(super) struct Standing {
     pub lifecycle: Lifecycle,
     /// Whether every shard has the first image in its mailbox, ahead of any order to stop.
     pub has_image: bool,
+    /// Whether the image that all shards show has the node as unfenced.
+    pub is_shown_active: bool,
     /// Whether clients are let in.
     pub is_serving: bool,
     /// For heartbeats; `None` while it is unknown, or if the cluster can't cordon.
@@ -60,6 +62,7 @@ impl Agent {
         let standing = Standing {
             lifecycle: Lifecycle::new(timing, clean_epoch, 0),
             has_image: false,
+            is_shown_active: false,
             is_serving: false,
             cordoned: None,
             fault: None,

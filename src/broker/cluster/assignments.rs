@@ -1,19 +1,18 @@
 //! Sends the directory assignments that [`crate::replica::assignment`] asks for.
 //!
-//! It follows the observer's images, not those of the shards: a partition that this node was
-//! elected for is given up at once, however busy they are.
+//! It follows the observer's images, not those of the shards: a replica that has failed leaves
+//! the ISR at once, however busy they are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::broker::cluster::agent::Agent;
-use crate::broker::metadata::image::Image;
-use crate::broker::metadata::registration::Registration;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::Shared;
 use crate::client::ControllerClient;
 use crate::format::properties::DirectoryId;
-use crate::replica::assignment::{Assignments, Directory, Leader, Replica, ReplicaId};
-use crate::units::BrokerId;
+use crate::replica::assignment::{Assignments, Directory, Health, Leader, Replica, ReplicaId};
+use crate::units::PartitionId;
 use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
 
 /// Runs from the end of the recovery on. Once the controller knows which replicas are sound, it
@@ -51,9 +50,7 @@ struct Assigner<'a> {
     shared: &'a Shared,
     client: ControllerClient,
     assignments: Assignments,
-    /// The partitions that the last image had this node lead.
-    elected: BTreeSet<ReplicaId>,
-    /// Those that had no leader, and no candidate but this node.
+    /// The partitions that had no leader because their replica here is not sound.
     leaderless: BTreeSet<ReplicaId>,
     is_failing: bool,
 }
@@ -65,45 +62,29 @@ impl<'a> Assigner<'a> {
             shared,
             client: ControllerClient::new(agent.membership.controllers.clone()),
             assignments: Assignments::default(),
-            elected: BTreeSet::new(),
             leaderless: BTreeSet::new(),
             is_failing: false,
         }
     }
 
-    fn follow(&mut self, image: &Image, failed: &BTreeSet<ReplicaId>) {
-        let (node, mut replicas, mut leaderless) = (self.shared.node, Vec::new(), BTreeSet::new());
+    fn follow(&mut self, image: &Image, failed: &BTreeMap<ReplicaId, Health>) {
+        let mut replicas = Vec::new();
         for topic in image.topics() {
-            let all = topic.partitions().zip(&topic.registrations);
-            for (partition, registration) in all.filter(|(_, it)| it.replicas().contains(&node)) {
-                let (id, own) =
-                    ((topic.id, partition), self.shared.log_dir_of(&topic.name, partition).id());
-                let replica = describe((id, failed.contains(&id)), registration, (node, own));
-                let is_idle =
-                    (replica.leader, replica.directory) == (Leader::None, Some(Directory::Lost));
-                if is_idle && !has_other_candidate(registration, node) {
-                    leaderless.insert(id);
-                }
-                replicas.push(replica);
-            }
+            replicas.extend(topic.partitions().filter_map(|number| {
+                let health = failed.get(&(topic.id, number)).copied().unwrap_or(Health::Sound);
+                describe(self.shared, image, (topic, number), health)
+            }));
         }
-        let elected = replicas.iter().filter(|it| it.leader == Leader::This).map(|it| it.id);
-        let elected = BTreeSet::from_iter(elected);
-        if let Some(names) = name_new(image, &elected, &self.elected) {
-            tracing::warn!(
-                "elected leader of {names}, which this node gives up because it cannot lead; put \
-                 an Apache broker first in the list of replicas"
-            );
-        }
+        let is_missed = |it: &&Replica| it.health != Health::Sound && it.is_next_leader;
+        let leaderless = replicas.iter().filter(|it| it.leader == Leader::None).filter(is_missed);
+        let leaderless = BTreeSet::from_iter(leaderless.map(|it| it.id));
         if let Some(names) = name_new(image, &leaderless, &self.leaderless) {
             tracing::error!(
-                "no leader for {names}: this node cannot lead, and no other replica was in sync; \
-                 start an Apache broker that is eligible, or Apache Kafka on this data directory; \
-                 an unclean election needs an Apache broker among the replicas, and loses records \
-                 (docs/cluster.md)"
+                "no leader for {names}: the replica here has failed, and no other was in sync; \
+                 check the disk and restart this node, or see Healing in docs/cluster.md"
             );
         }
-        (self.elected, self.leaderless) = (elected, leaderless);
+        self.leaderless = leaderless;
         self.assignments.follow(replicas);
     }
 
@@ -144,25 +125,38 @@ impl<'a> Assigner<'a> {
     }
 }
 
-fn describe(
-    (id, is_failed): (ReplicaId, bool),
-    registration: &Registration,
-    (node, own): (BrokerId, DirectoryId),
-) -> Replica {
+/// What an image says about this node's replica of a partition, if it has one.
+pub(super) fn describe(
+    shared: &Shared,
+    image: &Image,
+    (topic, number): (&Topic, PartitionId),
+    health: Health,
+) -> Option<Replica> {
+    let (node, registration) = (shared.node, topic.registration(number)?);
+    let directory = match registration.directory_of(node)? {
+        DirectoryId::LOST => Some(Directory::Lost),
+        other => (other == shared.log_dir_of(&topic.name, number).id()).then_some(Directory::Own),
+    };
     let leader = match registration.leader() {
         Some(leader) if leader == node => Leader::This,
         Some(_) => Leader::Other,
         None => Leader::None,
     };
-    let directory = match registration.directory_of(node) {
-        Some(DirectoryId::LOST) => Some(Directory::Lost),
-        other => (other == Some(own)).then_some(Directory::Own),
-    };
-    Replica { id, partition_epoch: registration.partition_epoch, leader, directory, is_failed }
-}
-
-fn has_other_candidate(registration: &Registration, node: BrokerId) -> bool {
-    registration.isr().iter().chain(registration.eligible()).any(|it| *it != node)
+    let (isr, elr) = (registration.isr(), registration.eligible());
+    let ranks = [isr, elr, registration.last_known_eligible()];
+    let is_candidate = ranks.iter().find(|it| !it.is_empty()).is_some_and(|it| it.contains(&node));
+    let is_active = image.broker(node).is_some_and(|it| !it.is_fenced && !it.is_shutting_down);
+    Some(Replica {
+        id: (topic.id, number),
+        partition_epoch: registration.partition_epoch,
+        leader,
+        directory,
+        is_in_isr: isr.contains(&node),
+        is_in_elr: elr.contains(&node),
+        has_other_in_isr: isr.iter().any(|it| *it != node),
+        is_next_leader: is_candidate && is_active,
+        health,
+    })
 }
 
 /// The first partition that is not in `before`, and how many more there are.

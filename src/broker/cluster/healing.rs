@@ -1,13 +1,8 @@
 //! A replica that is damaged or can't be written leaves the ISR, and comes back when it can follow
-//! again.
+//! again. If it leads, another member of the ISR takes over.
 //!
-//! ```text
-//! fault -> failed -> assigned to LOST, out of the ISR, another broker leads -> cut -> followed
-//! ```
-//!
-//! Nothing is cut before the image shows all three. Until then the leader may count on what the
-//! replica has confirmed, or it may be the last copy. Each look decides from the present state
-//! alone, so it does not matter what happened between two looks.
+//! [`crate::replica::assignment`] says when it may be cut, and when it is sound again. Each look
+//! decides from the present state alone, so it does not matter what happened between two looks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,14 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::broker::control::replicas;
+use crate::broker::cluster::assignments;
+use crate::broker::control::{replicas, roles};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
-use crate::format::properties::DirectoryId;
 use crate::log::LogState;
+use crate::replica::assignment::{Health, Replica};
 use crate::shard::Partition;
-use crate::units::{Offset, PartitionId};
+use crate::units::Offset;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -49,7 +45,7 @@ struct Attempt {
     may_cut: bool,
 }
 
-/// What keeps an open replica from following.
+/// What keeps an open replica from leading and following.
 enum Fault {
     ReadOnly(String),
     Offline(String),
@@ -69,7 +65,7 @@ impl Healer {
     async fn look(&mut self) {
         let (broker, now) = (self.broker.clone(), Instant::now());
         let mut faulty = broker.open_partitions_where(|id, partition| {
-            Fault::of(partition).is_some() || broker.replicas.is_failed(id)
+            Fault::of(partition).is_some() || broker.replicas.health(id) != Health::Sound
         });
         self.read_only_since.retain(|id, _| faulty.contains(id));
         self.attempts.retain(|_, it| now < it.next + PAUSE_MAX);
@@ -77,56 +73,91 @@ impl Healer {
         faulty.extend(closed);
         for id @ (topic, number) in faulty {
             // An earlier replica may have taken long, so each is looked up anew.
-            let Some(topic) = broker.image().topic_by_id(topic).cloned() else { continue };
-            match broker.open_partition(topic.id, number) {
+            let (image, health) = (broker.image(), broker.replicas.health(id));
+            let Some(topic) = image.topic_by_id(topic) else { continue };
+            let replica = assignments::describe(&broker.shared, &image, (topic, number), health);
+            match (replica, broker.open_partition(topic.id, number)) {
                 _ if self.is_stopping() => return,
-                Some(partition) => self.heal((&topic, number), &partition).await,
-                None => self.reopen(&topic, id),
+                (Some(replica), Some(partition)) => self.heal(topic, &replica, &partition).await,
+                (Some(replica), None) => self.reopen(topic, &replica),
+                (None, _) => {}
             }
         }
     }
 
-    async fn heal(&mut self, (topic, number): (&Arc<Topic>, PartitionId), partition: &Partition) {
-        let (broker, id) = (self.broker.clone(), (topic.id, number));
-        let name = format!("{}-{number}", topic.name);
-        let Some(fault) = Fault::of(partition) else {
-            if broker.set_failure(id, None) {
-                broker.replicas.count_healed();
-                tracing::warn!("replica {name} follows its leader again");
-            }
-            return;
-        };
-        if let Fault::ReadOnly(_) = fault {
-            if self.read_only_since.entry(id).or_insert_with(Instant::now).elapsed() < READ_ONLY_MAX
-            {
-                return;
-            }
-        } else {
-            broker.shared.note_loss();
+    async fn heal(&mut self, topic: &Arc<Topic>, replica: &Replica, partition: &Partition) {
+        let (broker, id) = (self.broker.clone(), replica.id);
+        let name = broker.partition_name(id);
+        let fault = Fault::of(partition);
+        if !matches!(fault, Some(Fault::ReadOnly(_))) {
+            self.read_only_since.remove(&id);
         }
+        let Some(fault) = fault.filter(|it| self.is_failure(it, replica)) else {
+            return self.take_back(replica, &name);
+        };
         let (cause, remedy) = fault.describe();
-        if !broker.set_failure(id, Some(cause.clone())) {
+        if !roles::set_failure(&broker, id, Some(cause.clone())) {
             tracing::error!("replica {name} leaves the ISR: {cause}; {remedy}");
         }
         match fault {
             // A cut needs space.
             Fault::Damaged(_) if partition.state() != LogState::Serving => {}
-            Fault::Damaged(offset) if self.may_cut(topic, number) && self.is_due(id, true) => {
+            Fault::Damaged(offset) if self.begin_cut(replica) => {
                 if let Err(error) = partition.heal().await {
                     tracing::warn!("replica {name} can't be cut at offset {offset} yet: {error}");
                 }
             }
-            Fault::Offline(_) if self.may_cut(topic, number) && self.is_due(id, true) => {
-                replicas::close_failed(&broker, topic, number).await;
+            Fault::Offline(_) if self.begin_cut(replica) => {
+                replicas::close_failed(&broker, topic, id.1).await;
                 self.enqueue(topic, id);
             }
             Fault::ReadOnly(_) | Fault::Offline(_) | Fault::Damaged(_) => {}
         }
     }
 
+    fn is_failure(&mut self, fault: &Fault, replica: &Replica) -> bool {
+        if let Fault::ReadOnly(_) = fault {
+            let since = self.read_only_since.entry(replica.id).or_insert_with(Instant::now);
+            return READ_ONLY_MAX <= since.elapsed() && replica.is_dispensable();
+        }
+        self.broker.shared.note_loss();
+        true
+    }
+
+    /// The next step of a replica whose log has no failure now.
+    fn take_back(&self, replica: &Replica, name: &str) {
+        let (broker, id) = (&*self.broker, replica.id);
+        let lag = broker.replication.status(id).and_then(|it| it.lag);
+        match replica.health {
+            Health::Failed => _ = roles::set_failure(broker, id, None),
+            Health::Refilling if replica.is_refilled(lag) => broker.note_refilling(id, false),
+            Health::Refilling | Health::Sound => return,
+        }
+        if broker.replicas.health(id) == Health::Sound {
+            roles::update(broker, [id]);
+            broker.replicas.count_healed();
+            tracing::warn!("replica {name} is online again");
+        }
+    }
+
+    /// Whether a failed replica is to be cut now. A fetch that is on its way may still bring it
+    /// into the ISR, and the leader would count on records that are gone.
+    fn begin_cut(&mut self, replica: &Replica) -> bool {
+        let is_quiet = {
+            let follower = self.broker.replication.follower().borrow();
+            !follower.has_task(replica.id) && !follower.is_confirming(replica.id)
+        };
+        let begins = replica.may_be_cut() && is_quiet && self.is_due(replica.id, true);
+        if begins {
+            self.broker.note_refilling(replica.id, true);
+        }
+        begins
+    }
+
     /// Another attempt at a replica that could not be opened.
-    fn reopen(&mut self, topic: &Arc<Topic>, id: Id) {
-        if !self.broker.is_pending(id.0, id.1) && self.is_due(id, self.may_cut(topic, id.1)) {
+    fn reopen(&mut self, topic: &Arc<Topic>, replica: &Replica) {
+        let id = replica.id;
+        if !self.broker.is_pending(id.0, id.1) && self.is_due(id, replica.may_be_cut()) {
             self.enqueue(topic, id);
         }
     }
@@ -136,15 +167,6 @@ impl Healer {
         if self.broker.replicas.closed.borrow().contains_key(&id) && !self.is_stopping() {
             self.broker.enqueue_opening(id, Pending::unattended(topic.clone()));
         }
-    }
-
-    fn may_cut(&self, topic: &Topic, number: PartitionId) -> bool {
-        let node = self.broker.shared.node;
-        topic.registration(number).is_some_and(|it| {
-            it.leader().is_some_and(|leader| leader != node)
-                && !it.isr().contains(&node)
-                && it.directory_of(node) == Some(DirectoryId::LOST)
-        })
     }
 
     /// Whether an attempt is due, which then counts as made. The first one that may cut is.
@@ -180,7 +202,7 @@ impl Fault {
             Fault::ReadOnly(cause) => (cause.clone(), "it comes back when there is space"),
             Fault::Offline(cause) => (
                 cause.clone(),
-                "it is recovered and catches up once another broker leads; check the disk",
+                "it is recovered once another broker leads, or at the next start; check the disk",
             ),
             Fault::Damaged(offset) => (
                 format!("it lacks records from offset {offset} on"),

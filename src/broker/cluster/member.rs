@@ -23,7 +23,7 @@ use crate::broker::cluster::agent::{Agent, Standing};
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::{Observed, Observer};
 use crate::broker::cluster::publisher::Publisher;
-use crate::broker::cluster::{admission, assignments, hung_shards, registration};
+use crate::broker::cluster::{admission, assignments, hung_shards, isr_changes, registration};
 use crate::broker::config::{ClusterConfig, ServerConfig};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::member::Candidate;
@@ -42,6 +42,9 @@ const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// How long the thread's end waits for its file work, which may wait for a shard that hangs.
 const FILE_WORK_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long a stop waits for the image in which the controller has fenced the node.
+const LAST_IMAGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Says whether the process has been asked to stop.
 pub type GivesUp<'a> = &'a dyn Fn() -> bool;
@@ -171,7 +174,8 @@ impl Member {
         }
     }
 
-    /// Has the controller take the node out of all ISRs, within a limit, and ends the thread.
+    /// Has the controller elect other leaders and take the node out of all ISRs, within a limit.
+    /// Then ends the thread.
     pub fn leave(mut self) -> Departure {
         self.agent.membership.begin_shutdown();
         if self.agent.config.controlled_shutdown_ms.is_some() {
@@ -179,6 +183,8 @@ impl Member {
             let has_ended = |it: &Standing| matches!(it.lifecycle.state(), State::Ended(_));
             // The lifecycle has the limit.
             self.agent.wait(Duration::MAX, has_ended);
+            // The answers to waiting clients name the new leaders then.
+            self.agent.wait(LAST_IMAGE_WAIT_MAX, |it| !it.is_shown_active);
         }
         self.end_thread();
         let fault = self.agent.standing().fault.take();
@@ -304,5 +310,6 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
         agent.fail(hung_shards::watch(&shared.watchdogs, agent.config.session_timeout_ms).await);
     };
     let publishing = async { agent.fail(publisher.run().await) };
-    tokio::join!(publishing, observing, assigning, serving, publisher.serve(commands));
+    let altering = isr_changes::run(agent, &shards);
+    tokio::join!(publishing, observing, assigning, altering, serving, publisher.serve(commands));
 }

@@ -5,6 +5,8 @@ pub mod observer;
 
 pub(super) mod fetcher;
 
+pub(super) mod lagging;
+
 pub(super) mod healing;
 
 pub(super) mod forwarding;
@@ -22,6 +24,8 @@ mod registration;
 mod publisher;
 
 mod assignments;
+
+mod isr_changes;
 
 mod hung_shards;
 

@@ -137,6 +137,8 @@ impl<'a> Publisher<'a> {
             }
             self.shared.progress.done(None);
         }
+        let is_active = image.broker(self.shared.node).is_some_and(|it| !it.is_fenced);
+        self.agent.update(|it| it.is_shown_active = is_active);
         *shown = Some(image);
         Ok(())
     }

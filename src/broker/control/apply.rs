@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
-use crate::broker::control::replicas;
+use crate::broker::control::{replicas, roles};
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::deletion;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
@@ -52,7 +52,11 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
                 drop(answer.send(opened));
             }
             ShardCommand::Serve => broker.serve(),
-            ShardCommand::Stop => stop.notify_one(),
+            ShardCommand::Stop => {
+                // Nobody is to wait for followers that can't fetch any more.
+                roles::update_all(&broker);
+                stop.notify_one();
+            }
             ShardCommand::Report { .. } | ShardCommand::Stats { .. } | ShardCommand::Look(_) => {
                 broker.tell(command)
             }
@@ -115,7 +119,7 @@ impl BrokerShard {
         }
     }
 
-    /// In a cluster the shard has only this node's replicas, and no coordinator.
+    /// In a cluster the shard has only this node's replicas.
     async fn apply_as_member(&self, image: Arc<Image>, phase: Phase) -> Applied {
         let before = self.image();
         match phase {

@@ -10,6 +10,8 @@ mod strays;
 
 mod replica_loader;
 
+pub(crate) mod roles;
+
 pub(crate) mod replicas;
 
 mod retries;

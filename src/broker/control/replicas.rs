@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use crate::broker::control::log_loader::LoadFailure;
 use crate::broker::control::replica_loader::{Loaded, ReplicaLoader};
+use crate::broker::control::roles::{self, is_own};
 use crate::broker::control::strays;
 use crate::broker::files::deletion;
 use crate::broker::files::directory::{PartitionKey, deleted_name};
@@ -31,15 +32,7 @@ pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
         let (shared, image) = (broker.shared.clone(), image.clone());
         broker.engine.spawn_blocking(move || strays::begin(&shared, &image)).await;
     }
-    let mut gone = Vec::new();
-    for topic in changed(&before, image) {
-        let stays = |number| {
-            image.topic_by_id(topic.id).is_some_and(|it| is_own(broker, image, it, number))
-        };
-        let left =
-            topic.partitions().filter(|it| is_own(broker, &before, topic, *it) && !stays(*it));
-        gone.extend(left.map(|number| (topic, number)));
-    }
+    let gone = gone(broker, &before, image);
     // None of them is opened while the others are waited for.
     gone.iter().for_each(|(topic, number)| cancel(broker, (topic.id, *number)));
     for (topic, number) in gone {
@@ -49,41 +42,81 @@ pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
     broker.replicas.journaled.borrow_mut().retain(|_, record| !broker.engine.pass_record(*record));
 }
 
-/// The second phase, once `image` is shown: has the new replicas opened. Those of the first image
-/// are waited for, because the node must know what it has before it is unfenced.
+/// The second phase, in the turn in which `image` is shown: gives the replicas their roles, and has
+/// the new ones opened. Those of the first image are waited for, because the node must know what it
+/// has before it is unfenced.
 pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) {
-    let is_start = !before.is_of_cluster();
+    let left = gone(broker, before, image).into_iter().map(|(topic, number)| (topic.id, number));
+    let mut concerned = Vec::from_iter(left);
     for topic in changed(image, before) {
-        let (known, config) = (before.topic_by_id(topic.id), broker.config_of(topic));
-        for number in topic.partitions().filter(|it| is_own(broker, image, topic, *it)) {
-            if let Some(open) = broker.open_partition(topic.id, number) {
-                if open.config() != config {
-                    open.reconfigure(config.clone());
-                }
-                open.become_follower(topic.leader_epoch(number).expect("it is of the topic"));
-            } else if !known.is_some_and(|it| is_own(broker, before, it, number)) {
-                let past = if is_start { Past::OfLastRun } else { Past::New };
-                broker.replicas.closed.borrow_mut().insert((topic.id, number), past);
-                let pending =
-                    if is_start { Pending::awaited() } else { Pending::unattended(topic.clone()) };
-                broker.enqueue_opening((topic.id, number), pending);
-            }
-        }
+        concerned.extend(follow_topic(broker, (before, image), topic));
     }
-    broker.replicas.changed.notify_one();
-    if is_start {
+    roles::update(broker, concerned);
+    if !before.brokers().eq(image.brokers()) || !Arc::ptr_eq(before.settings(), image.settings()) {
+        roles::update_all(broker);
+    }
+    broker.update_coordinators();
+    let deleted = before.topics().filter(|it| image.topic_by_id(it.id).is_none());
+    broker.coordinators.topics_deleted(&Vec::from_iter(deleted.cloned()));
+    if !before.is_of_cluster() {
         broker.openings.finish(|_| true).await;
     }
+}
+
+/// Returns the topic's replicas on this shard that are new, or whose registration or configs are.
+fn follow_topic(
+    broker: &BrokerShard,
+    (before, image): (&Image, &Image),
+    topic: &Arc<Topic>,
+) -> Vec<Id> {
+    let known = before.topic_by_id(topic.id);
+    let config =
+        known.filter(|it| it.overrides != topic.overrides).map(|_| broker.config_of(topic));
+    let is_changed = |number: &PartitionId| {
+        config.is_some()
+            || known.and_then(|it| it.registration(*number)) != topic.registration(*number)
+    };
+    let own = topic.partitions().filter(is_changed).filter(|it| is_own(broker, image, topic, *it));
+    let own = Vec::from_iter(own.map(|number| (topic.id, number)));
+    for &(_, number) in &own {
+        if !known.is_some_and(|it| is_own(broker, before, it, number)) {
+            let (past, pending) = match before.is_of_cluster() {
+                true => (Past::New, Pending::unattended(topic.clone())),
+                false => (Past::OfLastRun, Pending::awaited()),
+            };
+            broker.replicas.closed.borrow_mut().insert((topic.id, number), past);
+            broker.enqueue_opening((topic.id, number), pending);
+        } else if let Some((open, config)) =
+            broker.open_partition(topic.id, number).zip(config.as_ref())
+            && open.config() != *config
+        {
+            open.reconfigure(config.clone());
+        }
+    }
+    own
+}
+
+/// The replicas of this shard that `before` has and `image` lacks.
+fn gone<'a>(
+    broker: &BrokerShard,
+    before: &'a Image,
+    image: &'a Image,
+) -> Vec<(&'a Arc<Topic>, PartitionId)> {
+    let (node, mut gone) = (broker.shared.node, Vec::new());
+    for topic in changed(before, image) {
+        let now = image.topic_by_id(topic.id);
+        let left = topic.partitions().filter(|number| {
+            now.is_none_or(|it| image.role(it, *number, node) == Role::None)
+                && is_own(broker, before, topic, *number)
+        });
+        gone.extend(left.map(|number| (topic, number)));
+    }
+    gone
 }
 
 /// The topics of `one` that `other` lacks, or has in another state.
 fn changed<'a>(one: &'a Image, other: &'a Image) -> impl Iterator<Item = &'a Arc<Topic>> {
     one.topics().filter(|it| other.topic_by_id(it.id).is_none_or(|same| !Arc::ptr_eq(it, same)))
-}
-
-fn is_own(broker: &BrokerShard, image: &Image, topic: &Topic, number: PartitionId) -> bool {
-    broker.location_of(topic.id, number).shard == broker.shard
-        && image.role(topic, number, broker.shared.node) != Role::None
 }
 
 /// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed.
@@ -96,8 +129,8 @@ async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
         cancel(broker, id);
     }
     let (log_dir, open) = (broker.shared.log_dir_of(&key.0, number), broker.take_one(id));
-    broker.replicas.changed.notify_one();
-    broker.set_failure(id, None);
+    broker.note_refilling(id, false);
+    roles::set_failure(broker, id, None);
     broker.note_opening(&key, None);
     log_dir.startup_state().checkpoints.forget(&key);
     if let Some(open) = open {
@@ -143,6 +176,7 @@ fn note_journaled(broker: &BrokerShard, id: Id, partition: &Partition) {
 pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     let (id, key) = ((topic.id, number), (topic.name.clone(), number));
     let Some(partition) = broker.take_one(id) else { return };
+    roles::update(broker, [id]);
     let checkpoints = &broker.shared.log_dir_of(&key.0, number).startup_state().checkpoints;
     checkpoints.replace(&key, partition.cursors(), partition.first_dirty());
     broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
@@ -178,7 +212,7 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
                 tracing::error!("replica {}-{} is offline: {reason}", key.0, key.1);
             }
             broker.note_opening(&key, Some(&reason));
-            broker.set_failure(id, Some(reason));
+            roles::set_failure(&broker, id, Some(reason));
         }
     }
     broker.end_opening(id, opened);
@@ -189,15 +223,17 @@ fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partitio
     let topic = image.topic_by_id(topic).expect("a replica is retired before its topic goes");
     broker.replicas.closed.borrow_mut().remove(&id);
     broker.keep(topic.id, number, partition.clone());
-    // Its settings and its epoch may have changed while it was being opened.
+    // Its settings may have changed while it was being opened.
     broker.reconfigure(partition, topic);
-    partition.become_follower(topic.leader_epoch(number).expect("it is of the topic"));
     partition.set_first_dirty(partition.first_dirty());
     partition.catch_up();
-    if let Some(offset) = partition.damaged_from() {
-        broker.set_failure(id, Some(format!("it lacks records from offset {offset} on")));
+    if topic.name.is_internal() {
+        partition.keep_writable();
     }
-    broker.replicas.changed.notify_one();
+    if let Some(offset) = partition.damaged_from() {
+        broker.note_failure(id, Some(format!("it lacks records from offset {offset} on")));
+    }
+    roles::update(broker, [id]);
 }
 
 /// A replica that has records needs to be open for retention to free their space, so the reserve

@@ -12,7 +12,7 @@ const NEIGHBOURS_MAX: usize = 8;
 /// What a broker is for a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It is the leader. In a cluster it can't act as one yet, and gives the partition up.
+    /// It is the leader.
     Leader,
     /// It holds a replica; another broker leads, or none does.
     Follower,

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{Barrier, Notify, oneshot};
 
 use crate::broker::background::{syncs, truncations};
-use crate::broker::cluster::{fetcher, healing};
+use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::config::ServerConfig;
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
@@ -215,6 +215,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     if let Some(shards) = start.cluster_shards {
         truncations::record(&broker, shards);
         runtime::spawn(fetcher::run(broker.clone()));
+        runtime::spawn(lagging::run(broker.clone()));
         runtime::spawn(healing::run(broker.clone()));
     }
     let stop = Rc::new(Notify::new());

@@ -27,6 +27,7 @@ use crate::broker::state::Shared;
 use crate::broker::state::broker_calls::BrokerCalls;
 use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
 use crate::broker::state::controller_calls::{ControllerCalls, PRODUCER_ID_WAIT_MAX};
+use crate::broker::state::leadership::Leaderships;
 use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
 use crate::broker::state::replicas::Replicas;
@@ -72,6 +73,8 @@ pub struct BrokerShard {
     pub peers: Peers,
     /// How the shard's replicas follow their leaders.
     pub replication: Replication,
+    /// The partitions that it leads in a cluster.
+    pub(super) leaderships: Leaderships,
     image: RefCell<Arc<Image>>,
     /// The settings with what was changed at run time.
     config: RefCell<Arc<ServerConfig>>,
@@ -124,7 +127,8 @@ impl BrokerShard {
                 bind(broker.clone(), on_effect),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
-            replication: Replication::default(),
+            replication: Replication::new(&shared.config),
+            leaderships: Leaderships::default(),
             shard,
             config,
             shared,
@@ -166,6 +170,14 @@ impl BrokerShard {
         self.image.borrow().role(topic, partition, self.shared.node)
     }
 
+    /// A partition as Kafka names it.
+    pub(crate) fn partition_name(&self, (topic, partition): Id) -> String {
+        match self.image.borrow().topic_by_id(topic) {
+            Some(known) => format!("{}-{partition}", known.name),
+            None => format!("{topic}-{partition}"),
+        }
+    }
+
     /// The settings as they are now.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.config.borrow().clone()
@@ -195,7 +207,9 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let open = |topic, number| self.open_partition(topic, number).filter(|_| self.can_lead());
+        let open = |topic, number| {
+            self.open_partition(topic, number).filter(|it| it.leadership().is_some())
+        };
         self.coordinators.follow(&self.shared.config, &self.image(), open);
     }
 

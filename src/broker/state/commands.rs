@@ -106,7 +106,7 @@ pub enum ShardCommand {
         /// Where it goes.
         answer: oneshot::Sender<ShardStats>,
     },
-    /// Something that only looks, and so waits for no other order.
+    /// Something that takes no time, and so waits for no other order.
     Look(Message),
     /// Let due answers leave and close everything in order; the thread's result says how it went.
     Stop,

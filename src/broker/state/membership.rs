@@ -1,15 +1,17 @@
 //! What the shards know of this node's place in a cluster, and what they report to it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::client::{Controllers, Security};
+use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::follower::Throttle;
-use crate::units::{Offset, PartitionId, TopicId};
+use crate::replica::leader::{Change, IsrQueue};
+use crate::units::Offset;
 
 /// Shared by the shards and the thread that talks to the controllers.
 pub struct Membership {
@@ -19,11 +21,13 @@ pub struct Membership {
     pub to_brokers: Security,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
-    failed: watch::Sender<BTreeSet<(TopicId, PartitionId)>>,
+    failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
     has_loss: AtomicBool,
     status: Mutex<MemberStatus>,
     throttle: Mutex<Throttle>,
     leader_throttle: Mutex<Throttle>,
+    isr_changes: Mutex<IsrQueue>,
+    has_isr_change: Notify,
 }
 
 /// For monitoring.
@@ -47,11 +51,13 @@ impl Membership {
             to_brokers,
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
-            failed: watch::Sender::new(BTreeSet::new()),
+            failed: watch::Sender::new(BTreeMap::new()),
             has_loss: AtomicBool::new(false),
             status: Mutex::default(),
             throttle: Mutex::default(),
             leader_throttle: Mutex::default(),
+            isr_changes: Mutex::default(),
+            has_isr_change: Notify::new(),
         }
     }
 
@@ -82,23 +88,39 @@ impl Membership {
         self.is_shutting_down.send_replace(true);
     }
 
-    /// A failed replica is reported to the controller as lost, which takes it out of the ISR.
-    /// Whoever retires a replica takes it out of this set.
-    pub fn set_failed(&self, replica: (TopicId, PartitionId), is_failed: bool) {
-        self.failed.send_if_modified(|all| match is_failed {
-            true => all.insert(replica),
-            false => all.remove(&replica),
+    /// A replica that is not sound is reported to the controller as lost, so that it is not
+    /// elected. Whoever retires a replica calls it sound.
+    pub fn set_health(&self, replica: ReplicaId, health: Health) {
+        self.failed.send_if_modified(|all| match health {
+            Health::Sound => all.remove(&replica).is_some(),
+            Health::Failed | Health::Refilling => all.insert(replica, health) != Some(health),
         });
     }
 
-    /// Whether the replica is failed.
-    pub fn is_failed(&self, replica: (TopicId, PartitionId)) -> bool {
-        self.failed.borrow().contains(&replica)
+    /// Whether the replica is failed, or is being refilled.
+    pub fn is_failed(&self, replica: ReplicaId) -> bool {
+        self.failed.borrow().contains_key(&replica)
     }
 
-    /// The failed replicas, and their changes.
-    pub fn failed(&self) -> watch::Receiver<BTreeSet<(TopicId, PartitionId)>> {
+    /// The replicas that are not sound, and their changes.
+    pub fn failed(&self) -> watch::Receiver<BTreeMap<ReplicaId, Health>> {
         self.failed.subscribe()
+    }
+
+    /// Has the controller asked for a change of an ISR.
+    pub fn ask_for_isr(&self, change: Change) {
+        self.isr_changes().push(change);
+        self.has_isr_change.notify_one();
+    }
+
+    /// Returns once that has been called since this last returned.
+    pub async fn isr_change_wanted(&self) {
+        self.has_isr_change.notified().await;
+    }
+
+    /// The undecided changes of all shards. Do not hold it across a wait.
+    pub fn isr_changes(&self) -> MutexGuard<'_, IsrQueue> {
+        self.isr_changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A replica lacks records that it may have confirmed to a leader. The node then claims no

@@ -28,6 +28,8 @@ pub mod openings;
 
 pub mod replicas;
 
+pub mod leadership;
+
 pub mod write_rules;
 
 pub use broker_shard::{BrokerShard, CONTROLLER_WAIT_MAX, Links, OnEffect};

@@ -1,17 +1,18 @@
 //! What a shard of a cluster's member knows of its replicas beyond their open logs.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Notify;
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
+use crate::replica::assignment::Health;
 
 /// Stays empty in standalone mode.
 #[derive(Default)]
 pub struct Replicas {
-    /// Wakes the fetcher: an image is shown, or a replica was opened, retired, failed or healed.
+    /// Wakes the fetcher: the follower has new facts.
     pub(crate) changed: Notify,
     /// The replicas of this shard whose logs are not open.
     pub(crate) closed: RefCell<BTreeMap<Id, Past>>,
@@ -19,6 +20,8 @@ pub struct Replicas {
     /// write them into the replica's next log, so that is opened only after the tail has passed it.
     pub(crate) journaled: RefCell<BTreeMap<Id, u64>>,
     causes: RefCell<BTreeMap<Id, String>>,
+    /// Those that were cut after a failure, and may lack records that they have confirmed.
+    refilling: RefCell<BTreeSet<Id>>,
     healed: Cell<u64>,
 }
 
@@ -48,24 +51,44 @@ impl Replicas {
         self.causes.borrow().contains_key(&id)
     }
 
+    pub(crate) fn is_refilling(&self, id: Id) -> bool {
+        self.refilling.borrow().contains(&id)
+    }
+
+    pub(crate) fn health(&self, id: Id) -> Health {
+        match (self.is_failed(id), self.is_refilling(id)) {
+            (true, _) => Health::Failed,
+            (false, true) => Health::Refilling,
+            (false, false) => Health::Sound,
+        }
+    }
+
     pub(crate) fn count_healed(&self) {
         self.healed.update(|it| it + 1);
     }
 }
 
 impl BrokerShard {
-    /// A replica with a cause is failed: it is not followed, and the controller takes it out of the
-    /// ISR. Says whether that was so before.
-    pub(crate) fn set_failure(&self, id: Id, cause: Option<String>) -> bool {
-        let (is_failed, mut causes) = (cause.is_some(), self.replicas.causes.borrow_mut());
+    /// Keeps why a replica is failed, if it is. Says whether it was failed before.
+    pub(crate) fn note_failure(&self, id: Id, cause: Option<String>) -> bool {
         let before = match cause {
-            Some(cause) => causes.insert(id, cause),
-            None => causes.remove(&id),
+            Some(cause) => self.replicas.causes.borrow_mut().insert(id, cause),
+            None => self.replicas.causes.borrow_mut().remove(&id),
         };
-        if before.is_some() != is_failed {
-            self.shared.cluster.iter().for_each(|it| it.set_failed(id, is_failed));
-            self.replicas.changed.notify_one();
-        }
+        self.report_health(id);
         before.is_some()
+    }
+
+    /// See [`Health::Refilling`].
+    pub(crate) fn note_refilling(&self, id: Id, is_refilling: bool) {
+        match is_refilling {
+            true => self.replicas.refilling.borrow_mut().insert(id),
+            false => self.replicas.refilling.borrow_mut().remove(&id),
+        };
+        self.report_health(id);
+    }
+
+    fn report_health(&self, id: Id) {
+        self.shared.cluster.iter().for_each(|it| it.set_health(id, self.replicas.health(id)));
     }
 }

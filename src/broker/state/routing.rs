@@ -6,6 +6,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::openings::Id;
 use crate::shard::Partition;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
@@ -25,6 +26,12 @@ pub struct Location {
     pub shard: usize,
 }
 
+impl Location {
+    pub(crate) fn id(self) -> Id {
+        (self.topic, self.partition)
+    }
+}
+
 impl BrokerShard {
     /// Where a partition lives that this broker leads, from what [`BrokerShard::topic`] said and
     /// its number on the wire.
@@ -36,8 +43,7 @@ impl BrokerShard {
         topic: Result<&Topic, &ErrorCode>,
         number: i32,
     ) -> Result<Location, ErrorCode> {
-        let location = self.replica_location(topic, number)?;
-        if self.can_lead() { Ok(location) } else { Err(ErrorCode::NotLeaderOrFollower) }
+        self.location_as(topic, number, |role| role == Role::Leader)
     }
 
     /// The same for a partition that this broker has a replica of, as leader or follower.
@@ -50,18 +56,27 @@ impl BrokerShard {
         topic: Result<&Topic, &ErrorCode>,
         number: i32,
     ) -> Result<Location, ErrorCode> {
+        self.location_as(topic, number, |role| role != Role::None)
+    }
+
+    fn location_as(
+        &self,
+        topic: Result<&Topic, &ErrorCode>,
+        number: i32,
+        is_wanted: impl Fn(Role) -> bool,
+    ) -> Result<Location, ErrorCode> {
         let topic = topic.map_err(|code| *code)?;
         let number = u32::try_from(number).ok().filter(|_| topic.has(number));
         let partition = PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?);
-        match self.role(topic, partition) {
-            Role::Leader | Role::Follower => Ok(self.location_of(topic.id, partition)),
-            Role::None => Err(ErrorCode::NotLeaderOrFollower),
+        match is_wanted(self.role(topic, partition)) {
+            true => Ok(self.location_of(topic.id, partition)),
+            false => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 
-    /// Whether this broker acts as the leader that an image makes it. In a cluster it never does.
-    pub fn can_lead(&self) -> bool {
-        self.shared.cluster.is_none()
+    /// Whether this broker has joined a cluster.
+    pub fn is_member(&self) -> bool {
+        self.shared.cluster.is_some()
     }
 
     /// Where a partition would live, whatever this broker's role.
@@ -83,7 +98,7 @@ impl BrokerShard {
             match self.image().topic_by_id(location.topic) {
                 Some(_) if self.prioritize(location).is_some() => ErrorCode::NotLeaderOrFollower,
                 // A replica is retired before the image that lacks it is shown.
-                Some(topic) if !self.can_lead() && !has_failed(topic) => {
+                Some(topic) if self.is_member() && !has_failed(topic) => {
                     ErrorCode::NotLeaderOrFollower
                 }
                 Some(_) => ErrorCode::KafkaStorageError,
@@ -92,12 +107,39 @@ impl BrokerShard {
         })
     }
 
+    /// The same for a partition whose log leads.
+    ///
+    /// # Errors
+    /// As [`BrokerShard::partition`]; NOT_LEADER_OR_FOLLOWER also while it does not lead.
+    pub fn led_partition(&self, location: Location) -> Result<Partition, ErrorCode> {
+        let partition = self.partition(location)?;
+        partition.leadership().map(|_| partition).ok_or(ErrorCode::NotLeaderOrFollower)
+    }
+
+    /// [`BrokerShard::visit`] for partitions whose logs have to lead.
+    pub async fn visit_led<W: Send + 'static, T: Send + 'static>(
+        &self,
+        wanted: impl IntoIterator<Item = (Result<Location, ErrorCode>, W)>,
+        visit: impl AsyncFn(&Self, Partition, W) -> Result<T, ErrorCode> + Copy + Send + 'static,
+    ) -> std::vec::IntoIter<Result<T, ErrorCode>> {
+        self.visit_found(wanted, visit, Self::led_partition).await
+    }
+
     /// Calls `visit` for each partition on its own shard, with one call for each shard. The
     /// outcomes come in the order of `wanted`; what is an error there stays one.
     pub async fn visit<W: Send + 'static, T: Send + 'static>(
         &self,
         wanted: impl IntoIterator<Item = (Result<Location, ErrorCode>, W)>,
         visit: impl AsyncFn(&Self, Partition, W) -> Result<T, ErrorCode> + Copy + Send + 'static,
+    ) -> std::vec::IntoIter<Result<T, ErrorCode>> {
+        self.visit_found(wanted, visit, Self::partition).await
+    }
+
+    async fn visit_found<W: Send + 'static, T: Send + 'static>(
+        &self,
+        wanted: impl IntoIterator<Item = (Result<Location, ErrorCode>, W)>,
+        visit: impl AsyncFn(&Self, Partition, W) -> Result<T, ErrorCode> + Copy + Send + 'static,
+        find: fn(&Self, Location) -> Result<Partition, ErrorCode>,
     ) -> std::vec::IntoIter<Result<T, ErrorCode>> {
         let (mut outcomes, mut shares) = (Vec::new(), BTreeMap::<usize, Vec<_>>::new());
         for (location, what) in wanted {
@@ -111,7 +153,7 @@ impl BrokerShard {
                 broker.open_all(share.iter().map(|(_, location, _)| *location)).await;
                 let mut visited = Vec::with_capacity(share.len());
                 for (place, location, what) in share {
-                    visited.push(match broker.partition(location) {
+                    visited.push(match find(&broker, location) {
                         Ok(partition) => (place, visit(&broker, partition, what).await),
                         Err(code) => (place, Err(code)),
                     });

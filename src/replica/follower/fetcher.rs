@@ -70,6 +70,10 @@ impl Fetcher {
         self.replicas.is_empty()
     }
 
+    pub fn is_confirming(&self, key: Key) -> bool {
+        self.in_flight.is_some() && self.session.asked(key).is_some()
+    }
+
     pub fn add(&mut self, key: Key, replica: Replica) {
         let facts = replica.facts;
         replica.task.into_iter().for_each(|ticket| self.tasks.adopt(ticket));

@@ -148,6 +148,27 @@ impl Follower {
         }
     }
 
+    /// The same for one replica.
+    pub fn remove(&mut self, key: Key) {
+        self.take(key);
+    }
+
+    /// Whether a replica that is not followed any more still has a task under way.
+    pub fn has_task(&self, key: Key) -> bool {
+        self.unfollowed.get(&key).is_some_and(|it| it.task.is_some())
+    }
+
+    /// Whether this broker is the replica's leader, by the last facts.
+    pub fn is_elected(&self, key: Key) -> bool {
+        let own = Some(self.context.settings.broker);
+        self.unfollowed.get(&key).is_some_and(|it| it.facts.leader == own)
+    }
+
+    /// Whether an unanswered fetch confirms an offset of the replica to a leader.
+    pub fn is_confirming(&self, key: Key) -> bool {
+        self.fetchers.values().any(|it| it.is_confirming(key))
+    }
+
     /// The brokers that lead a followed partition.
     pub fn leaders(&self) -> impl Iterator<Item = BrokerId> {
         self.fetchers.keys().copied()

@@ -12,7 +12,7 @@ pub enum Reason {
     /// This broker is the leader.
     #[error("this broker was elected its leader")]
     Elected,
-    /// It was given up, or its log is failed or not open.
+    /// Its log is failed or not open.
     #[error("the replica is offline")]
     Offline,
     /// It must not come back into the ISR.

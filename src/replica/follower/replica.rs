@@ -21,7 +21,7 @@ pub struct Facts {
     pub has_address: bool,
     /// Whether this broker is in the ISR.
     pub is_in_isr: bool,
-    /// Whether the controller takes the replica for offline, or its log is failed or not open.
+    /// Whether its log is failed or not open.
     pub is_offline: bool,
     /// Whether `follower.replication.throttled.replicas` lists it.
     pub is_throttled: bool,

@@ -1,8 +1,9 @@
 //! Follows the leaders of a shard's replicas, by carrying out what [`crate::replica::follower`]
 //! decides.
 //!
-//! One task tells the follower what the image says, and keeps a [`link`] to each leader. The links
-//! send requests and hand the answers over. What those mean for the logs is done by [`tasks`].
+//! [`roles`] tells the follower what the image says. One task keeps a [`link`] to each leader. The
+//! links send requests and hand the answers over. What those mean for the logs is done by
+//! [`tasks`].
 
 mod link;
 
@@ -12,21 +13,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use crate::broker::config::{ClusterConfig, TopicConfigs};
-use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::metadata::registration::Role;
+use crate::broker::config::ClusterConfig;
+use crate::broker::control::roles;
+use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
-use crate::format::properties::DirectoryId;
-use crate::replica::follower::{Ends, Facts, Follower, Key, Logs, Moment, Settings};
-use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
+use crate::replica::follower::{Ends, Follower, Key, Logs, Moment};
+use crate::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use link::{Link, Target};
-
-/// Going over all replicas gets at most one part in so many of the shard's time, however often
-/// they change. Each partition that is opened at a start is such a change.
-const UPDATE_TIME_SHARE: u32 = 10;
 
 /// What the tasks of one shard's follower share.
 struct Driver {
@@ -45,16 +40,15 @@ struct Driver {
 /// Follows until the shard ends. In standalone mode it returns at once.
 pub async fn run(broker: Rc<BrokerShard>) {
     let Some(driver) = Driver::new(broker) else { return };
+    let mut is_shutting_down = false;
     loop {
-        let (began, is_shutting_down) = (Instant::now(), driver.membership.is_shutting_down());
-        driver.update(is_shutting_down);
-        let rest = began.elapsed() * (UPDATE_TIME_SHARE - 1);
-        if Duration::from_millis(5) < rest {
-            tokio::time::sleep(rest).await;
-        }
+        driver.update();
         tokio::select! {
             () = driver.broker.replicas.changed.notified() => {}
-            () = driver.membership.shutting_down(), if !is_shutting_down => {}
+            () = driver.membership.shutting_down(), if !is_shutting_down => {
+                is_shutting_down = true;
+                roles::update_all(&driver.broker);
+            }
         }
     }
 }
@@ -63,14 +57,8 @@ impl Driver {
     fn new(broker: Rc<BrokerShard>) -> Option<Rc<Driver>> {
         let membership = broker.shared.cluster.clone()?;
         let config = broker.shared.config.cluster.clone()?;
-        let follower = Follower::new(Settings {
-            broker: broker.shared.node,
-            wait_ms_max: config.fetch.wait_ms_max.into(),
-            backoff_ms: i64::try_from(config.fetch.backoff_ms).unwrap_or(i64::MAX),
-            answer_bytes_max: ByteCount(config.fetch.response_bytes_max.unsigned_abs().into()),
-        });
         Some(Rc::new(Driver {
-            follower: broker.replication.start(follower),
+            follower: broker.replication.follower().clone(),
             broker,
             membership,
             config,
@@ -80,52 +68,16 @@ impl Driver {
         }))
     }
 
-    /// Tells the follower how things stand with every replica of this shard.
-    fn update(self: &Rc<Self>, is_shutting_down: bool) {
+    /// Follows the image, the settings and the follower's new facts.
+    fn update(self: &Rc<Self>) {
         let (image, rate) = (self.broker.image(), self.broker.config().follower_throttle());
         self.metadata_version.set(image.feature("metadata.version").unwrap_or(0));
         self.has_rate.set(rate.is_some());
         self.membership.throttle().set_rate(rate, self.now());
         let leader_rate = self.broker.config().leader_throttle();
         self.membership.leader_throttle().set_rate(leader_rate, self.now());
-        let mut follower = self.follower.borrow_mut();
-        follower.retain(|(topic, partition)| {
-            image.topic_by_id(topic).is_some_and(|it| self.holds(&image, it, partition))
-        });
-        for topic in image.topics() {
-            for partition in topic.partitions().filter(|it| self.holds(&image, topic, *it)) {
-                let facts = self.facts(&image, topic, partition);
-                follower.update((topic.id, partition), Facts { is_shutting_down, ..facts });
-            }
-        }
-        drop(follower);
         self.update_links(&image);
         tasks::start_all(self);
-    }
-
-    fn holds(&self, image: &Image, topic: &Topic, partition: PartitionId) -> bool {
-        image.role(topic, partition, self.broker.shared.node) != Role::None
-            && self.broker.location_of(topic.id, partition).shard == self.broker.shard
-    }
-
-    fn facts(&self, image: &Image, topic: &Topic, partition: PartitionId) -> Facts {
-        let registration = topic.registration(partition).expect("it has a replica here");
-        let (node, key) = (self.broker.shared.node, (topic.id, partition));
-        let leader = registration.leader().and_then(|it| image.broker(it));
-        let endpoint = leader.and_then(|it| it.endpoint(&self.config.inter_broker_listener));
-        let config = self.broker.config();
-        Facts {
-            leader: registration.leader(),
-            leader_epoch: registration.leader_epoch,
-            has_address: endpoint.is_some(),
-            is_in_isr: registration.isr().contains(&node),
-            is_offline: registration.directory_of(node) == Some(DirectoryId::LOST)
-                || self.broker.replicas.is_failed(key)
-                || self.broker.open_partition(topic.id, partition).is_none(),
-            is_throttled: self.has_rate.get()
-                && TopicConfigs::new(&config).is_follower_throttled(&topic.overrides, partition),
-            is_shutting_down: false,
-        }
     }
 
     /// A link ends at once when its leader leads nothing here or has restarted, so that nothing
@@ -154,14 +106,6 @@ impl Driver {
         let throttle = self.has_rate.get().then(|| self.membership.throttle());
         let throttled_until = throttle.and_then(|mut it| it.exceeded_until(now));
         Moment { now, broker_epoch: self.membership.broker_epoch(), throttled_until }
-    }
-
-    /// A partition as Kafka names it.
-    fn name(&self, (topic, partition): Key) -> String {
-        match self.broker.image().topic_by_id(topic) {
-            Some(known) => format!("{}-{partition}", known.name),
-            None => format!("{topic}-{partition}"),
-        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use super::Driver;
+use crate::broker::control::roles;
 use crate::replica::follower::{Action, Append, Key, Reason, Task, Ticket};
 use crate::shard::{Partition, runtime};
 use crate::units::{ByteCount, Offset};
@@ -86,7 +87,7 @@ async fn cut(
             log_truncation(driver, key, (before.next, end), committed);
         }
         _ if before.next < end => {
-            let name = driver.name(key);
+            let name = driver.broker.partition_name(key);
             tracing::info!("{name} begins anew at offset {end}, where its leader's log starts");
         }
         _ => {}
@@ -100,7 +101,7 @@ fn log_truncation(
     (from, to): (Offset, Offset),
     high_watermark: Option<Offset>,
 ) {
-    let (name, above) = (driver.name(key), high_watermark.filter(|it| to < *it));
+    let (name, above) = (driver.broker.partition_name(key), high_watermark.filter(|it| to < *it));
     driver.broker.replication.count_truncation(above.is_some());
     match above {
         None => tracing::info!("truncated {name} from offset {from} to {to} to match its leader"),
@@ -128,6 +129,10 @@ fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
     if let Some(link) = leader.and_then(|it| driver.links.borrow().get(&it).cloned()) {
         link.wake();
     }
+    // An elected replica has waited for this.
+    if driver.follower.borrow().is_elected(ticket.key) {
+        roles::update(&driver.broker, [ticket.key]);
+    }
 }
 
 fn report_all(driver: &Driver) {
@@ -136,7 +141,11 @@ fn report_all(driver: &Driver) {
         // The logs of a shard that stops refuse appends.
         let is_of_log = matches!(reason, Reason::Log(_) | Reason::NotStored);
         if !(is_of_log && driver.broker.shared.is_stopping.load(Ordering::Relaxed)) {
-            tracing::warn!("{} is not being replicated: {}", driver.name(key), explain(&reason));
+            tracing::warn!(
+                "{} is not being replicated: {}",
+                driver.broker.partition_name(key),
+                explain(&reason)
+            );
         }
     }
 }

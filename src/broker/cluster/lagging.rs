@@ -1,0 +1,37 @@
+//! The timer by which a shard's leaders take lagging followers out of their ISRs.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::broker::state::BrokerShard;
+use crate::broker::state::leadership::CLOCK_STEP_MS_MAX;
+
+/// The shard's task. It also reads the leaders' clock often enough to keep that running.
+pub async fn run(broker: Rc<BrokerShard>) {
+    let Some(config) = &broker.shared.config.cluster else { return };
+    let every_ms = config.replica_lag_ms_max.div_ceil(2);
+    let pause = Duration::from_millis(every_ms.min(CLOCK_STEP_MS_MAX / 2));
+    let mut last = broker.leader_now();
+    loop {
+        tokio::time::sleep(pause).await;
+        let now = broker.leader_now();
+        if every_ms <= now.0.abs_diff(last.0) {
+            last = now;
+            shrink(&broker);
+        }
+    }
+}
+
+fn shrink(broker: &BrokerShard) {
+    let shrinking = broker.shrink_isrs();
+    let Some(first) = shrinking.iter().min() else { return };
+    let name = broker.partition_name(*first);
+    let more = match shrinking.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    tracing::warn!(
+        "a follower of {name}{more} has not caught up within replica.lag.time.max.ms, and is to \
+         leave the ISR"
+    );
+}

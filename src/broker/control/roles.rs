@@ -1,0 +1,168 @@
+//! Whether each replica of a shard leads or follows.
+//!
+//! The role follows from the image that is shown and the state of the log, whatever came before.
+//! Whoever changes one of the two calls [`update`] in the same turn, so that no request and no
+//! leader's answer meets the old role.
+
+use std::sync::atomic::Ordering;
+
+use crate::broker::config::{ClusterConfig, TopicConfigs};
+use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::registration::{Registration, Role};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::membership::Membership;
+use crate::broker::state::openings::Id;
+use crate::replica::{follower, leader};
+use crate::shard::Partition;
+use crate::units::{BrokerId, PartitionId};
+
+/// Gives these replicas of the shard their roles, and forgets those that the image lacks.
+pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
+    let (Some(membership), Some(cluster)) = (&broker.shared.cluster, &broker.shared.config.cluster)
+    else {
+        return;
+    };
+    let (image, config, mut moves_coordinator) = (broker.image(), broker.config(), false);
+    let roles = Roles {
+        broker,
+        image: &image,
+        membership,
+        cluster,
+        configs: TopicConfigs::new(&config),
+        has_throttle: config.follower_throttle().is_some(),
+    };
+    for id in ids {
+        let (topic, before) = (image.topic_by_id(id.0), broker.led_epoch(id));
+        match topic.filter(|it| is_own(broker, &image, it, id.1)) {
+            Some(topic) => roles.assume(topic, id),
+            None => roles.forget(id),
+        }
+        let is_internal = topic.is_some_and(|it| it.name.is_internal());
+        moves_coordinator |= is_internal && broker.led_epoch(id) != before;
+    }
+    if moves_coordinator {
+        broker.update_coordinators();
+    }
+    broker.replicas.changed.notify_one();
+}
+
+/// The same for all replicas of the shard.
+pub(crate) fn update_all(broker: &BrokerShard) {
+    let image = broker.image();
+    for topic in image.topics().filter(|_| broker.is_member()) {
+        let own = topic.partitions().filter(|it| is_own(broker, &image, topic, *it));
+        update(broker, own.map(|number| (topic.id, number)));
+    }
+}
+
+/// A replica with a cause is failed: it is not followed, and the controller takes it out of the
+/// ISR. Says whether that was so before.
+pub(crate) fn set_failure(broker: &BrokerShard, id: Id, cause: Option<String>) -> bool {
+    let was_failed = broker.note_failure(id, cause);
+    update(broker, [id]);
+    was_failed
+}
+
+/// Whether an image gives this shard a replica of the partition.
+pub(super) fn is_own(
+    broker: &BrokerShard,
+    image: &Image,
+    topic: &Topic,
+    number: PartitionId,
+) -> bool {
+    image.role(topic, number, broker.shared.node) != Role::None
+        && broker.location_of(topic.id, number).shard == broker.shard
+}
+
+struct Roles<'a> {
+    broker: &'a BrokerShard,
+    image: &'a Image,
+    membership: &'a Membership,
+    cluster: &'a ClusterConfig,
+    configs: TopicConfigs<'a>,
+    has_throttle: bool,
+}
+
+impl Roles<'_> {
+    fn assume(&self, topic: &Topic, id: Id) {
+        let registration = topic.registration(id.1).expect("it has a replica here");
+        let facts = self.follower_facts((topic, registration), id);
+        self.broker.replication.follower().borrow_mut().update(id, facts);
+        match self.broker.open_partition(id.0, id.1) {
+            Some(partition) if self.may_lead(registration, (id, &partition)) => {
+                self.lead((topic, registration), (id, &partition));
+            }
+            partition => {
+                self.broker.resign(id);
+                if let Some(partition) = partition {
+                    partition.become_follower(registration.leader_epoch);
+                }
+            }
+        }
+    }
+
+    fn forget(&self, id: Id) {
+        self.broker.resign(id);
+        self.broker.replication.follower().borrow_mut().remove(id);
+    }
+
+    /// Once a leadership has begun, none of these comes back in the same leader epoch: a log is
+    /// repaired only while another broker leads.
+    fn may_lead(&self, registration: &Registration, (id, partition): (Id, &Partition)) -> bool {
+        let (broker, node) = (self.broker, self.broker.shared.node);
+        // An image from before the registration names the last run, whose log may have been longer.
+        let is_registered =
+            || self.image.broker(node).is_some_and(|it| it.epoch == self.membership.broker_epoch());
+        registration.leader() == Some(node)
+            && is_registered()
+            && partition.is_intact()
+            && !broker.replicas.is_refilling(id)
+            && !broker.replication.follower().borrow().has_task(id)
+            && !broker.shared.is_stopping.load(Ordering::Relaxed)
+    }
+
+    fn lead(&self, (topic, registration): (&Topic, &Registration), (id, log): (Id, &Partition)) {
+        let peer = |follower: BrokerId| {
+            let (broker, directory) =
+                (self.image.broker(follower)?, registration.directory_of(follower)?);
+            Some(leader::Peer {
+                broker_epoch: broker.epoch,
+                is_fenced: broker.is_fenced,
+                is_shutting_down: broker.is_shutting_down,
+                is_offline: !broker.has_online(directory),
+            })
+        };
+        let facts = leader::Facts {
+            key: id,
+            leader_epoch: registration.leader_epoch,
+            partition_epoch: registration.partition_epoch,
+            replicas: registration.replicas(),
+            isr: registration.isr(),
+            min_isr: self.configs.min_isr(&topic.overrides),
+            peer: &peer,
+        };
+        let lag_ms_max = i64::try_from(self.cluster.replica_lag_ms_max).unwrap_or(i64::MAX);
+        let settings = leader::Settings { broker: self.broker.shared.node, lag_ms_max };
+        self.broker.lead(log, settings, &facts);
+    }
+
+    fn follower_facts(
+        &self,
+        (topic, registration): (&Topic, &Registration),
+        id: Id,
+    ) -> follower::Facts {
+        let leader = registration.leader().and_then(|it| self.image.broker(it));
+        let endpoint = leader.and_then(|it| it.endpoint(&self.cluster.inter_broker_listener));
+        follower::Facts {
+            leader: registration.leader(),
+            leader_epoch: registration.leader_epoch,
+            has_address: endpoint.is_some(),
+            is_in_isr: registration.isr().contains(&self.broker.shared.node),
+            is_offline: self.broker.replicas.is_failed(id)
+                || self.broker.open_partition(id.0, id.1).is_none(),
+            is_throttled: self.has_throttle
+                && self.configs.is_follower_throttled(&topic.overrides, id.1),
+            is_shutting_down: self.membership.is_shutting_down(),
+        }
+    }
+}

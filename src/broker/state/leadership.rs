@@ -1,0 +1,243 @@
+//! The partitions that a shard of a cluster's member leads, and what the APIs ask about them.
+//!
+//! [`crate::replica::leader`] decides. Every change of a [`Leadership`] goes through this file, so
+//! that its log has the new limit of the high watermark before anything else runs.
+
+use std::cell::{Cell, RefCell};
+
+use rustc_hash::FxHashMap;
+use tokio::sync::Notify;
+
+use crate::broker::state::BrokerShard;
+use crate::broker::state::openings::Id;
+use crate::broker::state::routing::Location;
+use crate::log::Cursors;
+use crate::replica::follower::Ends;
+use crate::replica::leader::{
+    Facts, FollowerFetch, Leadership, LogView, Outcome, Settings, Verdict,
+};
+use crate::shard::Partition;
+use crate::units::{LeaderEpoch, Offset, Timestamp};
+use crate::wire::error::ErrorCode;
+
+/// The leaders' clock counts at most so much of the time between two readings.
+pub(crate) const CLOCK_STEP_MS_MAX: u64 = 500;
+
+/// One shard's. Stays empty in standalone mode.
+#[derive(Default)]
+pub struct Leaderships {
+    led: RefCell<FxHashMap<Id, Led>>,
+    changed: Notify,
+    /// The clock's last reading, and the uptime then.
+    clock: Cell<(Timestamp, u64)>,
+}
+
+struct Led {
+    leadership: Leadership,
+    /// Its log leads in the same epoch.
+    partition: Partition,
+}
+
+impl BrokerShard {
+    /// Before an append with acks=all.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS; NOT_LEADER_OR_FOLLOWER unless the partition is led here.
+    pub fn check_min_isr(&self, location: Location) -> Result<(), ErrorCode> {
+        if !self.is_member() {
+            return Ok(());
+        }
+        self.check(location, |it| it.leadership.check_min_isr())
+    }
+
+    /// When the high watermark has passed an append with acks=all. The records are committed even
+    /// if the leadership has ended since.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS_AFTER_APPEND.
+    pub fn check_replicated(&self, location: Location) -> Result<(), ErrorCode> {
+        let checked = self.with_leadership(location, Leadership::check_replicated);
+        checked.unwrap_or(Ok(())).map_err(error_code)
+    }
+
+    /// Before a consumer is told the latest offset.
+    ///
+    /// # Errors
+    /// OFFSET_NOT_AVAILABLE while a new leader may know of fewer committed records than the last.
+    pub fn check_latest_offset(&self, location: Location) -> Result<(), ErrorCode> {
+        let led = self.leaderships.led.borrow();
+        let checked =
+            led.get(&location.id()).map(|it| it.leadership.check_latest_offset(it.ends()));
+        checked.unwrap_or(Ok(())).map_err(error_code)
+    }
+
+    /// How to answer a follower. It changes nothing.
+    ///
+    /// # Errors
+    /// As [`Leadership::check_fetch`]; NOT_LEADER_OR_FOLLOWER unless the partition is led here.
+    pub fn check_follower_fetch(
+        &self,
+        location: Location,
+        fetch: &FollowerFetch,
+    ) -> Result<Verdict, ErrorCode> {
+        self.check(location, |it| it.leadership.check_fetch(fetch, &it.view(fetch)))
+    }
+
+    /// The same for a fetch that has just arrived, whose offset then counts. That may move the
+    /// high watermark, and ask for a larger ISR.
+    ///
+    /// # Errors
+    /// As [`BrokerShard::check_follower_fetch`].
+    pub fn note_follower_fetch(
+        &self,
+        location: Location,
+        fetch: &FollowerFetch,
+    ) -> Result<Verdict, ErrorCode> {
+        let noted = self.change_leadership(location.id(), |it, now| {
+            let (view, low_watermark) = (it.view(fetch), it.leadership.low_watermark(Offset::MAX));
+            let verdict = it.leadership.note_fetch(fetch, &view, now);
+            if it.leadership.low_watermark(Offset::MAX) != low_watermark {
+                self.leaderships.changed.notify_waiters();
+            }
+            verdict
+        });
+        noted.ok_or(ErrorCode::NotLeaderOrFollower)?.map_err(error_code)
+    }
+
+    /// Looks at the leadership of a partition of this shard; `None` if it has none.
+    pub fn with_leadership<T>(
+        &self,
+        location: Location,
+        look: impl FnOnce(&Leadership) -> T,
+    ) -> Option<T> {
+        self.leaderships.led.borrow().get(&location.id()).map(|it| look(&it.leadership))
+    }
+
+    /// Ends when a low watermark on this shard may have moved, or a leadership has ended, after
+    /// this call.
+    pub fn leaderships_changed(&self) -> impl Future<Output = ()> + '_ {
+        self.leaderships.changed.notified()
+    }
+
+    /// The time of the leaderships. It stands still while the shard is paused or blocked, since
+    /// followers that the leader does not answer are not to blame for their lag.
+    pub fn leader_now(&self) -> Timestamp {
+        let ((last, last_ms), uptime_ms) = (self.leaderships.clock.get(), self.uptime_ms());
+        let step_ms = uptime_ms.saturating_sub(last_ms).min(CLOCK_STEP_MS_MAX);
+        let now = Timestamp(last.0.saturating_add_unsigned(step_ms));
+        self.leaderships.clock.set((now, uptime_ms));
+        now
+    }
+
+    /// The epoch in which a partition is led here.
+    pub(crate) fn led_epoch(&self, id: Id) -> Option<LeaderEpoch> {
+        self.leaderships.led.borrow().get(&id).map(|it| it.leadership.leader_epoch())
+    }
+
+    /// Begins to lead, or takes new facts. Nothing happens while the log is being truncated.
+    pub(crate) fn lead(&self, partition: &Partition, settings: Settings, facts: &Facts<'_>) {
+        if partition.lead(facts.leader_epoch).is_none() {
+            return;
+        }
+        let (next, now) = (partition.cursors().next, self.leader_now());
+        self.leaderships.led.borrow_mut().entry(facts.key).or_insert_with(|| {
+            self.replication.count_election();
+            let leadership = Leadership::new(settings, facts, next, now);
+            Led { leadership, partition: partition.clone() }
+        });
+        self.change_leadership(facts.key, |it, now| {
+            self.replication.count_isr_moves(it.leadership.update(facts, next, now));
+        });
+        self.leaderships.changed.notify_waiters();
+    }
+
+    /// Ends a leadership, and answers those who wait for it. It must not begin again in the same
+    /// epoch, because a change of the ISR that the controller may still make is forgotten.
+    pub(crate) fn resign(&self, id: Id) {
+        let led = self.leaderships.led.borrow_mut().remove(&id);
+        if let Some(led) = led {
+            led.partition.resign();
+            self.leaderships.changed.notify_waiters();
+        }
+    }
+
+    /// Asks for ISRs without the followers that lag. Returns the partitions that begin to ask.
+    pub(crate) fn shrink_isrs(&self) -> Vec<Id> {
+        let (now, mut shrinking) = (self.leader_now(), Vec::new());
+        for (id, led) in self.leaderships.led.borrow_mut().iter_mut() {
+            let was_changing = led.leadership.is_changing_isr();
+            // The followers of a log that has failed can't fetch, and are needed as its successors.
+            if led.partition.is_intact() {
+                led.leadership.tick(led.partition.stored_end(), now);
+            }
+            shrinking.extend((!was_changing && led.leadership.is_changing_isr()).then_some(*id));
+            self.carry_out(led, now);
+        }
+        shrinking
+    }
+
+    /// Takes the controller's answer to a change of an ISR.
+    pub(crate) fn settle_isr_change(&self, outcome: &Outcome) {
+        if outcome.result.is_err() {
+            self.replication.count_failed_isr_change();
+        }
+        self.change_leadership(outcome.change.key, |it, now| {
+            self.replication.count_isr_moves(it.leadership.settle(outcome, now));
+        });
+    }
+
+    fn check<T>(
+        &self,
+        location: Location,
+        check: impl FnOnce(&Led) -> Result<T, i16>,
+    ) -> Result<T, ErrorCode> {
+        let led = self.leaderships.led.borrow();
+        check(led.get(&location.id()).ok_or(ErrorCode::NotLeaderOrFollower)?).map_err(error_code)
+    }
+
+    fn change_leadership<T>(
+        &self,
+        id: Id,
+        change: impl FnOnce(&mut Led, Timestamp) -> T,
+    ) -> Option<T> {
+        let mut all = self.leaderships.led.borrow_mut();
+        let (led, now) = (all.get_mut(&id)?, self.leader_now());
+        let outcome = change(led, now);
+        self.carry_out(led, now);
+        Some(outcome)
+    }
+
+    /// The limit comes first: the controller may add a follower as soon as it is asked.
+    fn carry_out(&self, led: &mut Led, now: Timestamp) {
+        led.partition.limit_high_watermark(led.leadership.limit(now).unwrap_or(Offset::MAX));
+        if let Some((change, cluster)) =
+            led.leadership.pop_change().zip(self.shared.cluster.as_ref())
+        {
+            cluster.ask_for_isr(change);
+        }
+    }
+}
+
+impl Led {
+    /// Also of a log that is read-only, which followers may still copy.
+    fn ends(&self) -> Ends {
+        let Cursors { log_start, high_watermark, next, .. } = self.partition.cursors();
+        let last_epoch = self.partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
+        Ends {
+            log_start,
+            high_watermark,
+            stored_end: self.partition.stored_end(),
+            next,
+            last_epoch,
+        }
+    }
+
+    fn view(&self, fetch: &FollowerFetch) -> LogView {
+        let end_of_last_epoch = self.partition.end_offset_for_epoch(fetch.last_epoch);
+        LogView { ends: self.ends(), end_of_last_epoch }
+    }
+}
+
+fn error_code(number: i16) -> ErrorCode {
+    ErrorCode::from_wire(number).expect("a leadership gives Kafka's codes")
+}

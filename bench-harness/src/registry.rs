@@ -74,6 +74,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::uring::EXPERIMENT,
     &experiments::end_to_end::EXPERIMENT,
     &experiments::loads::EXPERIMENT,
+    &experiments::cluster::EXPERIMENT,
     &experiments::grid::EXPERIMENT,
     &experiments::scale::EXPERIMENT,
     &experiments::costs::EXPERIMENT,

@@ -1,6 +1,8 @@
 //! A server of the cell's engine in a process of its own: uringlog (this very program, started as
 //! `serve`), or Apache Kafka by `scripts/kafka`.
 
+pub mod cluster;
+
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};

@@ -21,7 +21,7 @@
 //! | `shards` | of `keyed-all-shards`: how many uringlog chose |
 //! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
 
-mod contender;
+pub(super) mod contender;
 mod findings;
 mod work;
 

@@ -2,6 +2,7 @@
 
 mod appends;
 pub mod batch_on_disk;
+pub mod cluster;
 pub mod costs;
 pub mod end_to_end;
 pub mod grid;

@@ -124,7 +124,11 @@ pub fn write(options: &Options) -> Result<PathBuf, Failure> {
     if is_published {
         layout.write("figures.md", &page::manual::of(&runs, &layout))?;
     }
-    let page = page::of(&runs, &layout, options.note.as_deref().unwrap_or_default());
+    let apart = options.folders.iter().map(|it| it.join(publish::CLUSTER_DATA));
+    let apart = apart.filter(|it| it.is_dir()).map(|it| Run::load(&it));
+    let apart = apart.collect::<Result<Vec<Run>, Failure>>()?;
+    let of_cluster = if apart.is_empty() { &runs } else { &apart };
+    let page = page::of(&runs, of_cluster, &layout, options.note.as_deref().unwrap_or_default());
     for (path, svg) in &page.pictures {
         layout.write(path, svg)?;
     }

@@ -17,6 +17,8 @@ use crate::record::{Line, figure, latency};
 
 /// The set's folder for its run.
 pub const DATA: &str = "data";
+/// And for the run of `cluster`, which is made and replaced apart from the other.
+pub const CLUSTER_DATA: &str = "data/three-brokers";
 /// The set's files, one a line.
 const LIST: &str = "data/files.txt";
 const TOP: [&str; 5] = ["report.md", "report.html", "figures.md", "pictures", DATA];
@@ -35,14 +37,22 @@ pub fn check(out: &Path) -> Result<(), Failure> {
 }
 
 /// Makes the set of a run inside that run's folder, then puts it in place of the set in `out`.
+/// Of that one, the data of the other kind of run stays.
 ///
 /// # Errors
 /// Files that are in the way, or can't be written.
-pub fn replace(run: &Path, out: &Path) -> Result<(), Failure> {
+pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Failure> {
     check(out)?;
     let new = tempfile::tempdir_in(run).doing_to("make a folder in", run)?;
     let new = new.path();
-    condense(&Run::load(run)?, &new.join(DATA))?;
+    let is_data = |it: &PathBuf| it.starts_with(DATA) && it != Path::new(LIST);
+    let is_kept = |it: &PathBuf| is_data(it) && it.starts_with(CLUSTER_DATA) != is_cluster;
+    for name in listed(out).into_iter().filter(is_kept) {
+        put(&new.join(&name), &fs::read(out.join(&name)).doing_to("read", &name)?)?;
+    }
+    // Without another run it is the set's only one.
+    let is_apart = new.join(DATA).join(RUN_FILE).exists();
+    condense(&Run::load(run)?, &new.join(if is_apart { CLUSTER_DATA } else { DATA }))?;
     super::write(&super::Options { folders: vec![new.to_owned()], ..Default::default() })?;
     let (names, mut old) = (files(new, Path::new("")), listed(out));
     if let Some(name) = names.iter().find(|it| out.join(it).exists() && !old.contains(it)) {

@@ -43,7 +43,7 @@ pub struct Options {
     /// Rough figures in a few minutes, to try the command.
     #[arg(long)]
     quick: bool,
-    /// How often each measurement is made [default: 1 with --quick, else 5].
+    /// How often each measurement is made [default: 1 with --quick or --cluster, else 5].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Go on with the run that the same command began and did not publish.
@@ -52,6 +52,9 @@ pub struct Options {
     /// Leave Kafka out.
     #[arg(long)]
     without_kafka: bool,
+    /// Measure three brokers instead, in about 6 minutes, and keep the other figures.
+    #[arg(long, conflicts_with = "without_kafka")]
+    cluster: bool,
 }
 
 /// Measures, and replaces the published set if all went well.
@@ -78,7 +81,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         }
         measured?;
     }
-    publish::replace(&work, &out)?;
+    publish::replace(&work, &out, options.cluster)?;
     let raw =
         (0..).map(|it| out.join(format!("run-{}-{it}", clock::stamp()))).find(|it| !it.exists());
     let raw = raw.expect("there are numbers enough");
@@ -103,18 +106,20 @@ fn check(options: &Options, work: &Path) -> Result<(), Failure> {
 fn of_run(options: &Options, work: &Path) -> super::Options {
     let engines = EngineName::KNOWN.iter().copied();
     let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
+    let names = if options.cluster { &["cluster"][..] } else { &EXPERIMENTS };
+    let settings = SETTINGS.iter().chain(more).filter(|_| !options.cluster);
     super::Options {
-        names: EXPERIMENTS.map(str::to_owned).into(),
+        names: names.iter().copied().map(str::to_owned).collect(),
         engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
         durability: Tier::ALL.to_vec(),
         fs: Vec::new(),
         quick: options.quick,
         full: false,
-        rounds: options.rounds.or((!options.quick).then_some(5)),
+        rounds: options.rounds.or((!options.quick).then_some(if options.cluster { 1 } else { 5 })),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
-        set: SETTINGS.iter().chain(more).map(|it| it.parse().expect("key=value")).collect(),
+        set: settings.map(|it| it.parse().expect("key=value")).collect(),
     }
 }
 
@@ -126,6 +131,7 @@ fn narrow(choice: &mut Choice, is_quick: bool) {
     match experiment.name {
         // 90 minutes allow five contenders, and a pool beats this form in every load.
         "loads" => choice.engines.retain(|it| *it != EngineName::PlainFile),
+        "cluster" => {}
         "costs" => choice.rounds = choice.rounds.min(3),
         "restart" => {
             choice.engines.retain(|it| [EngineName::Uring, EngineName::Kafka].contains(it));

@@ -218,6 +218,40 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
 }
 
 #[test]
+fn three_brokers_are_published_beside_the_other_figures() {
+    let folder = folder();
+    let out = folder.path();
+    let read = || fs::read_to_string(out.join("report.md")).expect("a page");
+    publish(out, &of(4.0, 2.0));
+    let before = read();
+    let mut figures = Vec::new();
+    for (turn, speed) in [1.0, 3.0, 2.0].into_iter().enumerate() {
+        for (engine, factor) in [("uring", 8.0), ("kafka-no-sync", 2.0), ("kafka", 1.0)] {
+            let values = [("throughput", 1e7 * speed * factor), ("cpu_per_gb", speed / factor)];
+            figures.extend(values.map(|(figure, value)| {
+                json!({"experiment": "cluster", "engine": engine, "tier": "device", "round": 0,
+                    "file_system": "xfs", "figure": figure, "unit": "bytes/s", "better": "lower",
+                    "parameters": {"turn": turn, "turns": 3}, "value": value})
+            }));
+        }
+    }
+    let name = out.file_name().expect("it has one").to_string_lossy();
+    let command = format!("bench-harness figures --cluster --quick --out {name}");
+    record(&out.join("run-figures"), &figures, (&command, json!([])));
+    let output = harness(&["figures", "--cluster", "--quick", "--out", text(out), "--resume"]);
+    assert!(output.status.success(), "{}", said(&output));
+    let after = read();
+    let section = after.find("## Three brokers").zip(after.find("## Method"));
+    let section = section.map(|(from, to)| &after[from..to]).expect(&after);
+    for part in ["0.25× that of Kafka without", "8× that of Kafka with syncs", "about scaling"] {
+        assert!(section.contains(part), "{part} is not in {section}");
+    }
+    assert_eq!(after.replace(section, ""), before);
+    publish(out, &of(3.0, 2.0));
+    assert!(read().contains(section) && read() != after);
+}
+
+#[test]
 fn the_committed_pages_are_what_their_data_gives() {
     let (results, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results"), folder());
     let list = fs::read_to_string(results.join("data/files.txt")).expect("a published set");

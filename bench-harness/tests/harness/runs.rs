@@ -195,6 +195,15 @@ fn without_java_the_column_of_kafka_is_skipped_and_said_to_be() {
     assert!(!out.exists());
 }
 
+/// With Kafka it starts five JVMs, which only `scripts/test full` has the time for.
+#[test]
+fn three_brokers_are_skipped_without_kafka_and_the_remedy_is_named() {
+    let folder = folder();
+    let (_, output) = run(folder.path(), &["cluster", "--quick"]);
+    let text = said(&output);
+    assert!(output.status.success() && text.contains("add --engines uring,kafka"), "{text}");
+}
+
 /// The broker once stayed behind, in a folder that was gone.
 #[test]
 fn a_kafka_that_does_not_start_in_time_leaves_no_process() {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::slice;
 use std::time::{Duration, Instant};
 
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -74,7 +75,7 @@ pub struct Spent {
 
 impl Cores {
     /// Claims them as uringlog does. Otherwise the first server alone would pin its shards.
-    fn claim(&self) -> Vec<UnixDatagram> {
+    pub fn claim(&self) -> Vec<UnixDatagram> {
         let name = |core: &usize| SocketAddr::from_abstract_name(format!("uringlog/core/{core}"));
         self.0.iter().filter_map(|it| UnixDatagram::bind_addr(&name(it).ok()?).ok()).collect()
     }
@@ -148,61 +149,88 @@ impl<'a> Contender<'a> {
         Ok(done)
     }
 
-    /// Adds what the work costs, with whatever the server and the kernel have put off.
+    /// Adds what the work costs.
     pub fn count(
         &self,
         context: &Context,
         spent: &mut Spent,
         work: impl FnOnce(&mut Moved) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let pid = self.server.pid();
-        let clocks = || [self.server.cpu(), self.compiler_cpu(), machine_cpu(), process_cpu()];
-        self.settle(context)?;
-        let memory = Watcher::start(MEMORY_EVERY, move || memory_of(pid))?;
-        let (before, read) = (clocks(), page_cache::device_bytes_of(pid));
-        work(&mut spent.moved)?;
-        let last = memory_of(pid);
-        spent.memory = memory.read().into_iter().flatten().chain(last).fold(spent.memory, u64::max);
-        spent.memory_with_cache = self.cgroup.map(Cgroup::used_bytes);
-        self.settle(context)?;
-        let Spent { cpu, compiler_cpu, machine_cpu, harness_cpu, .. } = spent;
-        let sums = [cpu, compiler_cpu, machine_cpu, harness_cpu];
-        for (sum, (after, before)) in sums.into_iter().zip(clocks().into_iter().zip(before)) {
-            *sum += after.saturating_sub(before);
-        }
-        spent.read_bytes += page_cache::device_bytes_of(pid).saturating_sub(read);
+        let mut memory_with_cache = None;
+        spent.count(context, slice::from_ref(&self.server), |moved| {
+            work(moved).inspect(|()| memory_with_cache = self.cgroup.map(Cgroup::used_bytes))
+        })?;
+        spent.memory_with_cache = memory_with_cache;
         Ok(())
     }
 
-    /// Waits until the server is idle and the page cache is clean.
     pub fn settle(&self, context: &Context) -> Result<(), Failure> {
-        let until = Instant::now() + QUIET_AFTER_MAX;
-        loop {
-            context.check()?;
-            let before = self.server.cpu();
-            std::thread::sleep(QUIET);
-            if self.server.cpu().saturating_sub(before) < QUIET / 10 || until < Instant::now() {
-                break;
-            }
-        }
-        // A quick run is not to wait for what other programs have written.
-        if context.scale == Scale::Quick {
-            return Ok(());
-        }
-        page_cache::sync_file_system(&context.folder)
+        settle(context, slice::from_ref(&self.server))
     }
+}
 
-    /// Of Java's compiler threads so far, in ticks of 10 ms.
-    fn compiler_cpu(&self) -> Duration {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.server.pid().as_raw_nonzero()));
-        let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
-            let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
-            let (_, fields) = stat.rsplit_once(") ").filter(|it| it.0.contains("CompilerThre"))?;
-            let times = fields.split(' ').skip(11).take(2);
-            times.map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
-        });
-        Duration::from_millis(10 * ticks.sum::<u64>())
+impl Spent {
+    /// Adds what the work costs the servers, with whatever they and the kernel have put off.
+    pub fn count(
+        &mut self,
+        context: &Context,
+        servers: &[Server],
+        work: impl FnOnce(&mut Moved) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let pids = Vec::from_iter(servers.iter().map(Server::pid));
+        let resident = move || pids.iter().copied().map(memory_of).sum::<Option<u64>>();
+        let read = || servers.iter().map(|it| page_cache::device_bytes_of(it.pid())).sum::<u64>();
+        let compilers = || servers.iter().map(compiler_cpu).sum::<Duration>();
+        let clocks = || [cpu(servers), compilers(), machine_cpu(), process_cpu()];
+        settle(context, servers)?;
+        let memory = Watcher::start(MEMORY_EVERY, resident.clone())?;
+        let (before, read_before) = (clocks(), read());
+        work(&mut self.moved)?;
+        let last = resident();
+        self.memory = memory.read().into_iter().flatten().chain(last).fold(self.memory, u64::max);
+        settle(context, servers)?;
+        let sums =
+            [&mut self.cpu, &mut self.compiler_cpu, &mut self.machine_cpu, &mut self.harness_cpu];
+        for (sum, (after, before)) in sums.into_iter().zip(clocks().into_iter().zip(before)) {
+            *sum += after.saturating_sub(before);
+        }
+        self.read_bytes += read().saturating_sub(read_before);
+        Ok(())
     }
+}
+
+/// Waits until the servers are idle and the page cache is clean.
+pub fn settle(context: &Context, servers: &[Server]) -> Result<(), Failure> {
+    let until = Instant::now() + QUIET_AFTER_MAX;
+    loop {
+        context.check()?;
+        let before = cpu(servers);
+        std::thread::sleep(QUIET);
+        if cpu(servers).saturating_sub(before) < QUIET / 10 || until < Instant::now() {
+            break;
+        }
+    }
+    // A quick run is not to wait for what other programs have written.
+    if context.scale == Scale::Quick {
+        return Ok(());
+    }
+    page_cache::sync_file_system(&context.folder)
+}
+
+fn cpu(servers: &[Server]) -> Duration {
+    servers.iter().map(Server::cpu).sum()
+}
+
+/// Of Java's compiler threads so far, in ticks of 10 ms.
+fn compiler_cpu(server: &Server) -> Duration {
+    let threads = fs::read_dir(format!("/proc/{}/task", server.pid().as_raw_nonzero()));
+    let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+        let (_, fields) = stat.rsplit_once(") ").filter(|it| it.0.contains("CompilerThre"))?;
+        let times = fields.split(' ').skip(11).take(2);
+        times.map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+    });
+    Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
 /// The calling thread, and so whatever it starts.

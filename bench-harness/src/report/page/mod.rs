@@ -2,6 +2,7 @@
 //! and the method. Every sentence that states a result is computed from the figures.
 
 mod answer;
+mod cluster;
 pub mod experiments;
 mod loads;
 pub mod manual;
@@ -34,8 +35,8 @@ pub struct Page<'a> {
     left_out: Vec<(&'static str, String)>,
 }
 
-/// Of runs that hold finished cells only.
-pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
+/// Of runs that hold finished cells only. `of_cluster` may have been measured apart from `runs`.
+pub(super) fn of<'a>(runs: &[Run], of_cluster: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     let mut page = Page::new(TITLE, layout);
     page.warn(runs, note);
     let loads = Source::of(runs, "loads").map(Loads::of);
@@ -47,6 +48,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
         loads.sections(&mut page);
     }
     page.losses();
+    cluster::section(&mut page, of_cluster);
     page.method(runs);
     page
 }
@@ -82,7 +84,9 @@ impl<'a> Page<'a> {
             if run.machine.build == "debug" || run.machine.scale == "quick" {
                 all.push("**Not for quoting:** a quick run or a debug build is too rough.".into());
             }
-            if rounds(run) < ROUNDS_MIN {
+            let needs_rounds =
+                run.figures.iter().any(|it| it.place.experiment != cluster::EXPERIMENT);
+            if needs_rounds && rounds(run) < ROUNDS_MIN {
                 all.push(
                     "**Few rounds:** one or two show the behaviour and the size of a figure, but \
                      can't tell a difference between engines from noise. Use `--rounds 5` for that."

@@ -1,0 +1,276 @@
+//! What does replication cost three uringlog brokers, and three of Apache Kafka?
+//!
+//! Kafka's warm-up takes minutes, so one cell has all contenders and all their turns. Kafka with
+//! and without syncs is one cluster, whose topics differ.
+//!
+//! # Figures
+//!
+//! For each contender and `turn`; a byte counts once, however many replicas it has:
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `throughput` | bytes/s that were acknowledged at full speed |
+//! | `cpu_per_gb` | of the three brokers at full speed, less Java's compilers |
+//! | `machine_cpu_per_gb` | the machine's busy time less the clients' and the compilers' |
+//! | `memory` | the most that was resident in the three together |
+//! | `compiler_share` | of the brokers' CPU time that Java's compilers took |
+//! | `paced_cpu_per_gb`, `paced_p50`, `paced_p99` | at `rate`, if the contender kept up |
+
+use std::time::{Duration, Instant};
+
+use uringlog::client::{NewTopic, timestamp};
+use uringlog::ring::affinity::allowed_cores;
+
+use super::load::drive::drive;
+use super::load::{Kind, Measured, Pace, Plan, Reach};
+use super::loads::contender::{Cores, Spent, settle};
+use super::warm;
+use crate::cell::rounds::order;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::server::cluster::Cluster;
+use crate::engines::server::{Server, block_on};
+use crate::engines::stored::{self, StoredBatch};
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
+use crate::parameters::{Parameter, Scaled, number, scaled};
+use crate::record::{Better, Recorder, Unit, unit};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "cluster",
+    question: "What do three brokers cost with acks=all, against three of Kafka?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: &[Tier::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 70, normal: 380, full: 1200 },
+    run,
+};
+
+const MB: u64 = 1_000_000;
+const PARAMETERS: &[Parameter] = &[
+    number("partitions", scaled(3, 12, 12), (1, 1000), "", "each with three replicas"),
+    number("producers", scaled(3, 24, 24), (1, 1000), "", "each of which writes to one partition"),
+    number("turns", scaled(1, 5, 11), (1, 1000), "", "of each contender"),
+    number("turn_ms", scaled(300, 3000, 6000), (10, 60_000), "ms", "at full speed, and at `rate`"),
+    number(
+        "turn_bytes",
+        scaled(8 * MB, 300 * MB, 1000 * MB),
+        (MB, 100_000 * MB),
+        "bytes",
+        "at which the time at full speed ends early",
+    ),
+    number("rate", scaled(MB, 6 * MB, 6 * MB), (100_000, 1000 * MB), "bytes/s", "for latencies"),
+    number("kafka_warm_up_ms", scaled(0, 150_000, 400_000), (0, 3_600_000), "ms", "of load"),
+    warm::REST,
+];
+
+const MEMORY: Unit = Unit { name: "bytes", better: Better::Lower };
+/// Just under 16,384 bytes, the `batch.size` of Kafka's Java client.
+const BATCH_RECORDS: usize = 16;
+const RECORD_BYTES: usize = 1010;
+const BATCH_BYTES: u64 = 16_384;
+/// That client's default too.
+const IN_FLIGHT: usize = 5;
+/// Bounds the disk space of the warm-up.
+const WARM_UP_TURNS_OF_A_TOPIC: usize = 3;
+/// How long uringlog may take to write out its cache.
+const WRITTEN_AFTER_MAX: Duration = Duration::from_secs(10);
+
+struct Contender<'a> {
+    context: &'a Context,
+    name: &'static str,
+    cluster: &'a Cluster,
+    /// What its topics have besides the common settings.
+    setting: Option<(&'static str, &'static str)>,
+}
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    if !context.engines.contains(&EngineName::Kafka) {
+        return Err(Failure::Skipped("it needs Kafka; add --engines uring,kafka".to_owned()));
+    }
+    notes(context, recorder);
+    let kafka = Cluster::start(context, EngineName::Kafka)?;
+    let plain = Contender { context, name: "kafka-no-sync", cluster: &kafka, setting: None };
+    let synced = Contender { name: "kafka", setting: Some(("flush.messages", "1")), ..plain };
+    warm_up([&plain, &plain, &synced])?;
+    kafka.pause()?;
+    let _claims = Cores(allowed_cores()).claim();
+    let ours = Cluster::start(context, EngineName::Uring)?;
+    ours.pause()?;
+    let contenders = [Contender { name: "uring", cluster: &ours, ..plain }, plain, synced];
+    let turns = context.parameters.length("turns");
+    let progress = context.progress(u64_of(turns), "turns");
+    for turn in (0..).take(turns) {
+        recorder.vary("turn", turn);
+        for contender in order(contenders.len(), turn).into_iter().map(|at| &contenders[at]) {
+            recorder.as_engine(contender.name);
+            contender.cluster.resume()?;
+            contender.with_topic(&format!("turn-{turn}"), |it| contender.turn(it, recorder))?;
+            contender.cluster.pause()?;
+            recorder.flush();
+            warm::rest(context);
+        }
+        progress.advance(1);
+    }
+    Ok(())
+}
+
+fn warm_up(kafka: [&Contender<'_>; 3]) -> Result<(), Failure> {
+    let time = Duration::from_millis(kafka[0].number("kafka_warm_up_ms"));
+    let started = Instant::now();
+    for (number, it) in kafka.iter().cycle().enumerate().take_while(|_| started.elapsed() < time) {
+        it.with_topic(&format!("warm-up-{number}"), |topic| {
+            (0..WARM_UP_TURNS_OF_A_TOPIC).try_for_each(|_| it.flat_out(topic, 1).map(drop))
+        })?;
+    }
+    Ok(())
+}
+
+impl Contender<'_> {
+    fn with_topic(
+        &self,
+        name: &str,
+        work: impl FnOnce(&str) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (name, partitions) = (format!("{}-{name}", self.name), self.small("partitions"));
+        // An acknowledgement then needs all three, whatever becomes of the ISR.
+        let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
+        let configs = configs.into_iter().chain(self.setting);
+        let configs = configs.map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        let topic = NewTopic { name: name.clone(), partitions, replication_factor: 3, configs };
+        let broker = &self.cluster.brokers[0];
+        block_on(async {
+            let client = broker.client().await?;
+            client.create_topic(&topic).await?;
+            // The controller answers before the brokers have made the partitions.
+            for partition in 0..partitions {
+                client.list_offsets(&name, partition, timestamp::LATEST).await?;
+            }
+            Ok(())
+        })?;
+        work(&name)?;
+        block_on(async { Ok(broker.client().await?.delete_topic(&name).await?) })?;
+        settle(self.context, &self.cluster.brokers)
+    }
+
+    fn turn(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+        let (context, brokers) = (self.context, self.cluster.brokers.as_slice());
+        warm::touch_and_free(3 * self.number("turn_bytes"));
+        let lead_in = self.flat_out(topic, 4)?.tally.bytes();
+        let (mut fast, mut paced) = (Spent::default(), Spent::default());
+        fast.count(context, brokers, |moved| {
+            let measured = self.flat_out(topic, 1)?;
+            (moved.bytes, moved.time) = (measured.tally.bytes(), measured.after);
+            Ok(())
+        })?;
+        let (rate, time) = (f64_of(self.number("rate")), self.turn_time());
+        paced.count(context, brokers, |moved| {
+            let measured = self.load(topic, Pace::Rate(rate / f64_of(BATCH_BYTES)), time)?;
+            (moved.bytes, moved.time) = (measured.tally.bytes(), measured.after);
+            moved.latency = measured.tally.latencies;
+            Ok(())
+        })?;
+        record(recorder, &fast, (0.95 * rate <= paced.moved.per_second()).then_some(&paced));
+        let bytes = lead_in + fast.moved.bytes + paced.moved.bytes;
+        let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
+        let stored = stored.collect::<Result<Vec<u64>, Failure>>()?;
+        let source = "each broker's files have all that was acknowledged, with valid CRCs";
+        recorder.expect("stored_bytes", (stored, vec![bytes; brokers.len()]), source);
+        Ok(())
+    }
+
+    /// For one part in so many of a turn.
+    fn flat_out(&self, topic: &str, parts: u32) -> Result<Measured, Failure> {
+        let requests_max = self.number("turn_bytes") / BATCH_BYTES / u64::from(parts);
+        self.load(topic, Pace::Closed { requests_max }, self.turn_time() / parts)
+    }
+
+    fn load(&self, topic: &str, pace: Pace, counted: Duration) -> Result<Measured, Failure> {
+        let plan = Plan {
+            partitions: self.small("partitions"),
+            pace,
+            connections: self.small("producers"),
+            reach: Reach::OnePartition,
+            in_flight: IN_FLIGHT,
+            batch_records: BATCH_RECORDS,
+            record_bytes: RECORD_BYTES,
+            counted,
+            ..Plan::new(Kind::Produce, &self.cluster.brokers[0].address, topic)
+        };
+        block_on(drive(plan, &mut |_, _| self.context.check()))?.whole()
+    }
+
+    /// The bytes of the topic's batches in a broker's files, once they are as many as expected.
+    fn stored(&self, broker: &Server, topic: &str, expected: u64) -> Result<u64, Failure> {
+        let until = Instant::now() + WRITTEN_AFTER_MAX;
+        let of_partition = |number| -> Result<u64, Failure> {
+            let batches = stored::batches(&broker.data.join(format!("{topic}-{number}")))?;
+            Ok(batches.iter().map(StoredBatch::bytes).sum())
+        };
+        loop {
+            let found: Result<u64, Failure> = (0..self.small("partitions")).map(of_partition).sum();
+            if found.as_ref().is_ok_and(|it| *it == expected) || until < Instant::now() {
+                return found;
+            }
+            settle(self.context, &self.cluster.brokers)?;
+        }
+    }
+
+    fn turn_time(&self) -> Duration {
+        Duration::from_millis(self.number("turn_ms"))
+    }
+
+    fn number(&self, name: &str) -> u64 {
+        self.context.parameters.number(name)
+    }
+
+    fn small(&self, name: &str) -> i32 {
+        i32::try_from(self.number(name)).expect("bounded by the table")
+    }
+}
+
+fn record(recorder: &mut Recorder, fast: &Spent, paced: Option<&Spent>) {
+    let per_gb = |cpu: Duration, of: &Spent| {
+        cpu.saturating_sub(of.compiler_cpu).as_secs_f64() * 1e9 / f64_of(of.moved.bytes)
+    };
+    let machine = fast.machine_cpu.saturating_sub(fast.harness_cpu);
+    recorder.figure("throughput", fast.moved.per_second(), unit::BYTES_PER_SECOND);
+    recorder.figure("cpu_per_gb", per_gb(fast.cpu, fast), unit::CPU_SECONDS_PER_GB);
+    recorder.figure("machine_cpu_per_gb", per_gb(machine, fast), unit::CPU_SECONDS_PER_GB);
+    recorder.figure("memory", fast.memory, MEMORY);
+    recorder.figure("compiler_share", fast.compiler_cpu.div_duration_f64(fast.cpu), unit::RATIO);
+    if let Some(paced) = paced {
+        recorder.figure("paced_cpu_per_gb", per_gb(paced.cpu, paced), unit::CPU_SECONDS_PER_GB);
+        recorder.latency("paced", &paced.moved.latency);
+    }
+}
+
+/// The method, for the report.
+fn notes(context: &Context, recorder: &mut Recorder) {
+    let number = |name: &str| context.parameters.number(name);
+    recorder.note(&format!(
+        "Each cluster has three brokers and an Apache Kafka controller. {} producers, each with \
+         {IN_FLIGHT} requests in flight, write batches of 16 KB with `acks=all` to {} partitions \
+         that have three replicas and a minimum ISR of three.",
+        number("producers"),
+        number("partitions"),
+    ));
+    recorder.note(&format!(
+        "The contenders take {} turns in changing order, and are paused in between. A turn has up \
+         to {ms} ms at full speed, then {ms} ms at the fixed rate. After each, all three brokers' \
+         files are read back, and must have every acknowledged byte.",
+        number("turns"),
+        ms = number("turn_ms"),
+    ));
+    recorder.note(&format!(
+        "uringlog has one shard a broker, in device mode. Kafka has a heap of 1 GiB a broker and \
+         socket buffers that the kernel sizes, and is warmed up under this load for {} s. What its \
+         compilers still take is left out of its CPU time, but not of its throughput and latency.",
+        number("kafka_warm_up_ms") / 1000,
+    ));
+    recorder.note(
+        "CPU time and memory are those of the three brokers together, and a byte counts once. \
+         Writeback and interrupts are only in the machine's busy time, given without the clients'.",
+    );
+}

@@ -15,11 +15,15 @@
 //!   log departs from ours from version 12.
 //! - A read that fails on our side is error 56, and error 6 for the versions below 6 that don't
 //!   know it. CORRUPT_MESSAGE would end the consumer.
-//! - In a cluster only `follower` lets anybody read.
+//! - In a cluster, `leader` serves followers, and `follower` says when a replica serves consumers.
+
+mod asker;
 
 mod follower;
 
 mod gap;
+
+mod leader;
 
 mod rights;
 
@@ -29,41 +33,31 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use self::asker::Asker;
 pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
+use self::leader::Follower;
 pub(super) use self::share::check_epoch;
-use self::share::{Limits, Reading, RemoteRead, Share, Wanted};
+use self::share::{Consumer, Limits, Reader, Reading, RemoteRead, Share, Wanted};
 use crate::broker::api::caller::Caller;
-use crate::broker::api::leader_hints::Hints;
-use crate::broker::api::throttle;
-use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
-use crate::broker::clients::sessions::{Context, NONE};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
-use crate::units::{Offset, byte_count};
-use crate::wire::error::ErrorCode;
-use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer, Records};
+use crate::units::Offset;
+use crate::wire::fetch::{FetchRequest, Records};
 use crate::wire::frame::RequestHeader;
-use crate::wire::topics::{TopicGroup, TopicGroups};
-
-/// First version whose clients know KAFKA_STORAGE_ERROR.
-const STORAGE_ERROR_FROM: i16 = 6;
-
-/// First version whose topics are named by id.
-const BY_ID_FROM: i16 = 13;
 
 const READ_COMMITTED: i8 = 1;
 
-/// Bytes of an answer besides its partitions, and of a partition besides its records; byte rates
-/// are not that exact.
-const ANSWER_BYTES: u64 = 40;
-const PARTITION_BYTES: u64 = 50;
+/// How long a follower waits for records before it is told only that the high watermark has moved.
+/// Under load records come sooner, and carry the news. Kafka's brokers wait until `max_wait` is
+/// over: they send their high watermark (KIP-1166) for the metadata log alone.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(20);
 
 type Readings = Vec<Reading<AnswerPart>>;
 
@@ -76,7 +70,9 @@ pub async fn answer(
     (header, connection): (RequestHeader, ConnectionInfo),
     mut request: FetchRequest,
 ) -> Answer {
-    let asker = Asker { broker: &broker, header: &header, connection: &connection };
+    let caller = Caller::new(&broker, &connection, header.api_key);
+    let follower = Follower::of(&broker, caller, &request);
+    let asker = Asker { broker: &broker, header: &header, connection: &connection, follower };
     let session = match asker.begin(&mut request) {
         Ok(session) => session,
         Err(error) => return asker.refuse(error),
@@ -86,13 +82,13 @@ pub async fn answer(
     let patience_ms = u64::try_from(request.wait_max_ms).unwrap_or(0).min(idle_ms);
     let deadline = Instant::now() + Duration::from_millis(patience_ms);
 
-    let caller = Caller::new(&broker, &connection, header.api_key);
+    let unconfirmed = asker.unconfirmed(&request, session);
     let acls_version = broker.acls().version();
-    let mut round = Round::of(&broker, caller, &request, header.version);
+    let mut round = Round::of(&asker, caller, &request);
     connection.wants(round.shares.iter().map(|share| share.shard));
     round.read(patience_ms == 0).await;
     let waits = patience_ms != 0 && !round.is_due();
-    let is_late = waits && timeout_at(deadline, round.wait()).await.is_err();
+    let is_late = waits && round.is_late(deadline, &unconfirmed).await;
     if is_late || round.readings.iter().any(|it| it.records.is_none() && it.length().0 != 0) {
         round.read(true).await;
     }
@@ -114,15 +110,17 @@ struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    fn of(
-        broker: &'a BrokerShard,
-        caller: Caller<'_>,
-        request: &FetchRequest,
-        version: i16,
-    ) -> Round<'a> {
+    fn of(asker: &Asker<'a>, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
+        let broker = asker.broker;
         let limits = Limits::new(request, broker.shared.config.fetch_bytes_max);
-        let is_committed = request.isolation_level == READ_COMMITTED;
-        let may_follow = follower::may_ask(request, version);
+        let reader = match asker.follower {
+            Some(follower) => Reader::Follower(follower),
+            None => Reader::Consumer(Consumer {
+                is_committed: request.isolation_level == READ_COMMITTED,
+                may_follow: follower::may_ask(request, asker.header.version),
+                nearer: leader::nearer_brokers(broker, caller, &request.rack),
+            }),
+        };
         let mut by_shard = vec![Vec::new(); broker.shared.shards];
         let mut readings = Vec::with_capacity(request.partitions.len());
         for group in &request.topics {
@@ -141,8 +139,10 @@ impl<'a> Round<'a> {
             }
         }
         let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
-        let share =
-            |(shard, wanted)| Arc::new(Share { shard, wanted, limits, is_committed, may_follow });
+        let share = |(shard, wanted)| {
+            let (reader, is_new) = (reader.clone(), AtomicBool::new(true));
+            Arc::new(Share { shard, wanted, limits, reader, is_new })
+        };
         Round { broker, limits, shares: shares.map(share).collect(), readings }
     }
 
@@ -156,6 +156,27 @@ impl<'a> Round<'a> {
         let mut visits: Vec<_> = visits.collect();
         while visits.iter().any(Option::is_some) {
             self.take_in(&mut visits).await;
+        }
+    }
+
+    /// Waits until the answer is due, or the time is over. It is also due when the high watermark
+    /// of an `unconfirmed` partition has moved, which is looked at less and less often.
+    async fn is_late(&mut self, deadline: Instant, unconfirmed: &[(usize, i64)]) -> bool {
+        let mut delay = HIGH_WATERMARK_DELAY;
+        loop {
+            let look = (!unconfirmed.is_empty()).then(|| Instant::now() + delay);
+            let look = look.filter(|it| *it < deadline);
+            let is_late = timeout_at(look.unwrap_or(deadline), self.wait()).await.is_err();
+            if !is_late || look.is_none() {
+                return is_late;
+            }
+            self.read(false).await;
+            let has_moved =
+                |&(place, told): &(usize, i64)| told < self.readings[place].answer.high_watermark;
+            if unconfirmed.iter().any(has_moved) {
+                return false;
+            }
+            delay *= 2;
         }
     }
 
@@ -176,10 +197,7 @@ impl<'a> Round<'a> {
 
     /// Where the partitions of a share ended for this reader.
     fn ends(&self, share: &Share) -> Vec<Offset> {
-        let answers = share.wanted.iter().map(|wanted| &self.readings[wanted.place].answer);
-        let ends =
-            answers.map(|it| if share.is_committed { it.last_stable } else { it.high_watermark });
-        ends.map(|end| Offset::from_wire(end).expect("an error ends the wait")).collect()
+        share.wanted.iter().map(|wanted| self.readings[wanted.place].end).collect()
     }
 
     /// Waits until a visit is over, and takes in all that are.
@@ -258,144 +276,9 @@ impl<'a> Round<'a> {
     async fn read_again(&self, place: usize, limits: Limits) -> Reading<AnswerPart> {
         let alone = self.shares.iter().find_map(|share| {
             let wanted = share.wanted.iter().find(|wanted| wanted.place == place)?;
-            Some(Share { wanted: vec![*wanted], limits, ..**share })
+            let (reader, is_new) = (share.reader.clone(), AtomicBool::new(false));
+            Some(Share { shard: share.shard, wanted: vec![*wanted], limits, reader, is_new })
         });
         self.visit(Arc::new(alone.expect("it was read before")), None, true).await.remove(0)
     }
-}
-
-/// Who asks: sessions, byte rates, and what the request's version can carry.
-struct Asker<'a> {
-    broker: &'a BrokerShard,
-    header: &'a RequestHeader,
-    connection: &'a ConnectionInfo,
-}
-
-impl Asker<'_> {
-    fn by_id(&self) -> bool {
-        BY_ID_FROM <= self.header.version
-    }
-
-    /// Finds the request's session and asks for all of its partitions; bounds the bytes by what the
-    /// client's rate can give at once.
-    fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
-        if let Some(bytes) =
-            throttle::bytes_at_once(self.broker, CONSUMER_BYTE_RATE, self.header, self.connection)
-        {
-            request.bytes_max = request.bytes_max.min(bytes);
-        }
-        self.broker.sessions.borrow_mut().begin(request, self.by_id(), self.broker.uptime_ms())
-    }
-
-    /// Makes the answer of what was read.
-    fn end(&self, request: &FetchRequest, context: Context, mut readings: Readings) -> Answer {
-        let copies = Vec::from_iter(
-            readings.iter_mut().filter_map(|it| Some((it.meter.take()?, it.length()))),
-        );
-        let (mut answers, mut records): (Vec<_>, Vec<_>) =
-            readings.into_iter().map(|it| (it.answer, it.records)).unzip();
-        self.translate_errors(request, &mut answers);
-        let chosen = self.broker.sessions.borrow().select(context, request, &answers);
-        let chosen = match chosen {
-            Ok(chosen) => chosen,
-            Err(error) => return self.refuse(error),
-        };
-        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
-        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
-        let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
-        let throttle_ms =
-            throttle::fetched(self.broker, self.header, ANSWER_BYTES + bytes, self.connection);
-        if throttle_ms != 0 {
-            let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
-            return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
-        }
-        for (meter, length) in copies {
-            meter.fetch_add(length.0, Ordering::Relaxed);
-            self.broker.engine.core.stats.bytes_out.add(length.0);
-        }
-        // A random number costs a system call.
-        let new_id = if context == Context::Full { new_session_id() } else { NONE };
-        let new = (new_id, self.by_id(), self.broker.uptime_ms());
-        let session_id =
-            self.broker.sessions.borrow_mut().commit(context, (request, &answers), new);
-        self.connection.session().set(session_id);
-        let topics = chosen.map(|chosen| {
-            retain_chosen(&mut answers, &chosen);
-            retain_chosen(&mut records, &chosen);
-            chosen_topics(request, &chosen)
-        });
-        let topics = topics.as_ref().unwrap_or(&request.topics);
-        let hints = Hints::of(self.broker, self.connection);
-        let nodes = &hints.for_fetch(self.broker, (topics, self.header.version), &mut answers);
-        let partitions = &answers;
-        join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
-    }
-
-    /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.
-    fn translate_errors(&self, request: &FetchRequest, answers: &mut [PartitionAnswer]) {
-        let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
-        for (PartitionAnswer { error, .. }, key) in answers.iter_mut().zip(keys) {
-            if *error == ErrorCode::KafkaStorageError && self.header.version < STORAGE_ERROR_FROM {
-                *error = ErrorCode::NotLeaderOrFollower;
-            } else if *error == ErrorCode::UnknownTopicOrPartition && self.by_id() {
-                *error = self.broker.topic(key).err().unwrap_or(*error);
-            }
-        }
-    }
-
-    fn refuse(&self, error: ErrorCode) -> Answer {
-        self.broker.complain(|| format!("Fetch: {error}"));
-        join(&FetchAnswer { error, ..self.empty() }, Vec::new())
-    }
-
-    fn empty(&self) -> FetchAnswer<'static> {
-        FetchAnswer {
-            version: self.header.version,
-            correlation_id: self.header.correlation_id,
-            throttle_ms: 0,
-            error: ErrorCode::None,
-            session_id: NONE,
-            topics: &[],
-            partitions: &[],
-            nodes: &[],
-        }
-    }
-}
-
-fn retain_chosen<T>(all: &mut Vec<T>, chosen: &[bool]) {
-    let mut chosen = chosen.iter();
-    all.retain(|_| chosen.next() == Some(&true));
-}
-
-/// The topics of the partitions that the answer names.
-fn chosen_topics(request: &FetchRequest, chosen: &[bool]) -> TopicGroups {
-    let mut left = chosen.iter();
-    let named = request.topics.iter().filter_map(|group| {
-        let partitions = left.by_ref().take(group.partitions).filter(|it| **it).count();
-        (partitions != 0).then(|| TopicGroup { key: group.key.clone(), partitions })
-    });
-    named.collect()
-}
-
-/// Encodes the answer and puts the records into its holes.
-fn join(answer: &FetchAnswer<'_>, mut records: Vec<Option<AnswerPart>>) -> Answer {
-    let parts = match answer.encode() {
-        Ok(parts) => parts,
-        Err(error) => return Answer::Close(format!("Fetch: {error}")),
-    };
-    let fill = |part| match part {
-        Part::Bytes(bytes) => AnswerPart::Bytes(bytes),
-        Part::Slice(hole) => {
-            let part = records[hole.owner].take().expect("records for every hole, once");
-            assert_eq!(byte_count(part.length()), hole.length);
-            part
-        }
-    };
-    Answer::Parts(parts.into_iter().map(fill).collect())
-}
-
-/// A session id that nobody can guess.
-fn new_session_id() -> i32 {
-    let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
-    i32::try_from(low >> 33).expect("31 bits").max(1)
 }

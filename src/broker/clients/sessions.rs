@@ -6,7 +6,8 @@
 //!   epoch has to be the next one.
 //! - The room is `max.incremental.fetch.session.cache.slots` sessions for each shard, and
 //!   [`PARTITIONS_MAX`] partitions of all sessions together. A new session takes the place of one
-//!   that nobody has used for [`STALE_MS`], or of a smaller one that is that old.
+//!   that nobody has used for [`STALE_MS`], or of a smaller one that is that old. A follower's
+//!   session also takes the place of any consumer's, and never yields to one while it is used.
 //! - No session keeps a name that is longer than a topic's can be, so their bytes are bounded, too.
 //! - A partition that gave records goes to the end, so that none starves where limits are small.
 
@@ -44,6 +45,8 @@ pub enum Context {
     Sessionless,
     /// Its answer makes one.
     Full,
+    /// Its answer makes one for another broker.
+    FullOfFollower,
     /// It goes on with this one, whose epoch is then this.
     Incremental {
         /// The session.
@@ -51,6 +54,13 @@ pub enum Context {
         /// Its epoch, as long as no further request comes.
         epoch: i32,
     },
+}
+
+impl Context {
+    /// Whether the answer makes a session.
+    pub fn is_full(self) -> bool {
+        matches!(self, Context::Full | Context::FullOfFollower)
+    }
 }
 
 /// The sessions of one shard.
@@ -67,6 +77,7 @@ pub struct Sessions {
 pub struct Session {
     /// Whether its topics are named by id.
     by_id: bool,
+    is_of_follower: bool,
     epoch: i32,
     created_ms: u64,
     used_ms: u64,
@@ -157,6 +168,16 @@ impl Sessions {
         Ok(context)
     }
 
+    /// The high watermarks that the client was last told, or -1, in the order of a request that has
+    /// just begun. There are none unless it goes on with a session.
+    pub fn told_high_watermarks(&self, context: Context) -> impl Iterator<Item = i64> {
+        let session = match context {
+            Context::Incremental { id, .. } => self.sessions.get(&id),
+            Context::Sessionless | Context::Full | Context::FullOfFollower => None,
+        };
+        session.into_iter().flat_map(|it| it.order.by_place.values()).map(|it| it.high_watermark)
+    }
+
     /// Which partitions of the request the answer has to name, by their place; `None` for all.
     ///
     /// # Errors
@@ -196,12 +217,14 @@ impl Sessions {
     ) -> i32 {
         match context {
             Context::Sessionless => NONE,
-            Context::Full => {
-                let count = answers.len();
-                if !self.has_room(count, now_ms) || self.sessions.contains_key(&new_id) {
+            Context::Full | Context::FullOfFollower => {
+                let is_of_follower = context == Context::FullOfFollower;
+                if !self.has_room((answers.len(), is_of_follower), now_ms)
+                    || self.sessions.contains_key(&new_id)
+                {
                     return NONE;
                 }
-                let mut session = Session::new(by_id, now_ms);
+                let mut session = Session { is_of_follower, ..Session::new(by_id, now_ms) };
                 let mut asked = request.partitions.iter().zip(answers);
                 for group in request.topics.iter().filter(|group| 0 < group.partitions) {
                     let (topic, places, order) = session.of_topic(&group.key);
@@ -232,19 +255,20 @@ impl Sessions {
 
     /// Takes a session in that comes with its connection. Without room its client starts anew.
     pub fn adopt(&mut self, id: i32, session: Session, now_ms: u64) {
-        if self.has_room(session.order.len(), now_ms) && !self.sessions.contains_key(&id) {
+        let claim = (session.order.len(), session.is_of_follower);
+        if self.has_room(claim, now_ms) && !self.sessions.contains_key(&id) {
             self.partitions += session.order.len();
             self.sessions.insert(id, session);
         }
     }
 
     /// Whether a session of so many partitions fits, once another has made room for it.
-    fn has_room(&mut self, count: usize, now_ms: u64) -> bool {
+    fn has_room(&mut self, (count, is_of_follower): (usize, bool), now_ms: u64) -> bool {
         if count == 0 || PARTITIONS_MAX < count || self.slots_max == 0 {
             return false;
         }
         while self.slots_max <= self.sessions.len() || PARTITIONS_MAX < self.partitions + count {
-            match self.dispensable(count, now_ms) {
+            match self.dispensable((count, is_of_follower), now_ms) {
                 Some(id) => drop(self.remove(id)),
                 None => return false,
             }
@@ -253,15 +277,18 @@ impl Sessions {
     }
 
     /// The session that makes room for one of so many partitions.
-    fn dispensable(&self, count: usize, now_ms: u64) -> Option<i32> {
+    fn dispensable(&self, (count, is_of_follower): (usize, bool), now_ms: u64) -> Option<i32> {
         let is_past = |since_ms: u64| STALE_MS < now_ms.saturating_sub(since_ms);
         let stale = self.sessions.iter().min_by_key(|(_, session)| session.used_ms);
         if let Some((id, _)) = stale.filter(|(_, session)| is_past(session.used_ms)) {
             return Some(*id);
         }
-        let old = self.sessions.iter().filter(|(_, session)| is_past(session.created_ms));
-        let smallest = old.min_by_key(|(id, session)| (session.order.len(), **id));
-        smallest.filter(|(_, session)| session.order.len() <= count).map(|(id, _)| *id)
+        let may_go =
+            |it: &Session| is_past(it.created_ms) || (is_of_follower && !it.is_of_follower);
+        let worth = |it: &Session| (it.is_of_follower, it.order.len());
+        let candidates = self.sessions.iter().filter(|(_, session)| may_go(session));
+        let least = candidates.min_by_key(|(id, session)| (worth(session), **id));
+        least.filter(|(_, session)| worth(session) <= (is_of_follower, count)).map(|(id, _)| *id)
     }
 }
 
@@ -289,6 +316,7 @@ impl Session {
     fn new(by_id: bool, now_ms: u64) -> Session {
         Session {
             by_id,
+            is_of_follower: false,
             epoch: next(INITIAL),
             created_ms: now_ms,
             used_ms: now_ms,
@@ -597,6 +625,20 @@ mod tests {
         };
         assert_eq!(full(4, 4), NONE);
         assert_eq!(full(5, 6), 5);
+    }
+
+    #[test]
+    fn a_followers_session_displaces_a_consumers_and_not_the_reverse() {
+        let mut sessions = Sessions::new(1);
+        let large = || request(0, 0, &[("t", 0), ("t", 1)]);
+        exchange(&mut sessions, (large(), 7), (5, 0), 0).expect("a session");
+        let small = (&request(0, 0, &[("t", 0)]), &[told(0, 5, 0)][..]);
+        assert_eq!(sessions.commit(Context::FullOfFollower, small, (8, false, 0)), 8);
+        assert_eq!(sessions.commit(Context::FullOfFollower, small, (9, false, 0)), NONE);
+        let context = sessions.begin(&mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
+        assert!(sessions.told_high_watermarks(context).eq([5]));
+        let outcome = exchange(&mut sessions, (large(), 7), (5, 0), STALE_MS + 1);
+        assert_eq!(outcome.map(|it| it.0), Ok(NONE));
     }
 
     #[test]

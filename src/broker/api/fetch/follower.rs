@@ -22,22 +22,27 @@ pub fn may_ask(request: &FetchRequest, version: i16) -> bool {
 /// Refuses to show a replica that may lack records: its readers would pass over them.
 ///
 /// # Errors
-/// KAFKA_STORAGE_ERROR, after which consumers go back to the leader; NOT_LEADER_OR_FOLLOWER while
-/// this broker is elected, since it doesn't act as the leader that clients take it for.
+/// KAFKA_STORAGE_ERROR, after which consumers go back to the leader; NOT_LEADER_OR_FOLLOWER between
+/// this broker's election and the beginning of its leadership.
 pub fn check_sound(
     broker: &BrokerShard,
     location: Location,
     partition: &Partition,
 ) -> Result<(), ErrorCode> {
     let Some(cluster) = &broker.shared.cluster else { return Ok(()) };
+    // A reader finds damage before the replica is marked as failed.
+    if partition.cell.log().has_corrupt_ranges() {
+        return Err(ErrorCode::KafkaStorageError);
+    }
+    if partition.leadership().is_some() {
+        return Ok(());
+    }
     let image = broker.image();
     let topic = image.topic_by_id(location.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if broker.role(topic, location.partition) != Role::Follower {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    // A reader finds damage before the replica is marked as failed.
-    let is_damaged = partition.cell.log().has_corrupt_ranges();
-    if is_damaged || cluster.is_failed((location.topic, location.partition)) {
+    if cluster.is_failed((location.topic, location.partition)) {
         return Err(ErrorCode::KafkaStorageError);
     }
     Ok(())

@@ -2,11 +2,12 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 
+use super::leader::{self, Follower};
 use super::{follower, gap};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
@@ -14,7 +15,7 @@ use crate::broker::state::routing::Location;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
 use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
-use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
+use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEnd, FetchPartition, FetchRequest, PartitionAnswer, Records,
@@ -26,9 +27,26 @@ pub struct Share {
     pub wanted: Vec<Wanted>,
     /// Those of the whole request: no share knows what the others find.
     pub limits: Limits,
+    pub reader: Reader,
+    /// Until it is first read.
+    pub is_new: AtomicBool,
+}
+
+/// Whom a request is from.
+#[derive(Clone)]
+pub enum Reader {
+    Consumer(Consumer),
+    Follower(Follower),
+}
+
+/// Any reader but another replica.
+#[derive(Clone)]
+pub struct Consumer {
     pub is_committed: bool,
     /// Whether a follower may serve the request.
     pub may_follow: bool,
+    /// The brokers that it should rather read from.
+    pub nearer: Vec<BrokerId>,
 }
 
 /// A partition of a request.
@@ -45,7 +63,9 @@ pub struct Reading<R> {
     pub answer: PartitionAnswer,
     /// `None` also where the answer names a length that was only counted.
     pub records: Option<R>,
-    /// Whether waiting is of no use: an error, or an older segment.
+    /// Where the partition ends for this reader; a wait is for more than that.
+    pub end: Offset,
+    /// Whether waiting is of no use: an error, an older segment, or another broker to ask.
     pub is_final: bool,
     /// The end of what may be read, if all records from the wanted one to there are lost.
     pub lost_to: Option<Offset>,
@@ -66,8 +86,9 @@ impl Share {
     pub async fn read(&self, broker: &BrokerShard) -> Vec<Reading<ReadSlice>> {
         broker.open_all(self.wanted.iter().map(|wanted| wanted.location)).await;
         let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
+        let is_new = self.is_new.swap(false, Ordering::Relaxed);
         for wanted in &self.wanted {
-            let reading = self.read_one(broker, wanted, limits.of(&wanted.asked)).await;
+            let reading = self.read_one(broker, (wanted, is_new), limits.of(&wanted.asked)).await;
             let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             limits.take(reading.length());
             readings.push(reading);
@@ -96,12 +117,14 @@ impl Share {
 
     /// Waits until a partition is beyond the end that it had.
     pub async fn changed(&self, broker: &BrokerShard, ends: Vec<Offset>) {
-        let change =
-            async |(wanted, end): (&Wanted, Offset)| match broker.partition(wanted.location) {
-                Ok(partition) if self.is_committed => partition.changed_stable(end).await,
-                Ok(partition) => partition.changed(end).await,
-                Err(_) => {}
-            };
+        let change = async |(wanted, end): (&Wanted, Offset)| {
+            let Ok(partition) = broker.partition(wanted.location) else { return };
+            match &self.reader {
+                Reader::Consumer(it) if it.is_committed => partition.changed_stable(end).await,
+                Reader::Consumer(_) => partition.changed(end).await,
+                Reader::Follower(_) => partition.changed_stored(end).await,
+            }
+        };
         let mut changes =
             Vec::from_iter(self.wanted.iter().zip(ends).map(|it| Box::pin(change(it))));
         poll_fn(|context| {
@@ -114,50 +137,13 @@ impl Share {
     async fn read_one(
         &self,
         broker: &BrokerShard,
-        Wanted { location, asked, .. }: &Wanted,
-        (bytes_max, at_least_one): (ByteCount, bool),
+        (wanted, is_new): (&Wanted, bool),
+        limits: (ByteCount, bool),
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
-        let partition = broker.partition(*location)?;
-        if partition.is_replica() && !self.may_follow {
-            check_epoch(asked.leader_epoch, partition.leader_epoch())?;
-            return Err(ErrorCode::NotLeaderOrFollower);
+        match &self.reader {
+            Reader::Consumer(consumer) => consumer.read(broker, wanted, limits).await,
+            Reader::Follower(follower) => follower.read(broker, (wanted, is_new), limits).await,
         }
-        follower::check_sound(broker, *location, &partition)?;
-        let (cursors, stable) = (partition.cursors(), partition.last_stable());
-        let diverging = diverging(asked, &partition);
-        // Who has read beyond the log's end hears where the logs part, as from Kafka.
-        let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
-        let offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
-        let diverging = diverging?;
-        let located = if diverging.is_some() || (bytes_max.0 == 0 && !at_least_one) {
-            Ok(None)
-        } else if self.is_committed {
-            partition.locate_stable((offset, stable), bytes_max, at_least_one).await
-        } else {
-            partition.locate(offset, bytes_max, at_least_one).await
-        };
-        let slice = located.map_err(|error| unreadable(broker, *location, error))?;
-        // The search may have found damage, and passed over it.
-        follower::check_sound(broker, *location, &partition)?;
-        let aborted = slice.iter().flat_map(|slice| partition.aborted_in(offset, slice));
-        let answer = PartitionAnswer {
-            index: asked.index,
-            error: ErrorCode::None,
-            high_watermark: cursors.high_watermark.to_wire(),
-            last_stable: stable.to_wire(),
-            log_start: cursors.log_start.to_wire(),
-            aborted: self.is_committed.then(|| aborted.map(aborted_answer).collect()),
-            preferred_replica: -1,
-            diverging,
-            leader: None,
-            records: slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length)),
-        };
-        let is_old = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-        let end = if self.is_committed { stable } else { cursors.high_watermark };
-        let may_pass = slice.is_none() && diverging.is_none() && (at_least_one || 0 < bytes_max.0);
-        let lost_to = (may_pass && gap::is_lost(&partition, offset, end).await).then_some(end);
-        let is_final = is_old || lost_to.is_some() || diverging.is_some();
-        Ok(Reading { answer, records: slice, is_final, lost_to, meter: None })
     }
 
     /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
@@ -176,7 +162,7 @@ impl Share {
             return Ok(reading.map(|_| Some(RemoteRead::Lent(lent))));
         }
         if !fits {
-            reading = self.read_one(broker, wanted, copies.of(&wanted.asked)).await?;
+            reading = self.read_one(broker, (wanted, false), copies.of(&wanted.asked)).await?;
             reading.is_final = true;
         }
         copies.take(reading.length());
@@ -190,6 +176,77 @@ impl Share {
     }
 }
 
+impl Consumer {
+    async fn read(
+        &self,
+        broker: &BrokerShard,
+        Wanted { location, asked, .. }: &Wanted,
+        (bytes_max, at_least_one): (ByteCount, bool),
+    ) -> Result<Reading<ReadSlice>, ErrorCode> {
+        let partition = broker.partition(*location)?;
+        if !self.may_follow && partition.leadership().is_none() {
+            check_epoch(asked.leader_epoch, partition.leader_epoch())?;
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        follower::check_sound(broker, *location, &partition)?;
+        let cursors = partition.cursors();
+        let end = if self.is_committed { partition.last_stable() } else { cursors.high_watermark };
+        let diverging = diverging(asked, &partition);
+        // Who has read beyond the log's end hears where the logs part, as from Kafka.
+        let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
+        let offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
+        let mut reading = Reading::empty(asked.index, &partition, end);
+        reading.answer.aborted = self.is_committed.then(Vec::new);
+        reading.answer.diverging = diverging?;
+        if reading.answer.diverging.is_some() {
+            return Ok(Reading { is_final: true, ..reading });
+        }
+        if let Some(nearer) = leader::preferred_replica(broker, (*location, offset), &self.nearer) {
+            (reading.answer.preferred_replica, reading.answer.aborted) = (nearer.0, None);
+            return Ok(Reading { is_final: true, ..reading });
+        }
+        if bytes_max.0 == 0 && !at_least_one {
+            return Ok(reading);
+        }
+        let located = match self.is_committed {
+            true => partition.locate_stable((offset, end), bytes_max, at_least_one).await,
+            false => partition.locate(offset, bytes_max, at_least_one).await,
+        };
+        let slice = located.map_err(|error| unreadable(broker, *location, error))?;
+        // The search may have found damage, and passed over it.
+        follower::check_sound(broker, *location, &partition)?;
+        if let Some((aborted, slice)) = reading.answer.aborted.as_mut().zip(slice.as_ref()) {
+            aborted.extend(partition.aborted_in(offset, slice).into_iter().map(aborted_answer));
+        }
+        if slice.is_none() && gap::is_lost(&partition, offset, end).await {
+            return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
+        }
+        reading.take(slice);
+        Ok(reading)
+    }
+}
+
+impl Reading<ReadSlice> {
+    /// Where a partition stands, without records.
+    pub fn empty(index: i32, partition: &Partition, end: Offset) -> Reading<ReadSlice> {
+        let cursors = partition.cursors();
+        let answer = PartitionAnswer {
+            high_watermark: cursors.high_watermark.to_wire(),
+            last_stable: partition.last_stable().to_wire(),
+            log_start: cursors.log_start.to_wire(),
+            ..PartitionAnswer::refused(index, ErrorCode::None)
+        };
+        Reading { answer, records: None, end, is_final: false, lost_to: None, meter: None }
+    }
+
+    /// Adds the records that were found.
+    pub fn take(&mut self, slice: Option<ReadSlice>) {
+        self.answer.records = slice.as_ref().map_or(Records::Empty, |it| Records::Slice(it.length));
+        self.is_final = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
+        self.records = slice;
+    }
+}
+
 impl<R> Reading<R> {
     pub fn refused(index: i32, code: ErrorCode) -> Reading<R> {
         // Kafka has an empty list for a partition that is unknown or denied, and none for others.
@@ -197,7 +254,14 @@ impl<R> Reading<R> {
             matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
         let aborted = (is_unknown || code == ErrorCode::TopicAuthorizationFailed).then(Vec::new);
         let answer = PartitionAnswer { aborted, ..PartitionAnswer::refused(index, code) };
-        Reading { answer, records: None, is_final: true, lost_to: None, meter: None }
+        Reading {
+            answer,
+            records: None,
+            end: Offset(0),
+            is_final: true,
+            lost_to: None,
+            meter: None,
+        }
     }
 
     pub fn length(&self) -> ByteCount {
@@ -209,6 +273,7 @@ impl<R> Reading<R> {
         Reading {
             answer: self.answer,
             records: self.records.and_then(form),
+            end: self.end,
             is_final: self.is_final,
             lost_to: self.lost_to,
             meter: self.meter,
@@ -216,7 +281,7 @@ impl<R> Reading<R> {
     }
 }
 
-fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) -> ErrorCode {
+pub fn unreadable(broker: &BrokerShard, location: Location, error: ReadError) -> ErrorCode {
     let partition = match broker.partition(location) {
         Ok(partition) => partition,
         Err(deleted) => return deleted,
@@ -366,7 +431,7 @@ mod tests {
         let found = |bytes| {
             let records = Records::Slice(ByteCount(bytes));
             let answer = PartitionAnswer { records, ..refused().answer };
-            Reading { answer, records: Some(()), is_final: false, lost_to: None, meter: None }
+            Reading { answer, records: Some(()), is_final: false, ..refused() }
         };
         assert!(!limits.is_due(&[found(60), found(39)]));
         assert!(limits.is_due(&[found(60), found(40)]));

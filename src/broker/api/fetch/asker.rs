@@ -1,0 +1,194 @@
+//! Who asks: sessions, byte rates, and what the request's version can carry.
+
+use std::sync::atomic::Ordering;
+
+use super::Readings;
+use super::leader::Follower;
+use crate::broker::api::leader_hints::Hints;
+use crate::broker::api::throttle;
+use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
+use crate::broker::clients::sessions::{Context, NONE};
+use crate::broker::state::BrokerShard;
+use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::units::byte_count;
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer};
+use crate::wire::frame::RequestHeader;
+use crate::wire::topics::{TopicGroup, TopicGroups};
+
+/// First version whose clients know KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR_FROM: i16 = 6;
+
+/// First version whose topics are named by id.
+const BY_ID_FROM: i16 = 13;
+
+/// Bytes of an answer besides its partitions, and of a partition besides its records; byte rates
+/// are not that exact.
+const ANSWER_BYTES: u64 = 40;
+const PARTITION_BYTES: u64 = 50;
+
+/// A request's sender.
+pub struct Asker<'a> {
+    pub broker: &'a BrokerShard,
+    pub header: &'a RequestHeader,
+    pub connection: &'a ConnectionInfo,
+    /// It has no client quota, and its session comes before those of consumers.
+    pub follower: Option<Follower>,
+}
+
+impl Asker<'_> {
+    fn by_id(&self) -> bool {
+        BY_ID_FROM <= self.header.version
+    }
+
+    /// Finds the request's session and asks for all of its partitions; bounds the bytes by what the
+    /// client's rate can give at once.
+    pub fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
+        if self.follower.is_none()
+            && let Some(bytes) = throttle::bytes_at_once(
+                self.broker,
+                CONSUMER_BYTE_RATE,
+                self.header,
+                self.connection,
+            )
+        {
+            request.bytes_max = request.bytes_max.min(bytes);
+        }
+        let mut sessions = self.broker.sessions.borrow_mut();
+        match sessions.begin(request, self.by_id(), self.broker.uptime_ms())? {
+            Context::Full if self.follower.is_some() => Ok(Context::FullOfFollower),
+            context => Ok(context),
+        }
+    }
+
+    /// The partitions of which a follower has records that it does not know to be committed: their
+    /// places in the request, and the high watermarks that it was last told.
+    pub fn unconfirmed(&self, request: &FetchRequest, context: Context) -> Vec<(usize, i64)> {
+        // With a greater minimum the operator has asked for fewer answers.
+        if self.follower.is_none() || 1 < request.bytes_min {
+            return Vec::new();
+        }
+        let sessions = self.broker.sessions.borrow();
+        let told = sessions.told_high_watermarks(context).enumerate();
+        told.filter(|(place, told)| *told < request.partitions[*place].offset).collect()
+    }
+
+    /// Makes the answer of what was read.
+    pub fn end(&self, request: &FetchRequest, context: Context, mut readings: Readings) -> Answer {
+        let copies = Vec::from_iter(
+            readings.iter_mut().filter_map(|it| Some((it.meter.take()?, it.length()))),
+        );
+        let (mut answers, mut records): (Vec<_>, Vec<_>) =
+            readings.into_iter().map(|it| (it.answer, it.records)).unzip();
+        self.translate_errors(request, &mut answers);
+        let chosen = self.broker.sessions.borrow().select(context, request, &answers);
+        let chosen = match chosen {
+            Ok(chosen) => chosen,
+            Err(error) => return self.refuse(error),
+        };
+        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
+        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
+        let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
+        let throttle_ms = match self.follower {
+            None => {
+                throttle::fetched(self.broker, self.header, ANSWER_BYTES + bytes, self.connection)
+            }
+            Some(follower) => {
+                follower.count_sent(self.broker, request, &answers);
+                0
+            }
+        };
+        if throttle_ms != 0 {
+            let session_id = if let Context::Incremental { id, .. } = context { id } else { NONE };
+            return join(&FetchAnswer { session_id, throttle_ms, ..self.empty() }, Vec::new());
+        }
+        for (meter, length) in copies {
+            meter.fetch_add(length.0, Ordering::Relaxed);
+            self.broker.engine.core.stats.bytes_out.add(length.0);
+        }
+        // A random number costs a system call.
+        let new_id = if context.is_full() { new_session_id() } else { NONE };
+        let new = (new_id, self.by_id(), self.broker.uptime_ms());
+        let session_id =
+            self.broker.sessions.borrow_mut().commit(context, (request, &answers), new);
+        self.connection.session().set(session_id);
+        let topics = chosen.map(|chosen| {
+            retain_chosen(&mut answers, &chosen);
+            retain_chosen(&mut records, &chosen);
+            chosen_topics(request, &chosen)
+        });
+        let topics = topics.as_ref().unwrap_or(&request.topics);
+        let hints = Hints::of(self.broker, self.connection);
+        let nodes = &hints.for_fetch(self.broker, (topics, self.header.version), &mut answers);
+        let partitions = &answers;
+        join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
+    }
+
+    /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.
+    fn translate_errors(&self, request: &FetchRequest, answers: &mut [PartitionAnswer]) {
+        let keys = request.topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
+        for (PartitionAnswer { error, .. }, key) in answers.iter_mut().zip(keys) {
+            if *error == ErrorCode::KafkaStorageError && self.header.version < STORAGE_ERROR_FROM {
+                *error = ErrorCode::NotLeaderOrFollower;
+            } else if *error == ErrorCode::UnknownTopicOrPartition && self.by_id() {
+                *error = self.broker.topic(key).err().unwrap_or(*error);
+            }
+        }
+    }
+
+    pub fn refuse(&self, error: ErrorCode) -> Answer {
+        self.broker.complain(|| format!("Fetch: {error}"));
+        join(&FetchAnswer { error, ..self.empty() }, Vec::new())
+    }
+
+    fn empty(&self) -> FetchAnswer<'static> {
+        FetchAnswer {
+            version: self.header.version,
+            correlation_id: self.header.correlation_id,
+            throttle_ms: 0,
+            error: ErrorCode::None,
+            session_id: NONE,
+            topics: &[],
+            partitions: &[],
+            nodes: &[],
+        }
+    }
+}
+
+fn retain_chosen<T>(all: &mut Vec<T>, chosen: &[bool]) {
+    let mut chosen = chosen.iter();
+    all.retain(|_| chosen.next() == Some(&true));
+}
+
+/// The topics of the partitions that the answer names.
+fn chosen_topics(request: &FetchRequest, chosen: &[bool]) -> TopicGroups {
+    let mut left = chosen.iter();
+    let named = request.topics.iter().filter_map(|group| {
+        let partitions = left.by_ref().take(group.partitions).filter(|it| **it).count();
+        (partitions != 0).then(|| TopicGroup { key: group.key.clone(), partitions })
+    });
+    named.collect()
+}
+
+/// Encodes the answer and puts the records into its holes.
+fn join(answer: &FetchAnswer<'_>, mut records: Vec<Option<AnswerPart>>) -> Answer {
+    let parts = match answer.encode() {
+        Ok(parts) => parts,
+        Err(error) => return Answer::Close(format!("Fetch: {error}")),
+    };
+    let fill = |part| match part {
+        Part::Bytes(bytes) => AnswerPart::Bytes(bytes),
+        Part::Slice(hole) => {
+            let part = records[hole.owner].take().expect("records for every hole, once");
+            assert_eq!(byte_count(part.length()), hole.length);
+            part
+        }
+    };
+    Answer::Parts(parts.into_iter().map(fill).collect())
+}
+
+/// A session id that nobody can guess.
+fn new_session_id() -> i32 {
+    let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
+    i32::try_from(low >> 33).expect("31 bits").max(1)
+}

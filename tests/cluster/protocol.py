@@ -1,7 +1,8 @@
 """Any request of Kafka's protocol, written and read by the message specs in Kafka's own jar.
 
 `ask(address, "Metadata", 12, Topics=[{"Name": "a"}])` gives the answer with its fields as
-attributes. Fields that are left out take their defaults. Tagged fields are neither sent nor read.
+attributes. Fields that are left out take their defaults. A tagged field is sent if it is given, and
+is an attribute if it was received.
 """
 
 import json
@@ -109,6 +110,10 @@ class Codec:
             and not within(field.get("taggedVersions", "none"), self.version)
         ]
 
+    def tagged(self, fields):
+        known = (it for it in fields if within(it.get("taggedVersions", "none"), self.version))
+        return {int(it["tag"]): it for it in known}
+
     def write_struct(self, fields, values):
         unknown = set(values) - {field["name"] for field in fields}
         assert not unknown, f"{self.spec['name']} has no {unknown}"
@@ -116,7 +121,15 @@ class Codec:
             self.write(field, field["type"], values.get(field["name"], default(field)))
             for field in self.present(fields)
         ]
-        return b"".join(parts) + (b"\0" if self.is_flexible else b"")
+        return b"".join(parts) + (self.write_tags(fields, values) if self.is_flexible else b"")
+
+    def write_tags(self, fields, values):
+        parts = []
+        for tag, field in sorted(self.tagged(fields).items()):
+            if field["name"] in values:
+                data = self.write(field, field["type"], values[field["name"]])
+                parts.append(raw.varint(tag) + raw.varint(len(data)) + data)
+        return raw.varint(len(parts)) + b"".join(parts)
 
     def write(self, field, kind, value):
         if kind in NUMBERS:
@@ -147,8 +160,9 @@ class Codec:
     def read_struct(self, fields, answer):
         values = {it["name"]: self.read(it, it["type"], answer) for it in self.present(fields)}
         for _ in range(answer.varint() if self.is_flexible else 0):
-            answer.varint()
-            answer.bytes(answer.varint())
+            field, data = self.tagged(fields).get(answer.varint()), answer.bytes(answer.varint())
+            if field:
+                values[field["name"]] = self.read(field, field["type"], raw.Answer(data))
         return SimpleNamespace(**values)
 
     def read(self, field, kind, answer):

@@ -14,7 +14,7 @@ use crate::broker::state::routing::Location;
 use crate::format::acl::Operation;
 use crate::replica::leader::{FollowerFetch, Verdict};
 use crate::shard::{Partition, ReadSlice};
-use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId};
+use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{EpochEnd, FetchPartition, FetchRequest, PartitionAnswer};
 
@@ -32,8 +32,7 @@ impl Follower {
     pub fn of(broker: &BrokerShard, caller: Caller<'_>, request: &FetchRequest) -> Option<Self> {
         let cluster = broker.shared.cluster.as_ref().filter(|_| 0 <= request.replica.0)?;
         caller.check(Operation::ClusterAction, Resource::Cluster).ok()?;
-        let is_exceeded =
-            |_| cluster.leader_throttle().exceeded_until(broker.leader_now()).is_some();
+        let is_exceeded = |_| cluster.leader_throttle().exceeded_until(uptime(broker)).is_some();
         let is_rate_exceeded = broker.config().leader_throttle().map(is_exceeded);
         Some(Follower {
             id: request.replica,
@@ -88,7 +87,7 @@ impl Follower {
                 bytes += answer.records.length();
             }
         }
-        cluster.leader_throttle().record(bytes, broker.leader_now());
+        cluster.leader_throttle().record(bytes, uptime(broker));
     }
 
     fn fetch(self, asked: &FetchPartition) -> FollowerFetch {
@@ -123,9 +122,15 @@ impl Follower {
 fn check_leading(partition: &Partition, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
     check_epoch(believed, partition.leader_epoch())?;
     let epoch = partition.leadership().ok_or(ErrorCode::NotLeaderOrFollower)?;
-    // The follower would copy a log with a hole.
-    let is_damaged = partition.cell.log().has_corrupt_ranges();
-    if is_damaged { Err(ErrorCode::KafkaStorageError) } else { Ok(epoch) }
+    let log = partition.cell.log();
+    // The follower of a damaged log would copy it with a hole.
+    let is_sound = log.check_readable().is_ok() && !log.has_corrupt_ranges();
+    if is_sound { Ok(epoch) } else { Err(ErrorCode::KafkaStorageError) }
+}
+
+/// The throttle's clock, which all shards share.
+fn uptime(broker: &BrokerShard) -> Timestamp {
+    Timestamp(i64::try_from(broker.uptime_ms()).unwrap_or(i64::MAX))
 }
 
 /// The brokers in a consumer's rack that its listener reaches. There are none unless this broker

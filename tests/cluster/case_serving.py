@@ -88,7 +88,8 @@ def answers_to_bad_input(cluster, leader):
         return (
             part.ErrorCode,
             parting and (parting.Epoch, parting.EndOffset),
-            hint and (hint.LeaderId == leader.id, hint.LeaderEpoch == epoch),
+            part.ErrorCode == FENCED_EPOCH
+            and (hint.LeaderId, hint.LeaderEpoch) == (leader.id, epoch),
             (part.HighWatermark, part.LogStartOffset, part.AbortedTransactions, bases(part)),
         )
 

@@ -16,8 +16,8 @@ const FETCH_FROM: i16 = 16;
 #[derive(Clone, Copy)]
 pub struct Hints(Option<usize>);
 
-/// A partition's number and the place for its leader, if it is to be told.
-type Misdirected<'a> = Option<(i32, &'a mut Option<CurrentLeader>)>;
+/// A partition's number, its error, and the place for its leader, if that is to be told.
+type Misdirected<'a> = Option<(i32, ErrorCode, &'a mut Option<CurrentLeader>)>;
 
 impl Hints {
     pub fn of(broker: &BrokerShard, connection: &ConnectionInfo) -> Hints {
@@ -32,7 +32,11 @@ impl Hints {
         answers: &mut [produce::PartitionAnswer],
     ) -> Vec<NodeEndpoint> {
         let answers = answers.iter_mut().map(|it| {
-            (it.error == ErrorCode::NotLeaderOrFollower).then_some((it.index, &mut it.leader))
+            (it.error == ErrorCode::NotLeaderOrFollower).then_some((
+                it.index,
+                it.error,
+                &mut it.leader,
+            ))
         });
         self.add(broker, topics, answers)
     }
@@ -47,7 +51,11 @@ impl Hints {
         let answers = answers.iter_mut().map(|it| {
             let is_misdirected =
                 matches!(it.error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
-            (is_misdirected && FETCH_FROM <= version).then_some((it.index, &mut it.leader))
+            (is_misdirected && FETCH_FROM <= version).then_some((
+                it.index,
+                it.error,
+                &mut it.leader,
+            ))
         });
         self.add(broker, topics, answers)
     }
@@ -61,11 +69,17 @@ impl Hints {
         let Hints(Some(listener)) = self else { return Vec::new() };
         let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
         let mut leaders = std::collections::BTreeSet::new();
-        for (key, (index, hint)) in keys.zip(answers).filter_map(|(key, it)| Some((key, it?))) {
+        for (key, (index, error, hint)) in
+            keys.zip(answers).filter_map(|(key, it)| Some((key, it?)))
+        {
             let Ok(topic) = broker.topic(key) else { continue };
             let partition = topic.registration(PartitionId(index.cast_unsigned()));
-            // A client that is sent back to this broker would come at once, and be refused again.
-            let Some(partition) = partition.filter(|it| it.leader != broker.shared.node) else {
+            // A client that is sent back to this broker would come at once, and be refused again,
+            // unless it lacked only the epoch.
+            let is_fenced = error == ErrorCode::FencedLeaderEpoch;
+            let Some(partition) =
+                partition.filter(|it| is_fenced || it.leader != broker.shared.node)
+            else {
                 continue;
             };
             *hint = Some(CurrentLeader { id: partition.leader, epoch: partition.leader_epoch });

@@ -59,11 +59,10 @@ impl Follower {
         if let Verdict::Diverging(end) = verdict {
             reading.answer.diverging =
                 Some(EpochEnd { epoch: end.epoch, end_offset: end.end.to_wire() });
-            reading.is_final = true;
-        } else if self.is_throttled(broker, *location) {
-            // New records are no reason to wake up.
-            reading.end = Offset::MAX;
-        } else if fetch.offset < reading.end && (at_least_one || 0 < bytes_max.0) {
+            return Ok(Reading { is_final: true, ..reading });
+        }
+        let has_room = at_least_one || 0 < bytes_max.0;
+        if fetch.offset < reading.end && has_room && !self.is_throttled(broker, *location) {
             let located = partition.locate_stored(fetch.offset, bytes_max, at_least_one).await;
             // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
             check_leading(&partition, epoch)?;

@@ -14,6 +14,7 @@ use crate::broker::state::routing::Location;
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::transactions::Transactions;
 use crate::coordinator::{Coordinator, partition_for};
+use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
 /// What a client hears of a coordinator whose shard is unresponsive.
@@ -51,11 +52,11 @@ impl<C: Coordinator> Router<C> {
         broker.peers.ask(location.shard, call).await.unwrap_or(Err(UNRESPONSIVE))
     }
 
-    /// Puts a request to every coordinator, on all shards.
+    /// Asks every coordinator of this broker for a listing.
     ///
     /// # Errors
     /// The first error: COORDINATOR_LOAD_IN_PROGRESS when one isn't loaded.
-    pub async fn ask_all(
+    pub async fn list_all(
         self,
         broker: &BrokerShard,
         request: impl Fn() -> C::Request + Clone + Send + 'static,
@@ -64,7 +65,7 @@ impl<C: Coordinator> Router<C> {
             let (kind, store, request) = (self.kind, self.store, request.clone());
             broker.peers.ask(shard, move |broker| async move {
                 open_own_partitions(&broker, kind).await?;
-                store(&broker.coordinators).ask_each(request).await
+                store(&broker.coordinators).list_each(request).await
             })
         };
         let mut answers = Vec::new();
@@ -78,10 +79,11 @@ impl<C: Coordinator> Router<C> {
 /// The partition that has a key's state, and its shard.
 ///
 /// # Errors
-/// NOT_COORDINATOR while there is no internal topic.
+/// NOT_COORDINATOR while there is no internal topic, and when this broker doesn't lead it.
 pub fn locate(broker: &BrokerShard, kind: Kind, key: &str) -> Result<Location, ErrorCode> {
     let topic = internal_topic(broker, kind).ok_or(ErrorCode::NotCoordinator)?;
-    Ok(broker.location_of(topic.id, partition_for(key, topic.partition_count())))
+    let number = partition_for(key, topic.partition_count()).0.cast_signed();
+    broker.location(Ok(&topic), number).map_err(|_| ErrorCode::NotCoordinator)
 }
 
 /// The internal topic; `None` before somebody needed it.
@@ -89,7 +91,7 @@ pub fn internal_topic(broker: &BrokerShard, kind: Kind) -> Option<Arc<Topic>> {
     broker.image().topic(kind.topic_name()).cloned()
 }
 
-/// The internal topic, created if it isn't there.
+/// The internal topic of a standalone broker, created if it isn't there.
 ///
 /// # Errors
 /// COORDINATOR_NOT_AVAILABLE when it can't be created; the reason is for the log, and the next
@@ -114,11 +116,11 @@ pub async fn ensure_internal_topic(
 }
 
 async fn open_own_partitions(broker: &BrokerShard, kind: Kind) -> Result<(), ErrorCode> {
-    let topic = internal_topic(broker, kind).filter(|_| !broker.is_member());
-    let Some(topic) = topic else { return Ok(()) };
+    let Some(topic) = internal_topic(broker, kind) else { return Ok(()) };
+    let location = |it: PartitionId| broker.location(Ok(&topic), it.0.cast_signed()).ok();
     // Those of other shards are not pending here.
-    broker.open_all(topic.partitions().map(|it| broker.location_of(topic.id, it))).await;
-    if topic.partitions().any(|it| broker.is_pending(topic.id, it)) {
+    broker.open_all(topic.partitions().filter_map(location)).await;
+    if topic.partitions().filter_map(location).any(|it| broker.is_pending(it.topic, it.partition)) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     Ok(())

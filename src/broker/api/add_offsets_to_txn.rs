@@ -4,13 +4,18 @@
 //!
 //! PRODUCER_FENCED from version 2 on, INVALID_PRODUCER_EPOCH before.
 
+use std::rc::Rc;
+use std::sync::Arc;
+
 use kafka_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use kafka_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 
 use crate::broker::api::transactions::{fenced_as, producer};
-use crate::broker::coordinator_routing::ensure_internal_topic;
+use crate::broker::cluster::automatic_topics;
+use crate::broker::coordinator_routing::{ensure_internal_topic, internal_topic};
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::of_transaction;
+use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
 use crate::coordinator::partition_for;
@@ -24,7 +29,7 @@ const FENCED_FROM: i16 = 2;
 
 /// Answers a request.
 pub async fn answer(
-    broker: &BrokerShard,
+    broker: &Rc<BrokerShard>,
     request: AddOffsetsToTxnRequest,
     version: i16,
 ) -> AddOffsetsToTxnResponse {
@@ -36,9 +41,8 @@ pub async fn answer(
     AddOffsetsToTxnResponse::default().with_error_code(code.to_wire())
 }
 
-async fn add(broker: &BrokerShard, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    // The group may have committed nothing yet.
-    let topic = ensure_internal_topic(broker, Kind::Groups).await.map_err(|it| it.code)?;
+async fn add(broker: &Rc<BrokerShard>, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+    let topic = offsets_topic(broker).await?;
     let partition = partition_for(request.group_id.0.as_str(), topic.partition_count());
     let partition = TopicPartition { topic: topic.name.clone(), partition };
     let id: TransactionalId = request.transactional_id.0.as_str().into();
@@ -53,4 +57,15 @@ async fn add(broker: &BrokerShard, request: &AddOffsetsToTxnRequest) -> Result<(
         Answer::Refused(refused) => Err(of_transaction(&refused)),
         other => unreachable!("no answer to this question: {other:?}"),
     }
+}
+
+/// The group may have committed nothing yet. In a cluster the client then has to ask again.
+async fn offsets_topic(broker: &Rc<BrokerShard>) -> Result<Arc<Topic>, ErrorCode> {
+    if broker.shared.cluster.is_none() {
+        return ensure_internal_topic(broker, Kind::Groups).await.map_err(|it| it.code);
+    }
+    internal_topic(broker, Kind::Groups).ok_or_else(|| {
+        automatic_topics::create_internal(broker, Kind::Groups.name());
+        ErrorCode::CoordinatorNotAvailable
+    })
 }

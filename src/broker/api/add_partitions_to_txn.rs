@@ -17,9 +17,11 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::groups::all_of;
 use crate::broker::api::shown;
 use crate::broker::api::transactions::{existing, fenced_as, producer};
 use crate::broker::authorization::Resource;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::of_transaction;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
@@ -53,14 +55,13 @@ pub async fn answer(
         let results = add(broker, caller, &only, version).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
-    let mut results = Vec::with_capacity(request.transactions.len());
-    for transaction in request.transactions {
+    let results = request.transactions.into_iter().map(|transaction| async move {
         let topics = add(broker, caller, &transaction, version).await;
-        let result = AddPartitionsToTxnResult::default()
+        AddPartitionsToTxnResult::default()
             .with_transactional_id(transaction.transactional_id)
-            .with_topic_results(topics);
-        results.push(result);
-    }
+            .with_topic_results(topics)
+    });
+    let results = all_of(results).await;
     AddPartitionsToTxnResponse::default().with_results_by_transaction(results)
 }
 
@@ -79,7 +80,7 @@ async fn add(
         .collect();
     let writable = |topic: &str, number| match denied.contains(shown(topic)) {
         true => Err(ErrorCode::TopicAuthorizationFailed),
-        false => writable(broker, topic, number),
+        false => writable(broker, (topic, number), version),
     };
     let (mut partitions, mut is_whole) = (BTreeSet::new(), true);
     for topic in &transaction.topics {
@@ -106,9 +107,15 @@ async fn add(
     })
 }
 
-/// A partition that clients may write to.
-fn writable(broker: &BrokerShard, topic: &str, number: i32) -> Result<TopicPartition, ErrorCode> {
-    if TopicName::new(topic).is_ok_and(|name| name.is_internal()) {
+/// A partition that clients may write to, or in which another broker's group coordinator writes
+/// offsets for them.
+fn writable(
+    broker: &BrokerShard,
+    (topic, number): (&str, i32),
+    version: i16,
+) -> Result<TopicPartition, ErrorCode> {
+    let is_for_offsets = MANY_FROM <= version && topic == Kind::Groups.topic_name();
+    if !is_for_offsets && TopicName::new(topic).is_ok_and(|name| name.is_internal()) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     existing(broker, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)

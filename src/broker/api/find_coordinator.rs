@@ -136,7 +136,7 @@ fn is_share_key(key: &str) -> bool {
         && parts.next().is_some_and(|group| !group.trim().is_empty())
 }
 
-/// The other broker that leads the key's partition of an internal topic.
+/// The broker that leads the key's partition of an internal topic.
 fn leader(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
@@ -150,7 +150,7 @@ fn leader(
     };
     let leader = found.registration(partition_for(key, found.partition_count()))?.leader;
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    topology.alive(leader).filter(|_| leader != broker.shared.node)
+    topology.alive(leader)
 }
 
 fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {

@@ -1,4 +1,4 @@
-//! ListGroups (16), versions 0 to 5: the groups of all shards.
+//! ListGroups (16), versions 0 to 5: the groups that this broker coordinates.
 //!
 //! - By state from version 4 on and by type from 5 on, both without regard to case. A state or a
 //!   type that doesn't exist matches nothing.
@@ -24,7 +24,7 @@ pub async fn answer(
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     broker.served().await;
-    let answers = match GROUPS.ask_all(broker, || Request::List).await {
+    let answers = match GROUPS.list_all(broker, || Request::List).await {
         Ok(answers) => answers,
         Err(code) => return ListGroupsResponse::default().with_error_code(code.to_wire()),
     };

@@ -41,7 +41,7 @@ pub async fn answer(
     };
     let (filter, unknown) = filter(&request);
     let ask = move || Request::List(filter.clone());
-    let answers = match TRANSACTIONS.ask_all(broker, ask).await {
+    let answers = match TRANSACTIONS.list_all(broker, ask).await {
         Ok(answers) => answers,
         Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
     };

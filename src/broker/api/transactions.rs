@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use crate::broker::metadata::errors::{Refusal, of_transaction};
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
+use crate::broker::transactions::remote::RemoteCoordinator;
 use crate::coordinator::transactions::{
     Answer, Producer, Refused, Request, TopicPartition, TransactionVersion, TransactionalId,
 };
 use crate::format::names::TopicName;
 use crate::log::producers::ProducerState;
 use crate::units::{PartitionId, ProducerEpoch, ProducerId};
+use crate::wire::cluster::AdditionEntry;
 use crate::wire::error::ErrorCode;
 
 /// What a client is told of a coordinator's refusal.
@@ -83,17 +85,32 @@ impl VerificationGuard {
 }
 
 impl Joining {
-    fn question(
+    /// Asks the coordinator once, on this broker or another.
+    async fn ask(
         self,
-        (id, partitions): (TransactionalId, BTreeSet<TopicPartition>),
-        producer: Producer,
-    ) -> Request {
-        match self {
+        broker: &BrokerShard,
+        (id, producer): (&TransactionalId, Producer),
+        wanted: &BTreeSet<TopicPartition>,
+    ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
+        if let Some(coordinator) = RemoteCoordinator::of(broker, id) {
+            let (partitions, verify_only) =
+                (wanted.iter().cloned().collect(), self == Self::Asking);
+            let entry = AdditionEntry { id: id.clone(), producer, verify_only, partitions };
+            return coordinator.add(broker, entry).await;
+        }
+        let partitions = wanted.clone();
+        let request = match self {
             Joining::Writing => {
                 let version = TransactionVersion::Two;
-                Request::AddPartitions { id, producer, partitions, version }
+                Request::AddPartitions { id: id.clone(), producer, partitions, version }
             }
-            Joining::Asking => Request::Verify { id, producer, partitions },
+            Joining::Asking => Request::Verify { id: id.clone(), producer, partitions },
+        };
+        match transactions::ask_for_partition(broker, id, request).await? {
+            Answer::Added => Ok(wanted.clone()),
+            Answer::Verified(verified) => Ok(verified),
+            Answer::Refused(refused) => Err(of_transaction(&refused)),
+            other => unreachable!("no answer to this question: {other:?}"),
         }
     }
 }
@@ -116,17 +133,9 @@ pub async fn members(
     }
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
-        let asked = (id.clone(), partitions.clone());
-        let answer =
-            transactions::ask_for_partition(broker, id, joining.question(asked, producer)).await?;
-        let is_busy = answer == Answer::Refused(Refused::Concurrent);
-        if !is_busy || deadline <= Instant::now() {
-            return match answer {
-                Answer::Added => Ok(partitions.clone()),
-                Answer::Verified(verified) => Ok(verified),
-                Answer::Refused(refused) => Err(of_transaction(&refused)),
-                other => unreachable!("no answer to this question: {other:?}"),
-            };
+        let answer = joining.ask(broker, (id, producer), partitions).await;
+        if answer != Err(ErrorCode::ConcurrentTransactions) || deadline <= Instant::now() {
+            return answer;
         }
         tokio::time::sleep(Duration::from_millis(config.add_again_after_ms)).await;
     }

@@ -168,8 +168,14 @@ async fn join(
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let topic = internal_topic(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
     let number = partition_for(group, topic.partition_count());
-    let open = broker.open_partition(topic.id, number).ok_or(ErrorCode::NotCoordinator)?;
-    let before = open.producer_state(producer.id);
+    // A load is waited for here, so that the commit itself doesn't wait after the last look.
+    let producer_state = async || {
+        let groups = &broker.coordinators.groups;
+        groups.await_load(number).await;
+        let log = groups.leadership(number).and_then(|it| broker.open_partition(it.topic, number));
+        log.map(|it| it.producer_state(producer.id)).ok_or(ErrorCode::NotCoordinator)
+    };
+    let before = producer_state().await?;
     if before.is_some_and(|it| it.is_open && it.epoch == producer.epoch) {
         return Ok(());
     }
@@ -184,7 +190,7 @@ async fn join(
         return Err(ErrorCode::TransactionAbortable);
     }
     // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    match VerificationGuard::of(joining, before).holds(open.producer_state(producer.id)) {
+    match VerificationGuard::of(joining, before).holds(producer_state().await?) {
         true => Ok(()),
         false => Err(ErrorCode::InvalidTxnState),
     }

@@ -2,6 +2,7 @@
 //! coordinator elsewhere, or from an operator who ends a hanging one (by `kafka-transactions`).
 //!
 //! - A partition that isn't there is UNKNOWN_TOPIC_OR_PARTITION, as in Kafka.
+//! - Markers are written as with acks=all, and only to partitions that this broker leads.
 //! - From version 2 on a marker says which transaction version it is of: with version 2 it has to
 //!   raise the producer's epoch.
 
@@ -12,9 +13,10 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WriteTxnMarkersResponse,
 };
 
+use crate::broker::api::groups::all_of;
 use crate::broker::api::transactions::named;
 use crate::broker::state::BrokerShard;
-use crate::broker::transactions::markers;
+use crate::broker::transactions::local;
 use crate::log::producers::Marker;
 use crate::wire::error::ErrorCode;
 use crate::wire::txn_markers::{TxnMarker, WriteTxnMarkersRequest};
@@ -28,10 +30,7 @@ pub async fn answer(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     broker.served().await;
-    let mut results = Vec::with_capacity(request.markers.len());
-    for marker in request.markers {
-        results.push(write(broker, &marker).await);
-    }
+    let results = all_of(request.markers.iter().map(|marker| write(broker, marker))).await;
     WriteTxnMarkersResponse::default().with_markers(results)
 }
 
@@ -43,11 +42,13 @@ async fn write(broker: &Rc<BrokerShard>, sent: &TxnMarker) -> WritableTxnMarkerR
         coordinator_epoch: sent.coordinator_epoch.0,
         commits: sent.commits,
     };
+    let names = sent.topics.iter().flat_map(|(topic, numbers)| {
+        numbers.iter().filter_map(|number| named(topic.as_str(), *number))
+    });
+    let marked = local::write_marker(broker, marker, names.collect()).await;
+    let mut outcomes = marked.into_iter().map(|(_, it)| it);
     let mut topics = Vec::with_capacity(sent.topics.len());
     for (topic, numbers) in &sent.topics {
-        let names = numbers.iter().filter_map(|number| named(topic.as_str(), *number));
-        let marked = markers::write(broker, marker, names.collect()).await;
-        let mut outcomes = marked.into_iter().map(|(_, it)| it);
         let mut partitions = Vec::with_capacity(numbers.len());
         for number in numbers {
             let outcome = named(topic.as_str(), *number).and_then(|_| outcomes.next());

@@ -1,9 +1,8 @@
 //! Topics that are created because a client asks for them, or for a coordinator. As in Kafka the
 //! client is not kept waiting: it asks again.
 //!
-//! An internal topic is created once for the whole cluster, and its replication factor is a setting
-//! of brokers that the metadata log doesn't have. Unless this node's settings give it, the topic is
-//! left to another broker, which is asked for a coordinator to that end.
+//! The topics of the coordinators are created by this node's settings. That of share groups is left
+//! to an Apache broker, which has settings for it, and is asked for a coordinator to that end.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +26,7 @@ pub const CREATING_MAX: usize = 1_000;
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 /// The time before a topic is asked for again. It also ends a request that goes round between
-/// brokers which all leave an internal topic to another.
+/// brokers which all leave [`SHARE_GROUP_STATE`] to another.
 const PAUSE: Duration = Duration::from_secs(1);
 
 const CONTROLLER_TIMEOUT_MS: i32 = 30_000;
@@ -52,12 +51,16 @@ pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicNa
 
 /// Begins to create an internal topic, with this broker's rights.
 pub fn create_internal(broker: &Rc<BrokerShard>, name: TopicName) {
+    // One shard does it for all, so that a refusal is in the log once.
+    if broker.shard != 0 {
+        return broker.peers.tell(0, |broker| create_internal(broker, name));
+    }
     begin(broker, vec![name], async |broker, names| {
-        let Some(topic) = configured(broker, &names[0]) else {
-            return ask_another_broker(broker, &names[0]).await;
-        };
-        let request = CreateTopics { topics: &[topic], timeout_ms: CONTROLLER_TIMEOUT_MS };
-        first_failure(&forwarding::call(broker, &request).await.map_err(|it| it.message)?)
+        let mut kinds = [Kind::Groups, Kind::Transactions].into_iter();
+        match kinds.find(|it| it.topic_name() == names[0].as_str()) {
+            Some(kind) => create_for(broker, kind).await,
+            None => ask_another_broker(broker).await,
+        }
     });
 }
 
@@ -99,34 +102,52 @@ fn first_failure(topics: &[CreatedTopic]) -> Result<(), String> {
     failed.map_or(Ok(()), |it| Err(format!("{}: {}: {}", it.name, it.error, it.message)))
 }
 
-/// An internal topic by this node's settings; `None` if they don't give its replication factor.
-fn configured(broker: &BrokerShard, name: &TopicName) -> Option<WantedTopic> {
-    let mut kinds = [Kind::Groups, Kind::Transactions].into_iter();
-    let kind = kinds.find(|it| it.topic_name() == name.as_str())?;
+async fn create_for(broker: &BrokerShard, kind: Kind) -> Result<(), String> {
+    let (topic, setting) = configured(broker, kind);
+    let (name, factor) = (kind.name(), topic.replication_factor);
+    let request = CreateTopics { topics: &[topic], timeout_ms: CONTROLLER_TIMEOUT_MS };
+    let answer = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
+    let mut said = broker.controller_calls.lacking_brokers.borrow_mut();
+    let refused = answer.iter().find(|it| it.error == ErrorCode::InvalidReplicationFactor);
+    let Some(CreatedTopic { message, .. }) = refused else {
+        said.remove(&name);
+        return first_failure(&answer);
+    };
+    if said.insert(name.clone()) {
+        tracing::warn!(
+            "{name} can't be created, so its clients find no coordinator: start {factor} brokers \
+             or lower {setting}. The controller says: {message}"
+        );
+    }
+    Ok(())
+}
+
+/// An internal topic by this node's settings, and the name of the one for its replication factor.
+fn configured(broker: &BrokerShard, kind: Kind) -> (WantedTopic, &'static str) {
     let mut topic = kind.new_topic(&broker.shared.config.coordinators);
     let settings = config(broker).new_topics;
-    let replication_factor = match kind {
-        Kind::Groups => settings.offsets_replication_factor,
+    let (replication_factor, setting) = match kind {
+        Kind::Groups => (settings.offsets_replication_factor, "offsets.topic.replication.factor"),
         Kind::Transactions => {
             let min_isr = settings.transactions_min_isr.to_string();
             topic.overrides.insert("min.insync.replicas".to_owned(), min_isr);
-            settings.transactions_replication_factor
+            (settings.transactions_replication_factor, "transaction.state.log.replication.factor")
         }
     };
-    Some(WantedTopic {
-        name: name.to_string(),
-        partitions: i32::try_from(topic.partitions).ok()?,
+    let wanted = WantedTopic {
+        name: topic.name.to_string(),
+        partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
         replication_factor,
         configs: topic.overrides.into_iter().collect(),
-    })
+    };
+    (wanted, setting)
 }
 
-async fn ask_another_broker(broker: &BrokerShard, name: &TopicName) -> Result<(), String> {
-    let failed = |why: String| format!("{name} is left to another broker, but {why}");
-    let by_key_type =
-        [Kind::Groups.topic_name(), Kind::Transactions.topic_name(), SHARE_GROUP_STATE];
-    let key_type = (0..).zip(by_key_type).find(|it| it.1 == name.as_str());
-    let request = FindCoordinator { key_type: key_type.expect("it is an internal topic").0 };
+async fn ask_another_broker(broker: &BrokerShard) -> Result<(), String> {
+    const SHARE: i8 = 2;
+    let failed =
+        |why: String| format!("{SHARE_GROUP_STATE} is left to an Apache broker, but {why}");
+    let request = FindCoordinator { key_type: SHARE };
     let address = another_address(broker).ok_or_else(|| failed("none is running".to_owned()))?;
     let security = &broker.shared.cluster.as_ref().expect("it is a member").to_brokers;
     let options = ConnectionOptions { connect_timeout: BROKER_TIMEOUT, ..Default::default() };
@@ -135,20 +156,15 @@ async fn ask_another_broker(broker: &BrokerShard, name: &TopicName) -> Result<()
     };
     match asked.await.map_err(|it| failed(it.to_string()))? {
         ErrorCode::None | ErrorCode::CoordinatorNotAvailable => Ok(()),
-        code => Err(failed(format!(
-            "{address} answers {code}; give this node the topic's replication factor"
-        ))),
+        code => Err(failed(format!("{address} answers {code}"))),
     }
 }
 
-/// The other unfenced brokers take turns. Cordoned ones come last: they may be this program.
+/// The other unfenced brokers take turns. One that is this program passes the request on.
 fn another_address(broker: &BrokerShard) -> Option<String> {
     let (image, listener) = (broker.image(), &config(broker).inter_broker_listener);
     let is_other = |it: &&BrokerRegistration| !it.is_fenced && it.id != broker.shared.node;
-    let mut others = Vec::from_iter(image.brokers().filter(is_other));
-    if !others.iter().all(|it| it.is_cordoned()) {
-        others.retain(|it| !it.is_cordoned());
-    }
+    let others = Vec::from_iter(image.brokers().filter(is_other));
     let turn = broker.shared.started.elapsed().as_secs().checked_rem(u64_of(others.len()))?;
     let endpoint = others[usize_of(turn)].endpoint(listener)?;
     Some(join_address(&endpoint.host, endpoint.port.into()))

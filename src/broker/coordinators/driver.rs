@@ -6,18 +6,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::coordinators::clock::Clock;
+use crate::broker::coordinators::held::{Answered, Held, is_producers_fault, refusal_of};
 use crate::broker::coordinators::load;
+use crate::broker::coordinators::service::Service;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, Record, Ticket, Write};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::AppendOrigin;
 use crate::log::{AppendError, Appended, LogState};
+use crate::replica::coordinators::LeadershipId;
 use crate::shard::{HighWatermarkWait, Partition, now, runtime};
 use crate::units::{
-    ByteCount, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
+    ByteCount, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
 use crate::wire::error::ErrorCode;
 
@@ -35,11 +38,6 @@ const TOLD_MAX: usize = 1_000;
 /// deadlines the shard still serves others.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
-/// Who carries out effects.
-pub type Act<C> = Rc<dyn Fn(PartitionId, <C as Coordinator>::Effect)>;
-
-type Answered<C> = oneshot::Sender<Result<<C as Coordinator>::Answer, ErrorCode>>;
-
 type OutputOf<C> = Output<<C as Coordinator>::Answer, <C as Coordinator>::Effect>;
 
 enum State<C> {
@@ -47,8 +45,18 @@ enum State<C> {
     Loading,
     /// It serves.
     Active(C),
-    /// The topic is gone.
+    /// The leadership is over, or the topic is gone.
     Ended,
+}
+
+impl<C> State<C> {
+    fn active(&mut self) -> Result<&mut C, ErrorCode> {
+        match self {
+            State::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
+            State::Active(coordinator) => Ok(coordinator),
+            State::Ended => Err(ErrorCode::NotCoordinator),
+        }
+    }
 }
 
 /// One partition's coordinator on its shard.
@@ -56,8 +64,9 @@ pub struct Driver<C: Coordinator> {
     name: String,
     id: PartitionId,
     partition: Partition,
+    leadership: LeadershipId,
     settings: RefCell<Rc<C::Settings>>,
-    act: Act<C>,
+    service: Rc<Service<C>>,
     state: RefCell<State<C>>,
     /// Requests whose answers have not come out of the state yet.
     waiting: RefCell<HashMap<Ticket, Answered<C>>>,
@@ -66,42 +75,37 @@ pub struct Driver<C: Coordinator> {
     /// Whether the last load has failed.
     has_failed: Cell<bool>,
     tickets: Cell<u64>,
-    /// Where the last batch that was appended is due.
-    due: Cell<Option<Offset>>,
+    /// Where the last batch that the state knows of is due, and what has become of it.
+    last_write: RefCell<Option<(Offset, HighWatermarkWait)>>,
     /// Told when the state or its deadline may have changed.
     changed: Notify,
-    /// Told when a load has ended, well or not.
+    /// Told when a load has ended, well or not, and when the driver ends.
     load_ended: Notify,
     opened: Instant,
     clock: Clock,
-}
-
-/// Answers and effects that wait for the records before them.
-struct Held<C: Coordinator> {
-    answers: Vec<(Answered<C>, C::Answer)>,
-    effects: Vec<C::Effect>,
 }
 
 impl<C: Coordinator> Driver<C> {
     /// One that is to be loaded, by [`Driver::run`].
     pub fn new(
         (name, id): (String, PartitionId),
-        partition: Partition,
+        (partition, leadership): (Partition, LeadershipId),
         settings: Rc<C::Settings>,
-        act: Act<C>,
+        service: Rc<Service<C>>,
     ) -> Driver<C> {
         Driver {
             name,
             id,
             partition,
+            leadership,
             settings: RefCell::new(settings),
-            act,
+            service,
             state: RefCell::new(State::Loading),
             waiting: RefCell::default(),
             told: RefCell::default(),
             has_failed: Cell::new(false),
             tickets: Cell::new(0),
-            due: Cell::new(None),
+            last_write: RefCell::default(),
             changed: Notify::new(),
             load_ended: Notify::new(),
             opened: Instant::now(),
@@ -109,16 +113,29 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    /// Which topic it belongs to.
-    pub fn topic_id(&self) -> TopicId {
-        self.partition.topic_id()
+    /// The leadership that it belongs to, until that is over.
+    pub fn leadership(&self) -> Option<LeadershipId> {
+        let has_resigned = self.service.cluster.is_some()
+            && self.partition.leadership() != Some(self.leadership.epoch);
+        (!has_resigned && !self.is_ended()).then_some(self.leadership)
     }
 
-    /// The partition is gone: whoever waits is told, and [`Driver::run`] ends.
+    /// The leadership is over: whoever waits is told, and [`Driver::run`] ends.
     pub fn end(&self) {
         *self.state.borrow_mut() = State::Ended;
         self.refuse_waiting(ErrorCode::NotCoordinator);
         self.changed.notify_one();
+        self.load_ended.notify_waiters();
+    }
+
+    fn is_ended(&self) -> bool {
+        matches!(*self.state.borrow(), State::Ended)
+    }
+
+    async fn ended(&self) {
+        while !self.is_ended() {
+            self.load_ended.notified().await;
+        }
     }
 
     /// The coordinator follows a change of its settings, at once or when it is loaded.
@@ -156,6 +173,23 @@ impl<C: Coordinator> Driver<C> {
         answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
+    /// The same for a listing, which writes nothing. In a cluster it doesn't wait for followers, so
+    /// that one partition without enough of them hides no other's groups or transactions.
+    ///
+    /// # Errors
+    /// As [`Driver::ask`].
+    pub async fn list(self: &Rc<Self>, request: C::Request) -> Result<C::Answer, ErrorCode> {
+        if self.service.cluster.is_none() {
+            return self.ask(request).await;
+        }
+        let mut state = self.state.borrow_mut();
+        let coordinator = state.active()?;
+        let now = self.now(coordinator);
+        let output = coordinator.handle(self.new_ticket(), request, now);
+        assert!(output.writes.is_empty(), "a listing writes nothing");
+        Ok(output.answers.into_iter().next().expect("a listing is answered at once").1)
+    }
+
     /// Puts a request whose answer doesn't matter to the coordinator, when it is being loaded
     /// afterwards.
     pub fn tell(self: &Rc<Self>, request: C::Request) {
@@ -173,23 +207,24 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn submit(self: &Rc<Self>, request: C::Request, answer: Answered<C>) -> Result<(), ErrorCode> {
-        let ticket = Ticket(self.tickets.get());
-        let output = match &mut *self.state.borrow_mut() {
-            State::Loading => return Err(ErrorCode::CoordinatorLoadInProgress),
-            State::Ended => return Err(ErrorCode::NotCoordinator),
-            State::Active(_) if C::may_write(&request) && !self.is_serving() => {
+        let output = {
+            let mut state = self.state.borrow_mut();
+            let coordinator = state.active()?;
+            if C::may_write(&request) && !self.is_serving() {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
-            State::Active(coordinator) => {
-                self.tickets.set(ticket.0 + 1);
-                self.waiting.borrow_mut().insert(ticket, answer);
-                coordinator.limit_batches(self.batch_bytes_max());
-                let now = self.now(coordinator);
-                coordinator.handle(ticket, request, now)
-            }
+            let ticket = self.new_ticket();
+            self.waiting.borrow_mut().insert(ticket, answer);
+            coordinator.limit_batches(self.batch_bytes_max());
+            let now = self.now(coordinator);
+            coordinator.handle(ticket, request, now)
         };
         self.carry_out(output);
         Ok(())
+    }
+
+    fn new_ticket(&self) -> Ticket {
+        Ticket(self.tickets.replace(self.tickets.get() + 1))
     }
 
     /// The time; if the clock was set, the coordinator's timers follow first.
@@ -209,9 +244,10 @@ impl<C: Coordinator> Driver<C> {
 
     fn is_serving(&self) -> bool {
         matches!(self.partition.state(), LogState::Serving)
+            && self.service.has_enough_replicas(self.leadership.topic, self.id)
     }
 
-    /// Loads the partition and keeps its timers, until the topic is gone.
+    /// Loads the partition and keeps its timers, until it is ended.
     pub async fn run(self: Rc<Self>) {
         loop {
             let deadline = match &mut *self.state.borrow_mut() {
@@ -231,15 +267,23 @@ impl<C: Coordinator> Driver<C> {
 
     async fn load(self: &Rc<Self>) {
         let settings = self.settings.borrow().clone();
-        let loaded = load::load::<C>(&self.partition, &settings).await;
+        let loaded = tokio::select! {
+            biased;
+            () = self.ended() => return,
+            loaded = load::load::<C>(&self.partition, &settings) => loaded,
+        };
+        if self.leadership().is_none() {
+            return self.end();
+        }
         self.load_ended.notify_waiters();
         match loaded {
-            Ok(mut coordinator) => {
-                if matches!(*self.state.borrow(), State::Ended) {
-                    return;
-                }
+            Ok((mut coordinator, end)) => {
                 tracing::debug!("{} is loaded", self.name);
-                self.due.set(None);
+                // A new leader's log may end in records that are not committed yet.
+                self.last_write.take();
+                if self.partition.cursors().high_watermark < end {
+                    self.note_write(end);
+                }
                 // They may have changed meanwhile.
                 coordinator.configure(&self.settings.borrow());
                 coordinator.limit_batches(self.batch_bytes_max());
@@ -285,21 +329,27 @@ impl<C: Coordinator> Driver<C> {
     fn carry_out(self: &Rc<Self>, output: OutputOf<C>) {
         self.changed.notify_one();
         let Output { writes, answers, effects } = output;
-        let answers = self.take_waiting(answers);
-        for write in writes {
-            if let Err(error) = self.write(write) {
-                return self.write_failed(&error, answers);
-            }
+        let held = Held { answers: self.take_waiting(answers), effects };
+        // Nobody may have been waiting for a write that has failed.
+        let earlier = self.last_write.borrow().as_ref().and_then(|(_, it)| it.outcome());
+        let written = earlier
+            .unwrap_or(Ok(()))
+            .and_then(|()| writes.into_iter().try_for_each(|write| self.write(write)));
+        if let Err(error) = written {
+            return self.write_failed(&error, held);
         }
-        if answers.is_empty() && effects.is_empty() {
+        if held.answers.is_empty() && held.effects.is_empty() {
             return;
         }
-        let held = Held { answers, effects };
-        let Some(due) = self.due.get() else { return self.release(held) };
+        let due = self.last_write.borrow().as_ref().map(|(due, _)| *due);
+        let Some(due) = due else { return self.release(held) };
         let reached = self.partition.wait_for_high_watermark(due);
-        match reached.outcome() {
-            Some(outcome) => self.over(outcome, held),
-            None => runtime::spawn(self.clone().hold(reached, held)),
+        match (reached.outcome(), &self.service.cluster) {
+            (Some(outcome), _) => self.over(outcome, held),
+            (None, None) => runtime::spawn(self.clone().hold(reached, held)),
+            (None, Some(rules)) => {
+                runtime::spawn(self.clone().hold_for(rules.write_timeout, reached, held));
+            }
         }
     }
 
@@ -308,11 +358,33 @@ impl<C: Coordinator> Driver<C> {
         self.over(outcome, held);
     }
 
-    fn over(&self, outcome: Result<(), AppendError>, held: Held<C>) {
+    /// After `limit` the clients are told to try again. The records stay, so the state is right,
+    /// and the effects are due whenever the followers have them.
+    async fn hold_for(
+        self: Rc<Self>,
+        limit: Duration,
+        mut reached: HighWatermarkWait,
+        mut held: Held<C>,
+    ) {
+        let mut deadline = Some(Instant::now() + limit);
+        while !held.answers.is_empty() || !held.effects.is_empty() {
+            tokio::select! {
+                biased;
+                outcome = &mut reached => return self.over(outcome, held),
+                () = self.ended() => return held.refuse(ErrorCode::NotCoordinator),
+                () = sleep_until(deadline.unwrap_or(self.opened)), if deadline.is_some() => {
+                    held.refuse(ErrorCode::CoordinatorNotAvailable);
+                    deadline = None;
+                }
+            }
+        }
+    }
+
+    fn over(&self, outcome: Result<(), AppendError>, mut held: Held<C>) {
         match outcome {
             Ok(()) => self.release(held),
             Err(error) => {
-                refuse(held.answers, refusal_of(&error));
+                held.refuse(refusal_of(&error));
                 self.reload(&error);
             }
         }
@@ -323,7 +395,10 @@ impl<C: Coordinator> Driver<C> {
             // Whoever asked may be gone.
             drop(answered.send(Ok(answer)));
         }
-        held.effects.into_iter().for_each(|effect| (self.act)(self.id, effect));
+        // The next coordinator finds in the log what is left to do.
+        if self.leadership().is_some() {
+            held.effects.into_iter().for_each(|effect| (self.service.act)(self.id, effect));
+        }
     }
 
     fn take_waiting(&self, answers: Vec<(Ticket, C::Answer)>) -> Vec<(Answered<C>, C::Answer)> {
@@ -357,8 +432,12 @@ impl<C: Coordinator> Driver<C> {
                 appended
             }
         };
-        self.due.set(Some(appended.due));
+        self.note_write(appended.due);
         Ok(())
+    }
+
+    fn note_write(&self, due: Offset) {
+        self.last_write.replace(Some((due, self.partition.wait_for_high_watermark(due))));
     }
 
     /// The state takes what the log has taken.
@@ -371,8 +450,8 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    fn write_failed(&self, error: &AppendError, answers: Vec<(Answered<C>, C::Answer)>) {
-        refuse(answers, refusal_of(error));
+    fn write_failed(&self, error: &AppendError, mut held: Held<C>) {
+        held.refuse(refusal_of(error));
         if !is_producers_fault(error) {
             self.reload(error);
         }
@@ -380,6 +459,9 @@ impl<C: Coordinator> Driver<C> {
 
     /// Throws the state away: it says more than the log does.
     fn reload(&self, error: &AppendError) {
+        if self.leadership().is_none() {
+            return self.end();
+        }
         {
             let mut state = self.state.borrow_mut();
             // Of many answers that fail at once the first has done it.
@@ -388,7 +470,11 @@ impl<C: Coordinator> Driver<C> {
             }
             *state = State::Loading;
         }
-        tracing::error!("{}: {error}; its coordinator is loaded again", self.name);
+        let why = match self.service.cluster {
+            Some(_) => error.replica_message(),
+            None => error.to_string(),
+        };
+        tracing::error!("{}: {why}; its coordinator is loaded again", self.name);
         self.refuse_waiting(refusal_of(error));
         self.changed.notify_one();
     }
@@ -404,10 +490,6 @@ enum Wait {
     Until(Option<Timestamp>),
 }
 
-fn refuse<A>(answers: Vec<(oneshot::Sender<Result<A, ErrorCode>>, A)>, code: ErrorCode) {
-    answers.into_iter().for_each(|(answered, _)| drop(answered.send(Err(code))));
-}
-
 fn builder((producer_id, epoch): (ProducerId, ProducerEpoch), sequence: Sequence) -> BatchBuilder {
     BatchBuilder::new(Codec::None).with_producer(producer_id, epoch, sequence)
 }
@@ -419,40 +501,4 @@ fn batch(mut builder: BatchBuilder, records: &[Record]) -> RecordBatch {
         builder.push(&NewRecord { timestamp, key: Some(key), value, headers: &[] });
     }
     builder.build()
-}
-
-/// Whether the log refuses one producer, so that everybody else's state is right.
-fn is_producers_fault(error: &AppendError) -> bool {
-    matches!(
-        error,
-        AppendError::InvalidProducerEpoch { .. }
-            | AppendError::InvalidTxnState { .. }
-            | AppendError::CoordinatorFenced { .. }
-            | AppendError::TooManyProducers { .. }
-            | AppendError::OutOfOrderSequence { .. }
-    )
-}
-
-/// What a client is told when a record can't be written
-/// (`CoordinatorOperationExceptionHelper`): to look for the coordinator and try again, unless it
-/// was the record's fault.
-fn refusal_of(error: &AppendError) -> ErrorCode {
-    match error {
-        AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
-        AppendError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
-        AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
-        AppendError::Offline { .. } | AppendError::NoSpace { .. } => {
-            ErrorCode::CoordinatorNotAvailable
-        }
-        AppendError::CorruptMessage(_)
-        | AppendError::MessageTooLarge { .. }
-        | AppendError::RecordListTooLarge { .. }
-        | AppendError::DecompressedTooLarge { .. }
-        | AppendError::InvalidTimestamp(_)
-        | AppendError::TooManyProducers { .. }
-        | AppendError::OutOfOrderSequence { .. }
-        | AppendError::UnsupportedCompression(_)
-        | AppendError::InvalidBatch(_)
-        | AppendError::InvalidRecord(_) => ErrorCode::UnknownServerError,
-    }
 }

@@ -23,14 +23,19 @@ impl Kind {
         }
     }
 
+    /// The same as a [`TopicName`].
+    pub fn name(self) -> TopicName {
+        TopicName::new(self.topic_name()).expect("a legal name")
+    }
+
     /// The topic to create when it is first needed.
     pub fn new_topic(self, config: &CoordinatorConfig) -> NewTopic {
         let config = match self {
             Kind::Groups => config.offsets_topic,
             Kind::Transactions => config.transaction_topic,
         };
-        let name = TopicName::new(self.topic_name()).expect("a legal name");
-        NewTopic { name, partitions: config.partitions, overrides: self.overrides(config) }
+        let overrides = self.overrides(config);
+        NewTopic { name: self.name(), partitions: config.partitions, overrides }
     }
 
     /// What Kafka sets for the topic when it makes it

@@ -24,32 +24,36 @@ pub enum LoadError {
     /// The log is offline.
     #[error("the partition is offline")]
     Offline,
+    /// Nothing waits for a high watermark while the log is read-only.
+    #[error("the partition is out of space, and its last records are not replicated")]
+    Unreplicated,
     /// The log can't be read.
     #[error("{0}{remedy}", remedy = .0.remedy())]
     Read(#[from] ReadError),
 }
 
-/// The coordinator as the log's durable records make it. Damaged batches are reported and left out.
+/// The coordinator as the log's stored records make it, and where they end. That may be beyond the
+/// high watermark. Damaged batches are reported and left out.
 ///
 /// # Errors
 /// [`LoadError`]; trying again may help.
 pub async fn load<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
-) -> Result<C, LoadError> {
+) -> Result<(C, Offset), LoadError> {
     // What was appended before is over first, however it ends: nothing may become visible behind
     // the reading.
-    let _ = partition.wait_for_high_watermark(partition.cursors().next).await;
+    let _ = partition.wait_until_stored(partition.cursors().next).await;
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }
-    let coordinator = replay(partition, settings).await?;
+    let loaded = replay(partition, settings).await?;
     let is_unconfirmed = partition.cell.log().first_unconfirmed(Offset(0)).is_some();
     if !is_unconfirmed || !partition.cell.log().has_corrupt_ranges() {
-        return Ok(coordinator);
+        return Ok(loaded);
     }
     // The transaction indexes have stood in for markers that the damage may have taken.
-    drop(coordinator);
+    drop(loaded);
     partition.confirm_all().await?;
     replay(partition, settings).await
 }
@@ -57,17 +61,21 @@ pub async fn load<C: Coordinator>(
 async fn replay<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
-) -> Result<C, LoadError> {
+) -> Result<(C, Offset), LoadError> {
     let mut loading =
         Loading { coordinator: C::new(settings), unreadable: 0, markers: LostMarkers::default() };
     let start = partition.cursors().log_start;
     partition.replay(start, LOAD_BYTES, |batch| loading.take(partition, &batch)).await?;
-    loading.end_lost(partition, partition.cursors().high_watermark);
+    let end = partition.stored_end();
+    if partition.cursors().high_watermark < end && partition.state() != LogState::Serving {
+        return Err(LoadError::Unreplicated);
+    }
+    loading.end_lost(partition, end);
     if loading.unreadable > NAMED_MAX {
         let (count, place) = (loading.unreadable, partition.directory().display());
         tracing::error!("{place}: {count} records can't be read; they are passed over");
     }
-    Ok(loading.coordinator)
+    Ok((loading.coordinator, end))
 }
 
 struct Loading<C> {

@@ -13,13 +13,18 @@
 //! everything before them is durable. When a record can't be appended or written the state is
 //! thrown away and loaded again from what the log has; who waits gets an error that makes clients
 //! try again.
+//!
+//! In a cluster a coordinator belongs to one leadership of its partition. It is loaded up to the
+//! log's end, and its answers wait for the high watermark, within a time limit.
 
 mod clock;
 mod driver;
+mod held;
 mod kind;
 mod load;
 mod lost_markers;
 mod marker_rounds;
+mod service;
 mod store;
 mod topics;
 
@@ -27,15 +32,21 @@ pub use kind::Kind;
 pub use marker_rounds::MarkerRounds;
 pub use store::Store;
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::broker::config::{CoordinatorConfig, ServerConfig};
+use crate::broker::config::ServerConfig;
+use crate::broker::coordinators::service::{ClusterRules, Service};
 use crate::broker::coordinators::topics::ImageTopics;
+use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::coordinator::group::{GroupContext, GroupCoordinator, Request, Topics};
+use crate::broker::metadata::registration::Role;
+use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
+use crate::replica::coordinators::{LeadershipId, Standing};
 use crate::shard::Partition;
-use crate::units::{PartitionId, TopicId};
+use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 /// The coordinators of one shard.
 pub struct Coordinators {
@@ -50,38 +61,49 @@ pub struct Coordinators {
 impl Coordinators {
     /// Coordinators without partitions. `on_effect` carries out the effects of transactions.
     pub fn new(
-        config: &CoordinatorConfig,
+        config: &ServerConfig,
         on_effect: impl Fn(PartitionId, Effect) + 'static,
+        has_min_isr: impl Fn(TopicId, PartitionId) -> bool + 'static,
     ) -> Coordinators {
-        let nothing: Arc<dyn Topics> = Arc::new(ImageTopics::default());
-        let context = GroupContext { settings: config.groups.clone(), topics: nothing };
-        let settings = Settings {
-            timeout_ms_max: config.transactions.timeout_ms_max,
-            id_expiration_ms: config.transactions.id_expiration_ms,
-            abort_interval_ms: config.transactions.abort_interval_ms,
-            expiration_interval_ms: config.transactions.expiration_interval_ms,
-            version: TransactionVersion::Two,
-        };
+        // As in Kafka, records of groups are appended whatever the ISR, unlike those of
+        // transactions.
+        let of_groups = config.cluster.as_ref().map(|it| ClusterRules {
+            write_timeout: Duration::from_millis(it.commit_timeout_ms),
+            has_min_isr: None,
+        });
+        let of_transactions = config.cluster.as_ref().map(|it| ClusterRules {
+            write_timeout: Duration::from_millis(it.request_timeout_ms),
+            has_min_isr: Some(Box::new(has_min_isr)),
+        });
+        let (image, no_effect) = (Arc::default(), |_: PartitionId, it: Infallible| match it {});
+        let groups = Service { act: Box::new(no_effect), cluster: of_groups };
+        let transactions = Service { act: Box::new(on_effect), cluster: of_transactions };
         Coordinators {
-            groups: Store::new(context, |_, effect| match effect {}),
-            transactions: Store::new(settings, on_effect),
+            groups: Store::new(group_context(config, &image), groups),
+            transactions: Store::new(transaction_settings(config, &image), transactions),
             marker_rounds: MarkerRounds::default(),
         }
     }
 
-    /// Follows an image. `open` finds the partitions that are open on this shard.
+    /// Follows an image, and the leaderships of the logs that `open` finds on this shard.
     pub fn follow(
         &self,
-        config: &ServerConfig,
+        (config, node): (&ServerConfig, BrokerId),
         image: &Arc<Image>,
         open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
     ) {
-        let (settings, authorizer) =
-            (config.coordinators.groups.clone(), config.authorizer.clone());
-        let topics = Arc::new(ImageTopics { image: image.clone(), authorizer });
-        self.groups.configure(GroupContext { settings, topics });
-        self.groups.follow(image.topic(Kind::Groups.topic_name()), &open);
-        self.transactions.follow(image.topic(Kind::Transactions.topic_name()), &open);
+        let member = config.cluster.as_ref().map(|_| node);
+        let standing = |topic: Option<&Arc<Topic>>, id| {
+            let Some(topic) = topic else { return (Standing::Deleted, None) };
+            let log = open(topic.id, id);
+            (standing(member, (topic.as_ref(), id), log.as_ref()), log)
+        };
+        let topic = image.topic(Kind::Groups.topic_name());
+        self.groups.configure(group_context(config, image));
+        self.groups.follow(topic, |id| standing(topic, id));
+        let topic = image.topic(Kind::Transactions.topic_name());
+        self.transactions.configure(transaction_settings(config, image));
+        self.transactions.follow(topic, |id| standing(topic, id));
     }
 
     /// These topics are gone: groups forget their offsets.
@@ -91,5 +113,46 @@ impl Coordinators {
         }
         let topics: Arc<[_]> = topics.iter().map(|it| (it.name.to_string(), it.id)).collect();
         self.groups.tell_all(|| Request::TopicsDeleted(topics.clone()));
+    }
+}
+
+/// `member` is this broker's id in a cluster.
+fn standing(
+    member: Option<BrokerId>,
+    (topic, id): (&Topic, PartitionId),
+    log: Option<&Partition>,
+) -> Standing {
+    let leader = |epoch| Standing::Leader(LeadershipId { topic: topic.id, epoch });
+    let Some(node) = member else {
+        // A standalone broker raises epochs too, but nobody else leads between them.
+        return log.map_or(Standing::Follower, |_| leader(LeaderEpoch(0)));
+    };
+    let Some(registration) = topic.registration(id) else { return Standing::Deleted };
+    let epoch = registration.leader_epoch;
+    match registration.role_of(node) {
+        Role::Leader if log.and_then(Partition::leadership) == Some(epoch) => leader(epoch),
+        Role::Leader | Role::Follower => Standing::Follower,
+        Role::None => Standing::NoReplica,
+    }
+}
+
+fn group_context(config: &ServerConfig, image: &Arc<Image>) -> GroupContext {
+    let topics = ImageTopics { image: image.clone(), authorizer: config.authorizer.clone() };
+    GroupContext {
+        settings: config.coordinators.groups.clone(),
+        topics: Arc::new(topics),
+        keeps_unserved: config.cluster.is_some(),
+    }
+}
+
+fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {
+    let level = config.cluster.as_ref().map(|_| image.feature(TRANSACTION_VERSION).unwrap_or(0));
+    let own = &config.coordinators.transactions;
+    Settings {
+        timeout_ms_max: own.timeout_ms_max,
+        id_expiration_ms: own.id_expiration_ms,
+        abort_interval_ms: own.abort_interval_ms,
+        expiration_interval_ms: own.expiration_interval_ms,
+        version: level.and_then(TransactionVersion::of_level).unwrap_or(TransactionVersion::Two),
     }
 }

@@ -1,29 +1,30 @@
 //! The coordinators of one kind on one shard, by the partitions of their internal topic.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::broker::coordinators::driver::{Act, Driver};
+use crate::broker::coordinators::driver::Driver;
+use crate::broker::coordinators::service::Service;
 use crate::broker::metadata::image::Topic;
 use crate::coordinator::Coordinator;
+use crate::replica::coordinators::{Decision, LeadershipId, Standing, decide};
 use crate::shard::{Partition, runtime};
-use crate::units::{PartitionId, TopicId};
+use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 
 /// All coordinators of one kind that this shard has.
 pub struct Store<C: Coordinator> {
     settings: RefCell<Rc<C::Settings>>,
-    act: Act<C>,
+    service: Rc<Service<C>>,
     drivers: RefCell<BTreeMap<PartitionId, Rc<Driver<C>>>>,
 }
 
 impl<C: Coordinator> Store<C> {
-    /// A store without partitions. `act` is handed the effects, once what led to them is durable.
-    pub fn new(settings: C::Settings, act: impl Fn(PartitionId, C::Effect) + 'static) -> Store<C> {
-        let (settings, act) = (RefCell::new(Rc::new(settings)), Rc::new(act));
-        Store { settings, act, drivers: RefCell::default() }
+    pub(super) fn new(settings: C::Settings, service: Service<C>) -> Store<C> {
+        let (settings, service) = (RefCell::new(Rc::new(settings)), Rc::new(service));
+        Store { settings, service, drivers: RefCell::default() }
     }
 
     /// All coordinators, those that are to come included, have these settings from now on.
@@ -33,41 +34,55 @@ impl<C: Coordinator> Store<C> {
         *self.settings.borrow_mut() = settings;
     }
 
-    /// Follows the image: begins to load partitions of the internal topic that are new on this
-    /// shard, and drops those that are gone.
-    pub fn follow(
+    /// Loads and unloads coordinators. `standing` says what this broker is for a partition of the
+    /// internal topic, and gives the log if that is open on this shard.
+    pub(super) fn follow(
         &self,
         topic: Option<&Arc<Topic>>,
-        open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
+        standing: impl Fn(PartitionId) -> (Standing, Option<Partition>),
     ) {
         let mut drivers = self.drivers.borrow_mut();
-        drivers.retain(|_, driver| {
-            let stays = topic.is_some_and(|it| it.id == driver.topic_id());
-            if !stays {
+        let mut ids = BTreeSet::from_iter(drivers.keys().copied());
+        ids.extend(topic.into_iter().flat_map(|it| it.partitions()));
+        for id in ids {
+            let ((standing, log), driver) = (standing(id), drivers.get(&id));
+            let current = driver.and_then(|it| it.leadership());
+            let decision = decide(current, standing);
+            // One that has seen for itself that its leadership is over goes in any case.
+            if (decision != Decision::Keep || current.is_none())
+                && let Some(driver) = drivers.remove(&id)
+            {
                 driver.end();
             }
-            stays
-        });
-        let Some(topic) = topic else { return };
-        for id in topic.partitions() {
-            let Some(partition) = open(topic.id, id) else { continue };
-            drivers.entry(id).or_insert_with(|| {
-                let name = format!("{}-{id}", topic.name);
-                let settings = self.settings.borrow().clone();
-                let driver =
-                    Rc::new(Driver::new((name, id), partition, settings, self.act.clone()));
+            if let (Decision::Load(leadership), Some(topic), Some(log)) = (decision, topic, log) {
+                let (name, settings) = (format!("{}-{id}", topic.name), self.settings.borrow());
+                let (settings, service) = (settings.clone(), self.service.clone());
+                let driver = Rc::new(Driver::new((name, id), (log, leadership), settings, service));
                 runtime::spawn(driver.clone().run());
-                driver
-            });
+                drivers.insert(id, driver);
+            }
+        }
+    }
+
+    /// The leadership in which this shard coordinates a partition, if it does.
+    pub fn leadership(&self, id: PartitionId) -> Option<LeadershipId> {
+        self.drivers.borrow().get(&id)?.leadership()
+    }
+
+    /// Waits a while if the coordinator of a partition is being loaded.
+    pub async fn await_load(&self, id: PartitionId) {
+        let driver = self.drivers.borrow().get(&id).cloned();
+        if let Some(driver) = driver {
+            driver.await_load().await;
         }
     }
 
     /// Puts a request to the coordinator of a partition of this shard, and waits for its answer.
     ///
     /// # Errors
-    /// NOT_COORDINATOR when the shard lacks the partition, COORDINATOR_LOAD_IN_PROGRESS,
-    /// COORDINATOR_NOT_AVAILABLE when the records can't be written; for transactional writes what
-    /// the log says of the producer.
+    /// NOT_COORDINATOR when the shard doesn't lead the partition, COORDINATOR_LOAD_IN_PROGRESS,
+    /// COORDINATOR_NOT_AVAILABLE when the records can't be written or replicated in time; for
+    /// transactional writes what the log says of the producer.
     pub async fn ask_partition(
         &self,
         id: PartitionId,
@@ -79,11 +94,11 @@ impl<C: Coordinator> Store<C> {
         driver.ask(request).await
     }
 
-    /// Puts a request to every coordinator of this shard.
+    /// Asks every coordinator of this shard for a listing.
     ///
     /// # Errors
     /// The first error of [`Store::ask_partition`].
-    pub async fn ask_each(
+    pub async fn list_each(
         &self,
         request: impl Fn() -> C::Request,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
@@ -91,7 +106,11 @@ impl<C: Coordinator> Store<C> {
         let mut answers = Vec::with_capacity(drivers.len());
         for driver in drivers {
             driver.await_load().await;
-            answers.push(driver.ask(request()).await?);
+            match driver.list(request()).await {
+                // It has moved meanwhile, and is another broker's to list.
+                Err(ErrorCode::NotCoordinator) => {}
+                answer => answers.push(answer?),
+            }
         }
         Ok(answers)
     }

@@ -11,7 +11,7 @@ use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::units::TopicId;
 
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub(super) struct ImageTopics {
     pub image: Arc<Image>,
     pub authorizer: Option<AuthorizerConfig>,

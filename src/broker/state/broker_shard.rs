@@ -26,7 +26,9 @@ use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
 use crate::broker::state::broker_calls::BrokerCalls;
 use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
-use crate::broker::state::controller_calls::{ControllerCalls, PRODUCER_ID_WAIT_MAX};
+use crate::broker::state::controller_calls::{
+    ControllerCalls, PRODUCER_ID_WAIT_MAX, PRODUCER_IDS_LOW,
+};
 use crate::broker::state::leadership::Leaderships;
 use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
@@ -123,8 +125,9 @@ impl BrokerShard {
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|broker| BrokerShard {
             coordinators: Coordinators::new(
-                &shared.config.coordinators,
+                &shared.config,
                 bind(broker.clone(), on_effect),
+                has_min_isr(broker.clone()),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             replication: Replication::new(&shared.config),
@@ -207,10 +210,8 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let open = |topic, number| {
-            self.open_partition(topic, number).filter(|it| it.leadership().is_some())
-        };
-        self.coordinators.follow(&self.shared.config, &self.image(), open);
+        let (own, image) = ((&self.shared.config, self.shared.node), self.image());
+        self.coordinators.follow(own, &image, |topic, number| self.open_partition(topic, number));
     }
 
     /// Waits until all shards know the topics.
@@ -373,6 +374,11 @@ impl BrokerShard {
         };
         let id = block.next;
         block.next += 1;
+        if let Some(cluster) = &self.shared.cluster
+            && block.end - block.next == PRODUCER_IDS_LOW
+        {
+            self.controller_calls.allocate_ahead(cluster, self.shared.node);
+        }
         Ok(ProducerId(id))
     }
 
@@ -431,5 +437,11 @@ fn bind(broker: Weak<BrokerShard>, on_effect: OnEffect) -> impl Fn(PartitionId, 
         if let Some(broker) = broker.upgrade() {
             on_effect(&broker, partition, effect);
         }
+    }
+}
+
+fn has_min_isr(broker: Weak<BrokerShard>) -> impl Fn(TopicId, PartitionId) -> bool {
+    move |topic, number| {
+        broker.upgrade().is_some_and(|it| it.check_min_isr(it.location_of(topic, number)).is_ok())
     }
 }

@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 use std::collections::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -12,6 +14,7 @@ use crate::broker::state::commands::ProducerIdBlock;
 use crate::broker::state::membership::Membership;
 use crate::client::ControllerClient;
 use crate::format::names::TopicName;
+use crate::shard::runtime;
 use crate::units::BrokerId;
 use crate::wire::cluster::{AllocateProducerIds, Call};
 use crate::wire::error::ErrorCode;
@@ -22,14 +25,19 @@ pub const FORWARDED_MAX: usize = 4;
 /// How long a producer waits for an id before it is told to ask again.
 pub const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The next block is asked for when so many producer ids are left: a tenth of one, as in Kafka.
+pub const PRODUCER_IDS_LOW: i64 = 100;
+
 /// Unused in standalone mode.
 pub struct ControllerCalls {
     /// For the requests of administrators, and for topics that are created automatically.
     pub forwarded: Connections,
     /// The topics that are being created automatically.
     pub creating: RefCell<HashSet<TopicName>>,
+    /// The internal topics for which there are too few brokers, as the log has said.
+    pub lacking_brokers: RefCell<HashSet<TopicName>>,
     /// Apart, so that no slow administrative request holds up producers.
-    producer_ids: Connections,
+    producer_ids: Rc<Connections>,
 }
 
 /// Connections to the active controller, made when they are first needed.
@@ -41,8 +49,12 @@ pub struct Connections {
 impl Default for ControllerCalls {
     fn default() -> ControllerCalls {
         let of = |count| Connections { idle: RefCell::default(), turns: Semaphore::new(count) };
-        let (forwarded, producer_ids) = (of(FORWARDED_MAX), of(1));
-        ControllerCalls { forwarded, creating: RefCell::default(), producer_ids }
+        ControllerCalls {
+            forwarded: of(FORWARDED_MAX),
+            creating: RefCell::default(),
+            lacking_brokers: RefCell::default(),
+            producer_ids: Rc::new(of(1)),
+        }
     }
 }
 
@@ -53,20 +65,46 @@ impl ControllerCalls {
     /// COORDINATOR_LOAD_IN_PROGRESS, after which producers ask again, as in Kafka.
     pub async fn allocate_producer_ids(
         &self,
+        member: (&Membership, BrokerId),
+        deadline: Instant,
+    ) -> Result<ProducerIdBlock, Refusal> {
+        let spare = member.0.spare_producer_ids().take();
+        match spare {
+            Some(block) => Ok(block),
+            None => self.producer_ids.allocate(member, deadline).await,
+        }
+    }
+
+    /// Gets the next block in the background. If that fails, it is asked for when it is needed.
+    pub fn allocate_ahead(&self, cluster: &Arc<Membership>, broker: BrokerId) {
+        if cluster.spare_producer_ids().is_some() {
+            return;
+        }
+        let (connections, cluster) = (self.producer_ids.clone(), cluster.clone());
+        runtime::spawn(async move {
+            let deadline = Instant::now() + PRODUCER_ID_WAIT_MAX;
+            if let Ok(block) = connections.allocate((&*cluster, broker), deadline).await {
+                *cluster.spare_producer_ids() = Some(block);
+            }
+        });
+    }
+}
+
+impl Connections {
+    async fn allocate(
+        &self,
         (cluster, broker): (&Membership, BrokerId),
         deadline: Instant,
     ) -> Result<ProducerIdBlock, Refusal> {
         let request = AllocateProducerIds { broker, broker_epoch: cluster.broker_epoch() };
-        let why = match self.producer_ids.call(cluster, &request, deadline).await {
+        let why = match self.call(cluster, &request, deadline).await {
             Ok(Ok(ids)) => return Ok(ProducerIdBlock { next: ids.start, end: ids.end }),
             Ok(Err(code)) => format!("the controller answers {code}"),
             Err(refusal) => refusal.message,
         };
         Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, format!("no producer ids: {why}")))
     }
-}
 
-impl Connections {
     /// Sends a request to the active controller. Nothing is sent after the deadline.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, watch};
 
+use crate::broker::state::commands::ProducerIdBlock;
 use crate::client::{Controllers, Security};
 use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::follower::Throttle;
@@ -19,6 +20,7 @@ pub struct Membership {
     pub controllers: Arc<Controllers>,
     /// For the inter-broker listener of other brokers.
     pub to_brokers: Security,
+    spare_producer_ids: Mutex<Option<ProducerIdBlock>>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
@@ -49,6 +51,7 @@ impl Membership {
         Membership {
             controllers,
             to_brokers,
+            spare_producer_ids: Mutex::default(),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeMap::new()),
@@ -59,6 +62,11 @@ impl Membership {
             isr_changes: Mutex::default(),
             has_isr_change: Notify::new(),
         }
+    }
+
+    /// The block of producer ids that was fetched ahead. Do not hold it across a wait.
+    pub fn spare_producer_ids(&self) -> MutexGuard<'_, Option<ProducerIdBlock>> {
+        self.spare_producer_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The epoch of this node's registration; -1 before it. It changes when the node registers

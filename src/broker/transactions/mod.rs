@@ -1,7 +1,11 @@
 //! The transaction service: passes requests to the coordinators, and carries out what they decide.
 //! That is writing markers, and aborting a transaction that has timed out.
 
-pub mod markers;
+pub mod local;
+
+pub mod remote;
+
+mod markers;
 
 use std::rc::Rc;
 
@@ -17,7 +21,7 @@ use crate::wire::error::ErrorCode;
 /// Operators know this service under the logger of the coordinators.
 const LOGGER: &str = "uringlog::broker::coordinators::transactions";
 
-/// Puts a request to the coordinator of an id.
+/// Puts a request to the coordinator of an id, which has to be on this broker.
 ///
 /// # Errors
 /// INVALID_REQUEST for no id (Kafka's `TransactionCoordinator`); as

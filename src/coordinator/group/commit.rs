@@ -212,7 +212,8 @@ impl GroupCoordinator {
 
     fn fetch_allowed(&self, fetch: &Fetch) -> Vec<FetchedOffset> {
         let is_known = self.groups.contains_key(fetch.group.as_str())
-            || self.consumers.contains_key(fetch.group.as_str());
+            || self.consumers.contains_key(fetch.group.as_str())
+            || self.unserved.has(&fetch.group);
         let is_open = |partition: &Partition| {
             fetch.require_stable && self.offsets.is_open(&fetch.group, partition)
         };

@@ -15,6 +15,7 @@ use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Request};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
 use crate::coordinator::group::topics::Topics;
+use crate::coordinator::group::unserved::{Unserved, UnservedKind};
 use crate::coordinator::{Coordinator, Entry, Origin, Output, ReplayError, Ticket, Timers, Write};
 use crate::format::group_records::{
     CommittedOffset, CurrentAssignment, GroupMetadata, Key, ModernMember, RecordError,
@@ -33,6 +34,8 @@ pub struct GroupCoordinator {
     pub(super) groups: BTreeMap<Arc<str>, ClassicGroup>,
     /// Groups with the consumer protocol; no name is in both.
     pub(super) consumers: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// Groups of other kinds; once the log is loaded, their names are in neither.
+    pub(super) unserved: Unserved,
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
     pub(super) timers: Timers<Timer>,
@@ -50,15 +53,23 @@ impl GroupCoordinator {
         self.groups.len() + self.consumers.len()
     }
 
+    /// The share groups and streams groups in the log. A standalone broker keeps none.
+    pub fn unserved_groups(&self) -> impl Iterator<Item = (&str, UnservedKind)> {
+        self.unserved.iter()
+    }
+
     /// A group that is not there yet; without a member it is nothing but a name for offsets.
     ///
     /// # Errors
-    /// When there are as many as there may be.
+    /// When there are as many as there may be, or a group of another kind has the name.
     pub(super) fn make_group(
         &mut self,
         name: &str,
         now: Timestamp,
     ) -> Result<Arc<str>, GroupError> {
+        if self.unserved.has(name) {
+            return Err(GroupError::GroupIdNotFound);
+        }
         if self.settings.groups_max <= self.count() {
             return Err(GroupError::CoordinatorNotAvailable);
         }
@@ -118,6 +129,9 @@ impl GroupCoordinator {
         if !timeouts.contains(&join.session_timeout_ms) {
             return Err(GroupError::InvalidSessionTimeout);
         }
+        if self.unserved.has(&join.group) {
+            return Err(GroupError::InconsistentGroupProtocol);
+        }
         if has_short_texts(join) { Ok(()) } else { Err(GroupError::UnknownServerError) }
     }
 
@@ -171,8 +185,7 @@ impl GroupCoordinator {
 
     fn take_record(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
         let key = match Key::decode(entry.key) {
-            // Of share and streams groups, which this broker doesn't have.
-            Err(RecordError::Type(10..=15 | 17..=23)) => return Ok(()),
+            Err(RecordError::Type(10..=15 | 17..=23)) => return Ok(self.unserved.replay(entry)?),
             key => key?,
         };
         match key {
@@ -239,7 +252,7 @@ impl GroupCoordinator {
             self.groups.remove(&id);
             self.consumers.insert(id.clone(), ConsumerGroup::new(id.clone()));
         }
-        self.consumers.get_mut(&id).expect("it is there now").apply(change);
+        self.consumers.get_mut(&id).expect("it is there now").replay(change);
         Ok(())
     }
 
@@ -293,6 +306,7 @@ impl Coordinator for GroupCoordinator {
             settings: context.settings.clone(),
             groups: BTreeMap::new(),
             consumers: BTreeMap::new(),
+            unserved: Unserved::new(context.keeps_unserved),
             topics: context.topics.clone(),
             offsets: Offsets::default(),
             timers: Timers::default(),
@@ -317,6 +331,8 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn loaded(&mut self, now: Timestamp) -> GroupOutput {
+        // The offsets of a streams group have made a classic one, whose expiry would delete both.
+        self.groups.retain(|id, _| !self.unserved.has(id));
         self.keep_loaded();
         let mut output = GroupOutput::nothing();
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();

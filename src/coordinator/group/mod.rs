@@ -7,6 +7,7 @@
 //! - `offsets`: what groups have committed, those of open transactions included.
 //! - `commit`, `admin`: the requests about offsets and about groups as a whole.
 //! - [`progress`]: how far groups have read, for monitoring; [`beyond_end`]: further than the log.
+//! - `unserved`: share groups and streams groups, of which only the ids are kept.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
 pub mod answer;
@@ -26,6 +27,7 @@ mod consumers;
 mod convert;
 mod machine;
 mod offsets;
+mod unserved;
 
 #[cfg(test)]
 mod tests;
@@ -37,3 +39,4 @@ pub use offsets::Offsets;
 pub use request::Request;
 pub use settings::{GroupContext, GroupSettings};
 pub use topics::Topics;
+pub use unserved::UnservedKind;

@@ -86,6 +86,8 @@ pub struct GroupContext {
     pub settings: GroupSettings,
     /// The topics that there are.
     pub topics: Arc<dyn Topics>,
+    /// Whether the ids of share groups and streams groups stay taken.
+    pub keeps_unserved: bool,
 }
 
 /// Time that a member has to join once it was added, whatever its session timeout

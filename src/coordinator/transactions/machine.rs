@@ -122,6 +122,10 @@ impl Coordinator for Transactions {
         Transactions::new(*settings)
     }
 
+    fn configure(&mut self, settings: &Settings) {
+        self.settings = *settings;
+    }
+
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
         let record = Record::decode(Some(entry.key), entry.value);
         self.load(record.map_err(|error| ReplayError(error.to_string()))?);

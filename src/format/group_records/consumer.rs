@@ -22,7 +22,7 @@ pub struct TopicPartitions {
 }
 
 /// A member as it subscribes (`ConsumerGroupMemberMetadataValue`).
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ModernMember {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,

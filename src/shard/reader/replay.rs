@@ -12,7 +12,8 @@ use crate::units::{ByteCount, Offset, u64_of};
 
 impl Partition {
     /// All batches from `offset` to the high watermark, one after the other: for replaying a log
-    /// of one's own at start. Damaged batches are reported and left out.
+    /// of one's own at start. Damaged batches are reported and left out. A replica in a cluster
+    /// also gives those that it has stored beyond its high watermark.
     ///
     /// # Errors
     /// As [`Partition::read`]; [`ReadError::Corrupt`] for a batch that is none although its
@@ -24,7 +25,7 @@ impl Partition {
         mut take: impl FnMut(RecordBatch),
     ) -> Result<Offset, ReadError> {
         let mut failed_at = None;
-        while let Some(slice) = self.locate(offset, bytes_max, true).await? {
+        while let Some(slice) = self.locate_stored(offset, bytes_max, true).await? {
             match self.replay_slice(&slice, &mut offset, &mut take).await {
                 Err(error) if error.shows_damage() && failed_at.replace(offset) != Some(offset) => {
                     self.distrust();

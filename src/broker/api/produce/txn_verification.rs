@@ -86,7 +86,7 @@ impl Question {
                 let (Ok(topic), Ok(location)) = (&topic, location) else { continue };
                 let is_open_here = location.shard == broker.shard
                     && broker
-                        .partition(location)
+                        .led_partition(location)
                         .is_ok_and(|it| goes_on(it.producer_state(its.id), its));
                 if !is_open_here {
                     let name =
@@ -107,7 +107,7 @@ impl Question {
     pub async fn put(self, broker: &BrokerShard) -> Verified {
         let Question { id, version, producer, partitions } = self;
         let locations = partitions.values().map(|location| (Ok(*location), producer.id));
-        let states = broker.visit(locations, async |_, it, id| Ok(it.producer_state(id))).await;
+        let states = broker.visit_led(locations, async |_, it, id| Ok(it.producer_state(id))).await;
         let asking = partitions.into_keys().zip(states);
         let asking = asking.filter(|(_, before)| !before.is_ok_and(|it| goes_on(it, producer)));
         let joining = if version < ADDS_FROM { Joining::Asking } else { Joining::Writing };

@@ -8,7 +8,7 @@ use crate::coordinator::group::answer::{DescribedConsumer, DescribedConsumerGrou
 use crate::coordinator::group::consumer::member::without_epochs;
 use crate::coordinator::group::consumer::{Change, Member, MemberState, Partitions};
 use crate::coordinator::group::topics::Topics;
-use crate::format::group_records::{Key, RegularExpression, TargetEpoch};
+use crate::format::group_records::{Key, ModernMember, RegularExpression, TargetEpoch};
 use crate::units::{Timestamp, TopicId};
 
 /// Epoch of a group before its first change, which brings the next one (`ModernGroup`, as of 4.3).
@@ -80,6 +80,17 @@ impl ConsumerGroup {
             Change::Regex(text, Some(resolved)) => drop(self.regexes.insert(text, resolved)),
             Change::Regex(text, None) => drop(self.regexes.remove(&text)),
         }
+    }
+
+    /// The same for a record of the log. Compaction may have left a member's assignment ahead of
+    /// the only record of the member itself, if that was written again later.
+    pub fn replay(&mut self, change: Change) {
+        if let Change::Current(id, Some(_)) = &change
+            && !self.members.contains_key(id)
+        {
+            self.apply(Change::Member(id.clone(), Some(ModernMember::default())));
+        }
+        self.apply(change);
     }
 
     fn remove(&mut self, id: &str) {

@@ -5,6 +5,7 @@ mod consumer;
 mod convert;
 mod histories;
 mod limits;
+mod loading;
 mod members;
 mod offsets;
 mod random;

@@ -74,7 +74,8 @@ impl Topics for TopicTable {
 }
 
 fn context(settings: &GroupSettings, topics: &TopicTable) -> GroupContext {
-    GroupContext { settings: settings.clone(), topics: Arc::new(topics.clone()) }
+    let topics = Arc::new(topics.clone());
+    GroupContext { settings: settings.clone(), topics, keeps_unserved: true }
 }
 
 /// What stands in the log.

@@ -3,78 +3,69 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use uringlog::replica::follower::{Ask, Bound, EpochEnd, Key, code};
-use uringlog::units::{BrokerId, LeaderEpoch, Offset};
+use uringlog::replica::follower::{Ask, Bound, EpochEnd, Key};
+use uringlog::replica::leader::code;
+use uringlog::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
 
-use super::controller::{Controller, Image, MIN_ISR, Proposal};
-use super::log::{self, Batch, Log};
-use super::sessions::Sessions;
-
-const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-const UNKNOWN_LEADER_EPOCH: i16 = 75;
-const UNKNOWN_TOPIC_ID: i16 = 100;
+use super::broker::{Broker, Presumed, Reading, Replica, Sender};
+use super::controller::{Controller, Image, Proposal};
+use super::log::{Batch, Log};
 
 pub struct Apache {
-    pub id: BrokerId,
-    /// `None` while it is down.
-    pub broker_epoch: Option<i64>,
-    pub was_stop_clean: bool,
-    pub image: Rc<Image>,
-    pub logs: BTreeMap<Key, Log>,
-    pub leading: BTreeMap<Key, Leadership>,
-    pub sessions: Sessions,
+    id: BrokerId,
+    broker_epoch: Option<i64>,
+    was_stop_clean: bool,
+    image: Rc<Image>,
+    logs: BTreeMap<Key, Log>,
+    leading: BTreeMap<Key, Leadership>,
 }
 
-pub struct Leadership {
+struct Leadership {
     epoch: LeaderEpoch,
     start: Offset,
-    partition_epoch: u32,
+    partition_epoch: i32,
     /// The ISR that it has asked for.
-    pub pending: Option<Proposal>,
+    pending: Option<Proposal>,
     /// Offset and broker epoch of each follower's last fetch.
     followers: BTreeMap<BrokerId, (Offset, i64)>,
 }
 
-/// One partition of an answer.
-#[derive(Clone, Default, Debug)]
-pub struct Reading {
-    pub error: i16,
-    pub high_watermark: Option<Offset>,
-    pub log_start: Option<Offset>,
-    pub diverging: Option<EpochEnd>,
-    pub batches: Vec<Batch>,
-}
-
-impl Apache {
-    pub fn new(id: BrokerId) -> Apache {
-        let (image, logs, leading, sessions) = Default::default();
-        Apache { id, broker_epoch: None, was_stop_clean: false, image, logs, leading, sessions }
+impl Broker for Apache {
+    fn broker_epoch(&self) -> Option<i64> {
+        self.broker_epoch
     }
 
-    pub fn start(&mut self, controller: &mut Controller) {
+    fn image(&self) -> &Image {
+        &self.image
+    }
+
+    fn replica(&self, key: Key) -> Option<Replica<'_>> {
+        let Log { batches, start, high_watermark, end, .. } = self.logs.get(&key)?;
+        Some(Replica { batches, start: *start, high_watermark: *high_watermark, end: *end })
+    }
+
+    fn presumed(&self, key: Key) -> Option<Presumed> {
+        let leadership = self.leading.get(&key)?;
+        Some(Presumed {
+            epoch: leadership.epoch,
+            maximal_isr: self.maximal_isr(key).collect(),
+            is_changing_isr: leadership.pending.is_some(),
+            tells_latest: leadership.start <= self.logs[&key].high_watermark,
+        })
+    }
+
+    fn start(&mut self, controller: &mut Controller, now: Timestamp) {
         self.broker_epoch = Some(controller.register(self.id, self.was_stop_clean));
-        self.apply(controller.image().clone());
+        self.apply(controller.image().clone(), now);
     }
 
-    /// With `lost`, so many offsets at the end of each log were only in the page cache.
-    pub fn stop(&mut self, lost: Option<u64>) {
-        (self.broker_epoch, self.was_stop_clean) = (None, lost.is_none());
-        self.leading.clear();
-        self.sessions.evict();
-        for (log, lost) in self.logs.values_mut().filter_map(|log| Some((log, lost?))) {
-            log.truncate(Offset(log.end.0.saturating_sub(lost)).max(log.start));
-        }
-    }
-
-    pub fn apply(&mut self, image: Rc<Image>) {
-        self.logs.retain(|key, _| image.partitions.contains_key(key));
+    fn apply(&mut self, image: Rc<Image>, _: Timestamp) {
+        let held = || image.partitions.iter().filter(|it| it.1.replicas.contains(&self.id));
+        self.logs.retain(|key, _| held().any(|it| it.0 == key));
         self.leading.retain(|key, leadership| {
             image.partitions.get(key).is_some_and(|it| it.leader_epoch == leadership.epoch)
         });
-        self.image = image.clone();
-        for (key, partition) in
-            image.partitions.iter().filter(|it| it.1.replicas.contains(&self.id))
-        {
+        for (key, partition) in held() {
             let log = self.logs.entry(*key).or_default();
             if partition.leader == Some(self.id) {
                 let leadership = self.leading.entry(*key).or_insert_with(|| {
@@ -88,40 +79,56 @@ impl Apache {
                 leadership.followers.retain(|id, _| partition.replicas.contains(id));
             }
         }
+        self.image = image;
         Vec::from_iter(self.leading.keys().copied()).into_iter().for_each(|it| self.advance(it));
     }
 
-    pub fn produce(&mut self, key: Key, id: u32, records: u64) {
+    fn produce(&mut self, key: Key, id: u32, records: u64) {
         if let Some((leadership, log)) = self.leading.get(&key).zip(self.logs.get_mut(&key)) {
             let (base, previous) = (log.end, log.batches.last().map_or(0, |it| it.id));
             log.append(Batch { base, next: base + records, epoch: leadership.epoch, id, previous });
+            self.advance(key);
         }
     }
 
-    /// Serves one partition of a follower's fetch.
-    pub fn read(&mut self, (key, ask): (Key, Ask), by: (BrokerId, i64), limit: usize) -> Reading {
+    fn delete_records(&mut self, key: Key, before: Offset) {
+        if let Some(log) = self.logs.get_mut(&key).filter(|_| self.leading.contains_key(&key)) {
+            log.raise_start(before);
+        }
+    }
+
+    fn read(&mut self, (key, ask): (Key, Ask), by: Sender, limit: usize) -> Reading {
         let diverging = match self.check(key, ask, by) {
             Ok(diverging) => diverging,
-            Err(error) => return Reading { error, ..Reading::default() },
+            Err(error) => return Reading::refused(error),
         };
-        let log = &self.logs[&key];
-        let limit = if diverging.is_some() { 0 } else { limit };
-        let reading = Reading {
-            error: code::NONE,
-            high_watermark: Some(log.high_watermark),
-            log_start: Some(log.start),
-            diverging,
-            batches: log::from(&log.batches, ask.offset).iter().take(limit).copied().collect(),
-        };
+        let log = self.replica(key).expect("a leader has one");
+        let reading = Reading::of(log, diverging, (ask.offset, limit));
         if diverging.is_none() {
             self.count_fetch(key, ask.offset, by);
         }
         reading
     }
 
-    pub fn list(&self, key: Key, epoch: LeaderEpoch, bound: Bound) -> Result<Offset, i16> {
+    fn list(&self, key: Key, epoch: LeaderEpoch, bound: Bound) -> Result<Offset, i16> {
         let log = self.led_log(key, epoch)?;
         Ok(if bound == Bound::Latest { log.end } else { log.start })
+    }
+}
+
+impl Apache {
+    pub fn new(id: BrokerId) -> Apache {
+        let (image, logs, leading) = Default::default();
+        Apache { id, broker_epoch: None, was_stop_clean: false, image, logs, leading }
+    }
+
+    /// With `lost`, so many offsets at the end of each log were only in the page cache.
+    pub fn stop(&mut self, lost: Option<u64>) {
+        (self.broker_epoch, self.was_stop_clean) = (None, lost.is_none());
+        self.leading.clear();
+        for (log, lost) in self.logs.values_mut().filter_map(|log| Some((log, lost?))) {
+            log.truncate(Offset(log.end.0.saturating_sub(lost)).max(log.start));
+        }
     }
 
     /// Asks for an ISR without a follower, as after `replica.lag.time.max.ms`.
@@ -132,27 +139,32 @@ impl Apache {
         }
     }
 
+    /// It hears of all outcomes but INELIGIBLE_REPLICA from the image.
     pub fn send_proposal(&mut self, key: Key, controller: &mut Controller) {
         if let Some(leadership) = self.leading.get_mut(&key) {
-            leadership.pending.take_if(|it| !controller.alter(it.clone()));
+            let refusal = Err(code::INELIGIBLE_REPLICA);
+            leadership.pending.take_if(|it| controller.alter(self.id, it) == refusal);
         }
     }
 
-    /// One whole round as a follower, without a network in between.
-    pub fn follow(&mut self, key: Key, leader: &mut Apache, limit: usize) {
-        let (Some(log), Some(broker_epoch)) = (self.logs.get_mut(&key), self.broker_epoch) else {
-            return;
-        };
+    /// What it asks its leader for.
+    pub fn ask(&self, key: Key) -> Option<Ask> {
+        let log = self.logs.get(&key)?;
         let leader_epoch = self.image.partitions[&key].leader_epoch;
-        let (offset, last_epoch) = (log.end, log.last_epoch());
-        let ask = Ask { leader_epoch, offset, last_epoch, log_start: log.start };
-        let reading = leader.read((key, ask), (self.id, broker_epoch), limit);
-        match (reading.error, reading.diverging) {
-            (code::NONE, Some(theirs)) => match log.epochs.end_offset_for(theirs.epoch, offset) {
+        let last_epoch = log.last_epoch();
+        Some(Ask { leader_epoch, offset: log.end, last_epoch, log_start: log.start })
+    }
+
+    /// Takes the answer to that. `theirs` is what ListOffsets would tell.
+    pub fn follow(&mut self, key: Key, reading: Reading, theirs: Option<(Offset, Offset)>) {
+        let log = self.logs.get_mut(&key).expect("it has asked");
+        let offset = log.end;
+        match (reading.error, reading.diverging, theirs) {
+            (0, Some(theirs), _) => match log.epochs.end_offset_for(theirs.epoch, offset) {
                 (epoch, Some(end)) if epoch != theirs.epoch => log.truncate(end),
                 (_, end) => log.truncate(end.unwrap_or(offset).min(theirs.end)),
             },
-            (code::NONE, None) => {
+            (0, None, _) => {
                 if let Some(first) = reading.batches.first().filter(|it| it.base < offset) {
                     log.restart(first.base);
                 }
@@ -161,30 +173,29 @@ impl Apache {
                 log.high_watermark = high_watermark.clamp(log.start, log.end);
                 log.raise_start(reading.log_start.expect("there is no error"));
             }
-            (code::OFFSET_OUT_OF_RANGE, _) => match &leader.logs[&key] {
-                theirs if theirs.end < offset => log.truncate(theirs.end),
-                theirs if offset < theirs.start => log.restart(theirs.start),
-                _ => {}
-            },
+            (code::OFFSET_OUT_OF_RANGE, _, Some((_, end))) if end < offset => log.truncate(end),
+            (code::OFFSET_OUT_OF_RANGE, _, Some((start, _))) if offset < start => {
+                log.restart(start)
+            }
             _ => {}
         }
     }
 
     fn led_log(&self, key: Key, epoch: LeaderEpoch) -> Result<&Log, i16> {
-        let partition = self.image.partitions.get(&key).ok_or(UNKNOWN_TOPIC_ID)?;
+        let partition = self.image.partitions.get(&key).ok_or(code::UNKNOWN_TOPIC_ID)?;
         match partition.leader_epoch {
             ours if epoch < ours => Err(code::FENCED_LEADER_EPOCH),
-            ours if ours < epoch => Err(UNKNOWN_LEADER_EPOCH),
-            _ if !self.leading.contains_key(&key) => Err(NOT_LEADER_OR_FOLLOWER),
+            ours if ours < epoch => Err(code::UNKNOWN_LEADER_EPOCH),
+            _ if !self.leading.contains_key(&key) => Err(code::NOT_LEADER_OR_FOLLOWER),
             _ => Ok(&self.logs[&key]),
         }
     }
 
     /// The checks of a fetch, in Kafka's order.
-    fn check(&self, key: Key, ask: Ask, by: (BrokerId, i64)) -> Result<Option<EpochEnd>, i16> {
+    fn check(&self, key: Key, ask: Ask, by: Sender) -> Result<Option<EpochEnd>, i16> {
         let log = self.led_log(key, ask.leader_epoch)?;
-        if !self.image.partitions[&key].replicas.contains(&by.0) {
-            return Err(UNKNOWN_LEADER_EPOCH);
+        if !self.image.partitions[&key].replicas.contains(&by.id) {
+            return Err(code::UNKNOWN_LEADER_EPOCH);
         }
         if ask.offset < log.start {
             return Err(code::OFFSET_OUT_OF_RANGE);
@@ -199,13 +210,13 @@ impl Apache {
         if log.end < ask.offset {
             return Err(code::OFFSET_OUT_OF_RANGE);
         }
-        match by.1 != -1 && by.1 < self.image.brokers[&by.0].epoch {
-            true => Err(NOT_LEADER_OR_FOLLOWER),
+        match by.broker_epoch != -1 && by.broker_epoch < self.image.brokers[&by.id].epoch {
+            true => Err(code::NOT_LEADER_OR_FOLLOWER),
             false => Ok(None),
         }
     }
 
-    fn count_fetch(&mut self, key: Key, offset: Offset, (id, broker_epoch): (BrokerId, i64)) {
+    fn count_fetch(&mut self, key: Key, offset: Offset, Sender { id, broker_epoch, .. }: Sender) {
         let leadership = self.leading.get_mut(&key).expect("it was checked");
         leadership.followers.insert(id, (offset, broker_epoch));
         let isr = &self.image.partitions[&key].isr;
@@ -222,20 +233,24 @@ impl Apache {
         if let Some(leadership) = self.leading.get_mut(&key) {
             let epoch = |id| leadership.followers.get(&id).map_or(-1, |it| it.1);
             let isr = isr.into_iter().map(|id| (id, epoch(id))).collect();
-            let partition_epoch = leadership.partition_epoch;
-            leadership.pending.get_or_insert(Proposal { key, partition_epoch, isr });
+            let (leader_epoch, partition_epoch) = (leadership.epoch, leadership.partition_epoch);
+            leadership.pending.get_or_insert(Proposal { key, leader_epoch, partition_epoch, isr });
         }
+    }
+
+    fn maximal_isr(&self, key: Key) -> impl Iterator<Item = BrokerId> {
+        let proposed = self.leading[&key].pending.iter().flat_map(|it| &it.isr).map(|it| it.0);
+        self.image.partitions[&key].isr.iter().copied().chain(proposed)
     }
 
     /// The high watermark is the least end in the maximal ISR, and stands still below min ISR.
     fn advance(&mut self, key: Key) {
-        let (leadership, isr) = (&self.leading[&key], &self.image.partitions[&key].isr);
-        let log = self.logs.get_mut(&key).expect("a leader has one");
-        let proposed = leadership.pending.iter().flat_map(|it| &it.isr).map(|it| it.0);
-        let followers = isr.iter().copied().chain(proposed).filter(|it| *it != self.id);
-        let ends = followers.map(|id| leadership.followers.get(&id).map_or(Offset(0), |it| it.0));
-        if MIN_ISR <= isr.len() {
-            log.high_watermark = ends.fold(log.end, Offset::min).max(log.high_watermark);
+        let end_of = |id| self.leading[&key].followers.get(&id).map_or(Offset(0), |it| it.0);
+        let ends = self.maximal_isr(key).filter(|it| *it != self.id).map(end_of);
+        let least = ends.fold(self.logs[&key].end, Offset::min);
+        if self.image.min_isr_of(key) <= self.image.partitions[&key].isr.len() {
+            let log = self.logs.get_mut(&key).expect("a leader has one");
+            log.high_watermark = least.max(log.high_watermark);
         }
     }
 }

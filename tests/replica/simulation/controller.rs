@@ -1,50 +1,57 @@
-//! A KRaft controller: registrations, fencing, elections with ELR (KIP-966), and ISR changes.
+//! A KRaft controller: registrations, fencing, elections with ELR (KIP-966), ISR changes and
+//! reassignments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use uringlog::replica::follower::Key;
+use uringlog::replica::leader::{Committed, code};
 use uringlog::units::{BrokerId, LeaderEpoch};
 
-/// The broker with the real follower. The others are models of Apache Kafka.
-pub const NODE: BrokerId = BrokerId(4);
-pub const APACHES: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
-pub const MIN_ISR: usize = 2;
+pub const CONTROLLER: BrokerId = BrokerId(0);
+pub const BROKERS: [BrokerId; 4] = [BrokerId(1), BrokerId(2), BrokerId(3), BrokerId(4)];
 
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Image {
     /// Its place in the metadata log.
     pub offset: usize,
-    pub brokers: BTreeMap<BrokerId, Broker>,
+    pub min_isr: usize,
+    pub brokers: BTreeMap<BrokerId, Member>,
     pub partitions: BTreeMap<Key, Registration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Broker {
+pub struct Member {
     pub epoch: i64,
     pub is_fenced: bool,
+    pub is_shutting_down: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Registration {
     pub replicas: Vec<BrokerId>,
+    /// The replicas after the reassignment that is under way.
+    pub target: Option<Vec<BrokerId>>,
     pub isr: Vec<BrokerId>,
     pub elr: Vec<BrokerId>,
     pub leader: Option<BrokerId>,
+    /// It is elected when the ISR and the ELR are both empty.
+    pub last_leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
-    pub partition_epoch: u32,
-    /// Whether the node has assigned its replica to the directory LOST.
-    pub is_lost: bool,
+    pub partition_epoch: i32,
+    /// The replicas that are assigned to the directory LOST.
+    pub lost: BTreeSet<BrokerId>,
     pub is_throttled: bool,
     /// After that, committed records may be gone.
     pub had_unclean_election: bool,
 }
 
-/// AlterPartition.
+/// One partition of AlterPartition.
 #[derive(Clone, Debug)]
 pub struct Proposal {
     pub key: Key,
-    pub partition_epoch: u32,
+    pub leader_epoch: LeaderEpoch,
+    pub partition_epoch: i32,
     /// With the broker epochs of their fetches.
     pub isr: Vec<(BrokerId, i64)>,
 }
@@ -52,6 +59,20 @@ pub struct Proposal {
 pub struct Controller {
     /// Every image so far. Brokers apply them late, and skip some.
     pub images: Vec<Rc<Image>>,
+    /// The replicas that have lost records and not joined the ISR since. No real controller knows
+    /// this. It only tells whether electing the last leader is an unclean election.
+    pub lossy: BTreeSet<(Key, BrokerId)>,
+}
+
+impl Member {
+    pub fn is_active(self) -> bool {
+        !self.is_fenced && !self.is_shutting_down
+    }
+
+    /// An old broker names no epoch in its fetches, and is let in.
+    pub fn is_eligible(self, epoch: i64) -> bool {
+        self.is_active() && (epoch == -1 || epoch == self.epoch)
+    }
 }
 
 impl Registration {
@@ -59,41 +80,98 @@ impl Registration {
         self.isr.iter().chain(&self.elr).copied()
     }
 
-    /// Who leaves an ISR that is too small stays eligible, since the high watermark stands still.
-    pub fn set_isr(&mut self, isr: Vec<BrokerId>) {
-        let left = self.candidates().filter(|it| isr.len() < MIN_ISR && !isr.contains(it));
-        self.elr = left.collect();
-        self.isr = isr;
-    }
-
-    pub fn leave_isr(&mut self, broker: BrokerId) {
-        self.set_isr(self.isr.iter().copied().filter(|it| *it != broker).collect());
+    /// Those among whom an election chooses.
+    pub fn successors(&self) -> &[BrokerId] {
+        let ranks = [&self.isr[..], &self.elr, self.last_leader.as_slice()];
+        ranks.into_iter().find(|it| !it.is_empty()).unwrap_or_default()
     }
 
     pub fn set_leader(&mut self, leader: Option<BrokerId>) {
+        self.last_leader = leader.or(self.last_leader);
         self.leader = leader;
         self.leader_epoch.0 += 1;
     }
 
-    fn elect(&mut self, brokers: &BTreeMap<BrokerId, Broker>) {
-        if self.leader.is_some_and(|it| self.isr.contains(&it)) {
+    /// `Image::settle` decides whether those who leave stay eligible.
+    fn set_isr(&mut self, isr: Vec<BrokerId>) {
+        self.elr = self.candidates().filter(|it| !isr.contains(it)).collect();
+        self.isr = isr;
+    }
+
+    fn leave_isr(&mut self, broker: BrokerId) {
+        self.set_isr(self.isr.iter().copied().filter(|it| *it != broker).collect());
+    }
+
+    fn end_reassignment(&mut self) {
+        let Some(target) = self.target.take_if(|it| it.iter().all(|it| self.isr.contains(it)))
+        else {
             return;
+        };
+        let has_removed = target.len() < self.replicas.len();
+        self.lost.retain(|it| target.contains(it));
+        (self.isr, self.elr, self.replicas) = (target.clone(), Vec::new(), target);
+        if has_removed && self.leader.is_some_and(|it| self.isr.contains(&it)) {
+            self.set_leader(self.leader);
         }
-        let among = if self.isr.is_empty() { &self.elr } else { &self.isr };
-        let is_online = |it: &BrokerId| !(brokers[it].is_fenced || *it == NODE && self.is_lost);
+    }
+
+    /// Returns the new leader if it was neither in the ISR nor in the ELR.
+    fn elect(&mut self, brokers: &BTreeMap<BrokerId, Member>) -> Option<BrokerId> {
+        if self.leader.is_some_and(|it| self.isr.contains(&it)) {
+            return None;
+        }
+        let among = self.successors();
+        let is_online = |it: &BrokerId| brokers[it].is_active() && !self.lost.contains(it);
         let elected = self.replicas.iter().copied().find(|it| among.contains(it) && is_online(it));
+        let unproven = elected.filter(|_| self.candidates().next().is_none());
         if elected != self.leader {
             self.set_leader(elected);
         }
         if self.isr.is_empty() {
             self.set_isr(Vec::from_iter(elected));
         }
+        unproven
+    }
+}
+
+impl Image {
+    pub fn min_isr_of(&self, key: Key) -> usize {
+        self.min_isr.min(self.partitions[&key].replicas.len())
+    }
+
+    /// The checks of AlterPartition, in Kafka's order.
+    pub fn check(&self, by: BrokerId, proposal: &Proposal) -> Result<(), i16> {
+        let partition = self.partitions.get(&proposal.key).ok_or(code::UNKNOWN_TOPIC_ID)?;
+        let is_eligible = |(id, epoch): &(BrokerId, i64)| self.brokers[id].is_eligible(*epoch);
+        let failures = [
+            (partition.partition_epoch < proposal.partition_epoch, code::NOT_CONTROLLER),
+            (proposal.leader_epoch < partition.leader_epoch, code::FENCED_LEADER_EPOCH),
+            (partition.leader != Some(by), code::INVALID_REQUEST),
+            (proposal.partition_epoch < partition.partition_epoch, code::INVALID_UPDATE_VERSION),
+            (!proposal.isr.iter().all(is_eligible), code::INELIGIBLE_REPLICA),
+        ];
+        failures.into_iter().find(|it| it.0).map_or(Ok(()), |it| Err(it.1))
+    }
+
+    /// What follows from a change, in the same record.
+    fn settle(&mut self, lossy: &BTreeSet<(Key, BrokerId)>) {
+        for (key, partition) in &mut self.partitions {
+            partition.end_reassignment();
+            let unproven = partition.elect(&self.brokers);
+            partition.had_unclean_election |=
+                unproven.is_some_and(|it| lossy.contains(&(*key, it)));
+            // Only below min ISR does the high watermark stand still for those who have left.
+            if self.min_isr.min(partition.replicas.len()) <= partition.isr.len() {
+                partition.elr.clear();
+            }
+        }
     }
 }
 
 impl Controller {
     pub fn new() -> Controller {
-        Controller { images: vec![Rc::default()] }
+        let images = vec![Rc::new(Image { min_isr: 2, ..Image::default() })];
+        Controller { images, lossy: BTreeSet::new() }
     }
 
     pub fn image(&self) -> &Rc<Image> {
@@ -105,9 +183,9 @@ impl Controller {
         let before = self.image();
         let mut image = Image::clone(before);
         change(&mut image);
+        image.settle(&self.lossy);
         for (key, partition) in &mut image.partitions {
-            partition.elect(&image.brokers);
-            partition.partition_epoch += u32::from(before.partitions.get(key) != Some(partition));
+            partition.partition_epoch += i32::from(before.partitions.get(key) != Some(partition));
         }
         if image != **before {
             self.images.push(Rc::new(Image { offset: self.images.len(), ..image }));
@@ -126,7 +204,7 @@ impl Controller {
     pub fn register(&mut self, id: BrokerId, was_clean: bool) -> i64 {
         let epoch = i64::try_from(self.images.len()).expect("small");
         self.change(|image| {
-            image.brokers.insert(id, Broker { epoch, is_fenced: true });
+            image.brokers.insert(id, Member { epoch, is_fenced: true, is_shutting_down: false });
             for partition in image.partitions.values_mut() {
                 partition.leave_isr(id);
                 partition.elr.retain(|it| was_clean || *it != id);
@@ -136,32 +214,44 @@ impl Controller {
     }
 
     pub fn set_fenced(&mut self, id: BrokerId, is_fenced: bool) {
-        if self.image().brokers[&id].is_fenced == is_fenced {
-            return;
+        if self.image().brokers[&id].is_fenced != is_fenced {
+            self.change_member(id, |it| it.is_fenced = is_fenced);
         }
-        self.change(|image| {
-            image.brokers.get_mut(&id).expect("registered").is_fenced = is_fenced;
-            image.partitions.values_mut().filter(|_| is_fenced).for_each(|it| it.leave_isr(id));
+    }
+
+    pub fn begin_shutdown(&mut self, id: BrokerId) {
+        self.change_member(id, |it| it.is_shutting_down = true);
+    }
+
+    pub fn alter(&mut self, by: BrokerId, proposal: &Proposal) -> Result<Committed, i16> {
+        self.image().check(by, proposal)?;
+        let (key, isr) = (proposal.key, Vec::from_iter(proposal.isr.iter().map(|it| it.0)));
+        let before = self.image().clone();
+        for id in isr.iter().filter(|it| !before.partitions[&key].isr.contains(it)) {
+            self.lossy.remove(&(key, *id));
+        }
+        self.change_partition(key, |it| it.set_isr(isr));
+        let Registration { leader, leader_epoch, partition_epoch, isr, .. } =
+            self.image().partitions[&key].clone();
+        let leader = leader.filter(|it| *it == by).ok_or(code::NEW_LEADER_ELECTED)?;
+        Ok(Committed { leader, leader_epoch, partition_epoch, isr })
+    }
+
+    /// One partition of AssignReplicasToDirs. A replica that is given up may stay in the ELR.
+    pub fn assign(&mut self, (key, id): (Key, BrokerId), is_lost: bool) {
+        self.change_partition(key, |it| {
+            it.lost.remove(&id);
+            if is_lost && it.replicas.contains(&id) {
+                it.lost.insert(id);
+                it.leave_isr(id);
+            }
         });
     }
 
-    /// `false` is INELIGIBLE_REPLICA. A leader hears of all other outcomes from the image.
-    pub fn alter(&mut self, Proposal { key, partition_epoch, isr }: Proposal) -> bool {
-        let image = self.image();
-        if image.partitions.get(&key).is_none_or(|it| it.partition_epoch != partition_epoch) {
-            return true;
-        }
-        let is_eligible = isr.iter().all(|(id, epoch)| image.brokers[id].is_eligible(*epoch));
-        if is_eligible {
-            self.change_partition(key, |it| it.set_isr(isr.iter().map(|it| it.0).collect()));
-        }
-        is_eligible
-    }
-
     pub fn elect_uncleanly(&mut self, key: Key, leader: BrokerId) {
-        let is_fenced = self.image().brokers[&leader].is_fenced;
+        let is_active = self.image().brokers[&leader].is_active();
         self.change_partition(key, |it| {
-            if !is_fenced && it.replicas.contains(&leader) {
+            if is_active && it.replicas.contains(&leader) && !it.lost.contains(&leader) {
                 (it.isr, it.elr, it.had_unclean_election) = (vec![leader], Vec::new(), true);
                 it.set_leader(Some(leader));
             }
@@ -170,32 +260,36 @@ impl Controller {
 
     pub fn create(&mut self, key: Key, replicas: Vec<BrokerId>) {
         self.change(|image| {
-            let mut new = Registration { isr: replicas.clone(), replicas, ..Default::default() };
-            for (id, _) in image.brokers.iter().filter(|(_, it)| it.is_fenced) {
-                new.leave_isr(*id);
-            }
+            let is_active = |it: &BrokerId| image.brokers[it].is_active();
+            let (isr, elr) = replicas.iter().copied().partition(is_active);
+            let new = Registration { isr, elr, replicas, ..Default::default() };
             image.partitions.insert(key, Registration { leader_epoch: LeaderEpoch::NONE, ..new });
         });
     }
 
-    /// Gives the node a replica, or takes it away if the others are enough.
-    pub fn reassign(&mut self, key: Key) {
+    pub fn reassign(&mut self, key: Key, target: Vec<BrokerId>) {
         self.change_partition(key, |it| {
-            if !it.replicas.contains(&NODE) {
-                it.replicas.push(NODE);
-            } else if MIN_ISR <= it.isr.iter().filter(|it| **it != NODE).count() {
-                it.leave_isr(NODE);
-                it.replicas.retain(|it| *it != NODE);
-                it.is_lost = false;
-                it.set_leader(it.leader);
-            }
+            it.replicas.retain(|it| !target.contains(it));
+            it.replicas.splice(..0, target.iter().copied());
+            it.target = Some(target);
         });
     }
-}
 
-impl Broker {
-    /// An old broker names no epoch in its fetches, and is let in.
-    pub fn is_eligible(self, epoch: i64) -> bool {
-        !self.is_fenced && (epoch == -1 || epoch == self.epoch)
+    /// What was eligible under the old value need not be under the new one.
+    pub fn set_min_isr(&mut self, min_isr: usize) {
+        self.change(|image| {
+            image.min_isr = min_isr;
+            image.partitions.values_mut().for_each(|it| it.elr.clear());
+        });
+    }
+
+    fn change_member(&mut self, id: BrokerId, change: impl FnOnce(&mut Member)) {
+        self.change(|image| {
+            let member = image.brokers.get_mut(&id).expect("registered");
+            change(member);
+            if !member.is_active() {
+                image.partitions.values_mut().for_each(|it| it.leave_isr(id));
+            }
+        });
     }
 }

@@ -1,25 +1,35 @@
 //! What goes wrong in a history, what operators do, and how it all ends.
 
-use uringlog::replica::follower::{Fetch, Key};
+use uringlog::log::Durability;
+use uringlog::replica::assignment::Health;
+use uringlog::replica::follower::Key;
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
-use super::controller::{APACHES, NODE};
-use super::network::Message;
+use super::controller::{BROKERS, CONTROLLER};
+use super::node::Failure;
 use super::world::World;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Fault {
     Fence,
-    StopApache,
-    CrashApache,
-    CrashNode,
-    EmptyNode,
-    ShutDownNode,
+    /// A controlled shutdown begins.
+    ShutDown,
+    /// The broker loses what was only in its page cache.
+    Crash,
+    /// It loses its directory.
+    Wipe,
+    /// All nodes crash at once.
+    CutPower,
     Elect,
-    /// A leader stops replicating and is then deposed, with records that only the node may have.
+    /// A follower stops fetching and is then elected, while others have more records.
     Depose,
     ElectUncleanly,
+    /// Nodes go on turning to a controller that has lost its office.
+    FailOver,
+    /// In one direction.
+    CutLink,
     ShrinkIsr,
+    ChangeMinIsr,
     PauseImages,
     PauseWork,
     DeleteRecords,
@@ -27,23 +37,28 @@ pub enum Fault {
     RecreateTopic,
     EvictSessions,
     Throttle,
-    FailReplica,
+    FailReplica(Failure),
     Checkpoint,
 }
 
 /// All but unclean elections, the more telling ones more than once.
 pub const CLEAN: &[Fault] = &[
     Fault::Fence,
-    Fault::StopApache,
-    Fault::CrashApache,
-    Fault::CrashNode,
-    Fault::EmptyNode,
-    Fault::ShutDownNode,
+    Fault::Fence,
+    Fault::ShutDown,
+    Fault::Crash,
+    Fault::Crash,
+    Fault::Wipe,
+    Fault::CutPower,
     Fault::Elect,
     Fault::Elect,
     Fault::Depose,
     Fault::Depose,
+    Fault::FailOver,
+    Fault::CutLink,
+    Fault::CutLink,
     Fault::ShrinkIsr,
+    Fault::ChangeMinIsr,
     Fault::PauseImages,
     Fault::PauseImages,
     Fault::PauseWork,
@@ -52,101 +67,145 @@ pub const CLEAN: &[Fault] = &[
     Fault::RecreateTopic,
     Fault::EvictSessions,
     Fault::Throttle,
-    Fault::FailReplica,
+    Fault::FailReplica(Failure::NoSpace),
+    Fault::FailReplica(Failure::Damaged),
     Fault::Checkpoint,
 ];
 
 pub fn inject(world: &mut World, fault: Fault) {
-    let (keys, apache) = (world.keys(), world.random.of(&APACHES));
-    let (key, any) = (world.random.of(&keys), world.random.of(&[apache, apache, NODE]));
-    let until = Timestamp(world.now.0 + world.random.of(&[100, 300, 700]));
+    let (keys, id) = (world.keys(), world.random.of(&BROKERS));
+    let key = world.random.of(&keys);
+    let until = Timestamp(world.now.0 + world.random.of(&[100, 300, 700, 1200]));
     match fault {
-        Fault::Fence => world.controller.set_fenced(any, true),
-        Fault::StopApache | Fault::CrashApache => stop_apache(world, apache, fault),
-        Fault::CrashNode | Fault::EmptyNode | Fault::ShutDownNode => stop_node(world, fault),
-        Fault::Elect => elect(world, key, apache),
-        Fault::Depose => depose(world, key, apache),
-        Fault::ElectUncleanly => world.controller.elect_uncleanly(key, apache),
-        Fault::ShrinkIsr => world.apaches.values_mut().for_each(|it| it.shrink(key, any)),
-        Fault::PauseImages => drop(world.images_paused.insert(any, until)),
-        Fault::PauseWork => drop(world.work_paused.insert(any, until)),
+        Fault::Fence => world.controller.set_fenced(id, true),
+        Fault::ShutDown => shut_down(world, id),
+        Fault::Crash | Fault::Wipe => crash(world, id, fault),
+        Fault::CutPower => cut_power(world),
+        Fault::Elect => elect(world, key, id),
+        Fault::Depose => depose(world, key, id),
+        Fault::ElectUncleanly => world.controller.elect_uncleanly(key, id),
+        Fault::FailOver => fail_over(world),
+        Fault::CutLink => {
+            let other = world.random.of(&[&BROKERS[..], &[CONTROLLER]].concat());
+            let link = world.random.of(&[(id, other), (other, id)]);
+            world.network.cuts.insert(link, until);
+        }
+        Fault::ShrinkIsr => world.apaches.values_mut().for_each(|it| it.shrink(key, id)),
+        Fault::ChangeMinIsr => world.controller.set_min_isr(world.random.of(&[1, 2, 2, 3])),
+        Fault::PauseImages => _ = world.images_paused.insert(id, until),
+        Fault::PauseWork => _ = world.work_paused.insert(id, until),
         Fault::DeleteRecords => delete_records(world, key),
-        Fault::Reassign => world.controller.reassign(key),
+        Fault::Reassign => {
+            let target = world.some_replicas();
+            world.controller.reassign(key, target);
+        }
         Fault::RecreateTopic => {
-            world.controller.change(|image| drop(image.partitions.remove(&key)));
+            world.controller.change(|image| _ = image.partitions.remove(&key));
             world.create_topic();
         }
         Fault::EvictSessions => {
-            let is_full = world.random.one_in(3);
-            world.apache(apache).sessions.evict();
-            world.apache(apache).sessions.is_full = is_full;
+            let sessions = world.sessions.entry(id).or_default();
+            sessions.evict();
+            sessions.is_full = world.random.one_in(3);
         }
         Fault::Throttle => world.controller.change_partition(key, |it| it.is_throttled ^= true),
-        Fault::FailReplica if world.is_up(NODE) && world.node.stores.0.contains_key(&key) => {
-            world.node.failed.insert(key);
-            world.node.update(world.now);
-        }
-        Fault::FailReplica => {}
-        Fault::Checkpoint => world.node.stores.0.values_mut().for_each(|it| it.checkpoint()),
+        Fault::FailReplica(failure) => fail_replica(world, (key, id), failure),
+        Fault::Checkpoint => checkpoint(world, id),
     }
 }
 
-/// Mends one thing.
+/// Mends one broker.
 pub fn repair(world: &mut World, id: BrokerId) {
-    if id == NODE && world.node.is_shutting_down {
-        world.node.stop(true);
+    if world.is_up(id) && world.controller.image().brokers[&id].is_shutting_down {
+        world.nodes.get_mut(&id).into_iter().for_each(|it| it.stop(true));
+        world.apaches.get_mut(&id).into_iter().for_each(|it| it.stop(None));
     }
     world.revive(id);
-    if id == NODE {
-        world.keys().into_iter().for_each(|key| heal(world, key));
-    }
-}
-
-/// What an operator does about a partition whose only candidate is the node, which cannot lead.
-pub fn elect_the_leaderless(world: &mut World) {
-    for (key, partition) in world.controller.image().partitions.clone() {
-        if partition.leader.is_none() && partition.candidates().all(|it| it == NODE) {
-            world.controller.elect_uncleanly(key, partition.replicas[0]);
+    let Some(node) = world.nodes.get_mut(&id) else { return };
+    for key in Vec::from_iter(node.stores.0.keys().copied()) {
+        if node.heal(key, world.random.below(12), world.now) {
+            world.controller.lossy.insert((key, id));
         }
     }
 }
 
-fn stop_apache(world: &mut World, id: BrokerId, fault: Fault) {
-    let is_other = |it| ![id, NODE].contains(&it) && world.is_up(it);
-    let partitions = &world.controller.image().partitions;
-    let is_redundant = partitions.values().all(|it| it.candidates().any(is_other));
-    let lost = (fault == Fault::CrashApache && is_redundant).then(|| world.random.below(12));
-    if world.is_up(id) {
-        world.apache(id).stop(lost);
+/// What an operator does about a partition whose only successors have failed.
+pub fn elect_the_leaderless(world: &mut World) {
+    for (key, partition) in world.controller.image().partitions.clone() {
+        if partition.leader.is_none()
+            && !partition.successors().iter().any(|it| is_sound(world, key, *it))
+        {
+            let mut sound = partition.replicas.iter().filter(|it| is_sound(world, key, **it));
+            match sound.next() {
+                Some(id) => world.controller.elect_uncleanly(key, *id),
+                None => world.controller.change(|image| _ = image.partitions.remove(&key)),
+            }
+        }
     }
-    if world.random.one_in(2) {
-        world.controller.set_fenced(id, true);
+    if world.keys().is_empty() {
+        world.create_topic();
     }
 }
 
-fn stop_node(world: &mut World, fault: Fault) {
-    if !world.is_up(NODE) {
+/// Whether a replica would lead if it were elected.
+pub fn is_sound(world: &World, key: Key, id: BrokerId) -> bool {
+    world.nodes.get(&id).is_none_or(|it| it.health(key) == Health::Sound)
+}
+
+/// Whether another candidate has all committed records. That is so at least while fewer than min
+/// ISR replicas have lost theirs.
+fn is_redundant(world: &World, key: Key, id: BrokerId) -> bool {
+    let is_complete = |it| {
+        world.is_up(it) && is_sound(world, key, it) && !world.controller.lossy.contains(&(key, it))
+    };
+    world.controller.image().partitions[&key].candidates().any(|it| it != id && is_complete(it))
+}
+
+fn shut_down(world: &mut World, id: BrokerId) {
+    if !world.is_up(id) {
         return;
     }
-    if fault == Fault::ShutDownNode {
-        world.node.is_shutting_down = true;
-        world.node.update(world.now);
-        return world.controller.set_fenced(NODE, true);
+    if let Some(node) = world.nodes.get_mut(&id) {
+        node.is_shutting_down = true;
+        node.update(world.now);
     }
-    if fault == Fault::EmptyNode {
-        world.node.stores.0.clear();
+    world.controller.begin_shutdown(id);
+}
+
+fn crash(world: &mut World, id: BrokerId, fault: Fault) {
+    let is_durable = world.nodes.contains_key(&id) && world.durability == Durability::Device;
+    let is_lossy = fault == Fault::Wipe || !is_durable;
+    let keys = world.keys();
+    if !world.is_up(id) || is_lossy && !keys.iter().all(|key| is_redundant(world, *key, id)) {
+        return;
     }
-    world.node.stop(false);
-    // What it has sent before is then still on its way.
-    if world.random.one_in(2) {
-        world.revive(NODE);
+    world.controller.lossy.extend(keys.iter().filter(|_| is_lossy).map(|key| (*key, id)));
+    if let Some(node) = world.nodes.get_mut(&id) {
+        node.stores.0.retain(|_, _| fault != Fault::Wipe);
+        node.stop(false);
+    }
+    if let Some(apache) = world.apaches.get_mut(&id) {
+        apache.stop(Some(if fault == Fault::Wipe { u64::MAX } else { world.random.below(12) }));
+    }
+    match world.random.below(3) {
+        // What it has sent before is then still on its way.
+        0 => world.revive(id),
+        1 => world.controller.set_fenced(id, true),
+        _ => {}
+    }
+}
+
+/// The device tier loses nothing, so this is not limited by the min ISR there.
+fn cut_power(world: &mut World) {
+    for id in Vec::from_iter(world.nodes.keys().copied()) {
+        crash(world, id, Fault::Crash);
     }
 }
 
 /// The leader may be the same again, with a new epoch.
 fn elect(world: &mut World, key: Key, id: BrokerId) {
     world.controller.change_partition(key, |it| {
-        if it.isr.contains(&id) {
+        if it.isr.contains(&id) && !it.lost.contains(&id) {
             it.set_leader(Some(id));
         }
     });
@@ -158,29 +217,28 @@ fn depose(world: &mut World, key: Key, successor: BrokerId) {
     elect(world, key, successor);
 }
 
-fn delete_records(world: &mut World, key: Key) {
-    for apache in world.apaches.values_mut().filter(|it| it.leading.contains_key(&key)) {
-        let log = apache.logs.get_mut(&key).expect("a leader has one");
-        log.raise_start(Offset(log.high_watermark.0.saturating_sub(world.random.below(5))));
+/// A node never returns to an earlier controller.
+fn fail_over(world: &mut World) {
+    for node in world.nodes.values_mut() {
+        node.deposed = world.random.one_in(2).then(|| world.controller.image().clone());
     }
 }
 
-/// Cuts a failed replica back, once the cluster no longer counts on it.
-fn heal(world: &mut World, key: Key) {
-    let may_count =
-        |it: &Fetch| it.session_epoch != 0 || it.partitions.iter().any(|it| it.0 == key);
-    let mut messages = world.network.packets.iter().map(|it| &it.message);
-    let is_asking = messages.any(|it| matches!(it, Message::Fetch(fetch) if may_count(fetch)));
-    let mut leaderships = world.apaches.values().filter_map(|it| it.leading.get(&key));
-    let is_counted = is_asking
-        || leaderships.any(|it| it.pending.is_some())
-        || world.controller.image().partitions[&key].candidates().any(|it| it == NODE)
-        || world.node.tasks.iter().any(|it| it.0.key == key);
-    if !is_counted && world.node.failed.remove(&key) {
-        let store = world.node.stores.0.get_mut(&key).expect("a failed replica is held");
-        let ends = store.log().cursors();
-        let to = Offset(ends.next.0.saturating_sub(world.random.below(12)));
-        store.truncate(to.max(ends.log_start));
-        world.node.update(world.now);
+fn delete_records(world: &mut World, key: Key) {
+    for id in BROKERS {
+        let high_watermark = world.broker(id).replica(key).map_or(0, |it| it.high_watermark.0);
+        let before = Offset(high_watermark.saturating_sub(world.random.below(5)));
+        world.broker_mut(id).delete_records(key, before);
     }
+}
+
+fn fail_replica(world: &mut World, (key, id): (Key, BrokerId), failure: Failure) {
+    let may_fail = world.is_up(id) && is_redundant(world, key, id);
+    let node = world.nodes.get_mut(&id).filter(|it| may_fail && it.stores.0.contains_key(&key));
+    node.into_iter().for_each(|it| it.fail(key, failure, world.now));
+}
+
+fn checkpoint(world: &mut World, id: BrokerId) {
+    let stores = world.nodes.get_mut(&id).into_iter().flat_map(|it| it.stores.0.values_mut());
+    stores.for_each(|it| it.checkpoint());
 }

@@ -1,10 +1,14 @@
 //! What holds after every step. The names are those of the TLA+ models of Kafka's replication, by
 //! Jack Vanlightly (KIP-966) and Jason Gustafson (KIP-320).
 
+use std::fmt::Write;
+
 use uringlog::replica::follower::{Action, Key, Logs};
 use uringlog::units::{BrokerId, Offset};
 
-use super::controller::{NODE, Registration};
+use super::broker::Broker;
+use super::controller::{BROKERS, Registration};
+use super::faults::is_sound;
 use super::log::{self, Batch};
 use super::node::Node;
 use super::world::World;
@@ -12,31 +16,35 @@ use super::world::World;
 /// What has been true of a partition at any leader.
 #[derive(Default)]
 pub struct Truth {
-    /// All that was ever below a leader's high watermark.
-    pub committed: Vec<Batch>,
+    /// All that was ever below a leader's high watermark, and so may have been acknowledged.
+    committed: Vec<Batch>,
     /// The highest log start. Replicas may differ below it.
     deleted: Offset,
 }
 
-/// A replica on any broker.
-struct Replica<'a> {
-    /// Those that are stored.
-    batches: &'a [Batch],
-    start: Offset,
-    high_watermark: Offset,
+impl Truth {
+    fn end(&self) -> Offset {
+        self.committed.last().map_or(Offset(0), |it| it.next)
+    }
 }
 
 pub fn check(world: &mut World) {
     let image = world.controller.image().clone();
     for (&key, partition) in &image.partitions {
-        observe(world, key, partition);
-        log_matching(world, key);
+        let mut truth = world.truths.remove(&key).unwrap_or_default();
+        observe(world, (key, partition), &mut truth);
+        replication_quorum_superset(world, key, partition);
+        world.nodes.values_mut().for_each(|node| log_matching(node, key, &truth));
         // An unclean election may lose committed records, and breaks the others by design.
         if !partition.had_unclean_election {
-            leader_candidate_completeness(world, key, partition);
-            consistent_read(world, key);
-            no_committed_record_lost(world, key);
+            leader_candidate_completeness(world, (key, partition), &truth);
+            leader_completeness(world, (key, partition), &truth);
+            for node in world.nodes.values() {
+                consistent_read(node, key, &truth);
+                no_committed_record_lost(node, key, &truth);
+            }
         }
+        world.truths.insert(key, truth);
     }
 }
 
@@ -48,99 +56,137 @@ pub fn check_fetch(node: &Node, leader: BrokerId) {
         let followed = (facts.leader, facts.leader_epoch);
         assert_eq!((Some(leader), ask.leader_epoch), followed, "ValidFetcherState");
         assert_eq!(ask.last_epoch, ends.last_epoch, "ValidFetcherState: the last fetched epoch");
+        assert!(node.presumed(key).is_none(), "ValidFetcherState: it leads");
         assert!(!facts.is_offline, "ValidFetcherState: the replica is offline");
         assert!(facts.is_in_isr || !facts.is_shutting_down, "ValidFetcherState: it is leaving");
         assert!(ask.offset <= ends.stored_end, "FetchOffset <= stored end: {ask:?}, {ends:?}");
     }
 }
 
-/// Why the node is not yet a full copy in the ISR, if it is not.
-pub fn divergence(world: &World) -> Option<String> {
-    let partitions = world.controller.image().partitions.iter();
-    partitions.filter(|it| it.1.replicas.contains(&NODE)).find_map(|(&key, partition)| {
-        let leader = partition.leader.and_then(|it| world.apaches.get(&it));
-        let theirs = leader.and_then(|it| it.logs.get(&key));
-        let is_equal = theirs.zip(replica(world, NODE, key)).is_some_and(|(theirs, ours)| {
-            log::from(ours.batches, ours.start) == log::from(&theirs.batches, ours.start)
-                && (theirs.high_watermark, ours.high_watermark) == (theirs.end, theirs.end)
-                && theirs.start <= ours.start
-        });
-        let is_settled = is_equal && partition.isr.len() == partition.replicas.len();
-        (!is_settled).then(|| {
-            let (ends, status) = (world.node.stores.ends(key), world.node.follower.status(key));
-            let theirs = theirs.map(|it| (it.start, it.high_watermark, it.end, &it.epochs));
-            format!("{partition:?}\nleader: {theirs:?}\nnode: {ends:?}\n{status:?}")
-        })
-    })
+/// A partition that has not come to rest, if there is one.
+pub fn unsettled(world: &World) -> Option<Key> {
+    world.keys().into_iter().find(|key| is_settled(world, *key) != Some(true))
 }
 
-fn observe(world: &mut World, key: Key, partition: &Registration) {
-    let truth = world.truths.entry(key).or_default();
-    for apache in world.apaches.values().filter(|it| it.leading.contains_key(&key)) {
-        let log = &apache.logs[&key];
+/// The state of a partition everywhere, for the message of a failure.
+pub fn describe(world: &World, key: Key) -> String {
+    let mut text = format!("{:?}", world.controller.image().partitions[&key]);
+    for id in BROKERS {
+        let broker = world.broker(id);
+        let ends = broker.replica(key).map(|it| (it.start.0, it.high_watermark.0, it.end.0));
+        let node = world.nodes.get(&id).map(|it| (it.health(key), it.follower.status(key)));
+        let (epoch, presumed) = (broker.broker_epoch(), broker.presumed(key));
+        write!(text, "\nbroker {id}, epoch {epoch:?}: {ends:?} {presumed:?} {node:?}")
+            .expect("a string takes it");
+    }
+    text
+}
+
+/// All replicas are online, in the ISR and equal, all is committed, and no change is under way.
+fn is_settled(world: &World, key: Key) -> Option<bool> {
+    let partition = &world.controller.image().partitions[&key];
+    let leader = world.broker(partition.leader?);
+    let (presumed, theirs) = (leader.presumed(key)?, leader.replica(key)?);
+    let is_copy = |id: &BrokerId| {
+        world.broker(*id).replica(key).is_some_and(|ours| {
+            let from = ours.start.max(world.truths[&key].deleted);
+            log::from(ours.batches, from) == log::from(theirs.batches, from)
+                && (ours.high_watermark, ours.end) == (theirs.end, theirs.end)
+                && theirs.start <= ours.start
+                && is_sound(world, key, *id)
+        })
+    };
+    let is_at_rest = presumed.epoch == partition.leader_epoch
+        && !presumed.is_changing_isr
+        && partition.target.is_none()
+        && partition.lost.is_empty()
+        && partition.isr.len() == partition.replicas.len();
+    Some(is_at_rest && partition.replicas.iter().all(is_copy))
+}
+
+fn observe(world: &World, (key, partition): (Key, &Registration), truth: &mut Truth) {
+    let leaders = BROKERS.map(|id| world.broker(id)).into_iter();
+    for log in leaders.filter(|it| it.presumed(key).is_some()).filter_map(|it| it.replica(key)) {
         truth.deleted = truth.deleted.max(log.start);
-        let end = truth.committed.last().map_or(Offset(0), |it| it.next);
         if !partition.had_unclean_election {
-            truth.committed.extend(log::from(log::before(&log.batches, log.high_watermark), end));
+            let (visible, end) = (log::before(log.batches, log.high_watermark), truth.end());
+            truth.committed.extend(log::from(visible, end));
         }
     }
 }
 
-fn replica(world: &World, id: BrokerId, key: Key) -> Option<Replica<'_>> {
-    if let Some(apache) = world.apaches.get(&id) {
-        let log = apache.logs.get(&key)?;
-        let (start, high_watermark) = (log.start, log.high_watermark);
-        return Some(Replica { batches: &log.batches, start, high_watermark });
+/// The current leader waits for every member of the controller's ISR.
+fn replication_quorum_superset(world: &World, key: Key, partition: &Registration) {
+    let presumed = partition.leader.and_then(|it| world.broker(it).presumed(key));
+    if let Some(presumed) = presumed.filter(|it| it.epoch == partition.leader_epoch) {
+        let is_superset = partition.isr.iter().all(|it| presumed.maximal_isr.contains(it));
+        assert!(is_superset, "ReplicationQuorumSuperset: {}", describe(world, key));
     }
-    let store = world.node.stores.0.get(&key)?;
-    let cursors = store.log().cursors();
-    let batches = log::before(&store.batches, store.log().stored_end());
-    Some(Replica { batches, start: cursors.log_start, high_watermark: cursors.high_watermark })
 }
 
-/// Each of the node's batches follows the one that it followed at the leader that wrote it. So two
+/// Each of a node's batches follows the one that it followed at the leader that wrote it. So two
 /// logs that have a batch in common are equal up to it.
-fn log_matching(world: &mut World, key: Key) {
-    let Some(store) = world.node.stores.0.get_mut(&key) else { return };
+fn log_matching(node: &mut Node, key: Key, truth: &Truth) {
+    let Some(store) = node.stores.0.get_mut(&key) else { return };
     for pair in store.batches[store.checked.saturating_sub(1)..].windows(2) {
-        let is_deleted = pair[1].base <= world.truths[&key].deleted;
+        let is_deleted = pair[1].base <= truth.deleted;
         assert!(is_deleted || pair[0].id == pair[1].previous, "LogMatching: {pair:?}");
     }
     store.checked = store.batches.len();
 }
 
-/// Also StrongIsr: every running member of the ISR or the ELR has stored all that is committed.
-fn leader_candidate_completeness(world: &World, key: Key, partition: &Registration) {
-    let Some(last) = world.truths[&key].committed.last() else { return };
-    for id in partition.candidates().filter(|it| world.is_up(*it)) {
-        let has_it = replica(world, id, key).is_some_and(|it| {
-            last.next <= it.start || log::from(it.batches, last.base).first() == Some(last)
-        });
-        assert!(has_it, "LeaderCandidateCompleteness: broker {id} lacks {last:?} in {partition:?}");
+/// Also StrongIsr: every running member of the ISR or the ELR has stored all that is committed,
+/// unless it knows that it has not and would refuse to lead.
+fn leader_candidate_completeness(
+    world: &World,
+    (key, partition): (Key, &Registration),
+    truth: &Truth,
+) {
+    for id in partition.candidates().filter(|it| world.is_up(*it) && is_sound(world, key, *it)) {
+        let is_complete = is_complete(world.broker(id), key, truth);
+        assert!(is_complete, "LeaderCandidateCompleteness of {id}: {}", describe(world, key));
     }
 }
 
-/// What consumers can read from the node is committed, and so the same on every replica for ever.
-fn consistent_read(world: &World, key: Key) {
-    let Some(ours) = replica(world, NODE, key) else { return };
+/// The current leader has all that is committed, and never names an earlier offset as the latest.
+fn leader_completeness(world: &World, (key, partition): (Key, &Registration), truth: &Truth) {
+    let Some(leader) = partition.leader.map(|it| world.broker(it)) else { return };
+    if let Some(presumed) = leader.presumed(key).filter(|it| it.epoch == partition.leader_epoch) {
+        assert!(is_complete(leader, key, truth), "LeaderCompleteness: {}", describe(world, key));
+        let latest = leader.replica(key).expect("a leader has one").high_watermark;
+        let has_fallen = presumed.tells_latest && latest < truth.end();
+        assert!(!has_fallen, "the latest offset falls: {}", describe(world, key));
+    }
+}
+
+/// With LogMatching the last batch stands for all.
+fn is_complete(broker: &dyn Broker, key: Key, truth: &Truth) -> bool {
+    truth.committed.last().is_none_or(|last| {
+        broker.replica(key).is_some_and(|it| {
+            last.next <= it.start || log::from(it.batches, last.base).first() == Some(last)
+        })
+    })
+}
+
+/// What consumers can read from a node is committed, and so the same on every replica for ever.
+fn consistent_read(node: &Node, key: Key, truth: &Truth) {
+    let Some(ours) = node.replica(key) else { return };
     let visible = log::from(log::before(ours.batches, ours.high_watermark), ours.start);
     // With LogMatching these two stand for all.
     for batch in visible.first().into_iter().chain(visible.last()) {
-        let committed = log::from(&world.truths[&key].committed, batch.base).first();
-        assert_eq!(Some(batch), committed, "ConsistentRead");
+        assert_eq!(Some(batch), log::from(&truth.committed, batch.base).first(), "ConsistentRead");
     }
 }
 
 /// The follower never decides to cut a committed record, unless a leader has deleted it.
-fn no_committed_record_lost(world: &World, key: Key) {
-    let truth = &world.truths[&key];
-    for (_, action) in world.node.tasks.iter().filter(|it| it.0.key == key) {
+fn no_committed_record_lost(node: &Node, key: Key, truth: &Truth) {
+    for (_, action) in node.tasks.iter().filter(|it| it.0.key == key) {
         let from = match action {
             Some(Action::Truncate(to)) => *to,
             Some(Action::Restart(_) | Action::Append(_)) => Offset(0),
             None => continue,
         };
-        let cut = log::from(&world.node.stores.0[&key].batches, from.max(truth.deleted)).first();
+        let cut = log::from(&node.stores.0[&key].batches, from.max(truth.deleted)).first();
         let committed = cut.and_then(|it| log::from(&truth.committed, it.base).first());
         assert!(cut.is_none() || cut != committed, "NoCommittedRecordLost: {cut:?}");
     }

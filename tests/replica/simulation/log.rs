@@ -1,4 +1,4 @@
-//! A log as a list of batches: all that an Apache broker has here, and what the node should have.
+//! A log as a list of batches: all that an Apache broker has here, and what a node should have.
 
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
@@ -20,13 +20,18 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub fn encode(self) -> RecordBatch {
+    /// As a producer sends it.
+    pub fn unassigned(self) -> RecordBatch {
         let value = [self.id.to_be_bytes(), self.previous.to_be_bytes()];
         let mut builder = BatchBuilder::new(Codec::None);
         for _ in self.base.0..self.next.0 {
             builder.push(&NewRecord::value(TIME, value.as_flattened()));
         }
-        let mut batch = builder.build();
+        builder.build()
+    }
+
+    pub fn encode(self) -> RecordBatch {
+        let mut batch = self.unassigned();
         batch.assign(self.base, self.epoch);
         batch
     }

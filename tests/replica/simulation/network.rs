@@ -1,12 +1,17 @@
-//! What is on its way between the node and the leaders. It is delayed, dropped, repeated and
-//! damaged.
+//! What is on its way between the nodes, the leaders and the controller. It is delayed, dropped,
+//! repeated and damaged, and links are cut in one direction.
+
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use uringlog::format::batch::HEADER_BYTES;
+use uringlog::replica::assignment::Directory;
 use uringlog::replica::follower::{Answer, Ask, Fetch, Key, Lookup, RequestId, Row};
-use uringlog::units::{Offset, Timestamp};
+use uringlog::replica::leader::Committed;
+use uringlog::units::{BrokerId, Offset, Timestamp};
 
-use super::apache::{Apache, Reading};
+use super::broker::{Broker, Reading};
+use super::controller::Proposal;
 use super::log::{self, Batch};
 use super::sessions::Fetched;
 use crate::random::Random;
@@ -15,17 +20,26 @@ use crate::random::Random;
 /// the leader epoch before it.
 const CHECKED_FROM: usize = 16;
 
+pub type Altered = Vec<(Key, Result<Committed, i16>)>;
+
+/// Requests to the controller and their answers have a serial number.
 #[derive(Clone, Debug)]
 pub enum Message {
     Fetch(Fetch),
     Lookup(Lookup),
+    Alter(u64, Vec<Proposal>),
+    Assign(u64, Vec<(Key, Directory)>),
     Fetched(Fetched),
     Listed(RequestId, Result<Offset, i16>),
+    /// `None` is an error of the whole request.
+    Altered(u64, Option<Altered>),
+    Assigned(u64),
 }
 
 #[derive(Clone, Debug)]
 pub struct Packet {
-    due: Timestamp,
+    pub from: BrokerId,
+    pub to: BrokerId,
     /// Of the node's incarnation that has asked.
     pub broker_epoch: i64,
     pub message: Message,
@@ -35,35 +49,37 @@ pub struct Packet {
 pub struct Network {
     /// One message in so many meets each kind of fault; 0 is none.
     pub faults_one_in: u64,
-    pub packets: Vec<Packet>,
+    /// Until when nothing gets from one to another.
+    pub cuts: BTreeMap<(BrokerId, BrokerId), Timestamp>,
+    /// With the time at which each is due.
+    packets: Vec<(Timestamp, Packet)>,
 }
 
 impl Network {
-    pub fn send(
-        &mut self,
-        (broker_epoch, message): (i64, Message),
-        now: Timestamp,
-        random: &mut Random,
-    ) {
+    pub fn is_cut(&self, from: BrokerId, to: BrokerId, now: Timestamp) -> bool {
+        self.cuts.get(&(from, to)).is_some_and(|until| now < *until)
+    }
+
+    pub fn send(&mut self, packet: Packet, now: Timestamp, random: &mut Random) {
         let copies = 1 + u64::from(self.is_faulty(random)) - u64::from(self.is_faulty(random));
+        let copies = if self.is_cut(packet.from, packet.to, now) { 0 } else { copies };
         for _ in 0..copies {
             let delay_ms =
                 if self.is_faulty(random) { random.of(&[60, 150, 350, 1500]) } else { 0 };
-            let due = Timestamp(now.0 + delay_ms);
-            self.packets.push(Packet { due, broker_epoch, message: message.clone() });
+            self.packets.push((Timestamp(now.0 + delay_ms), packet.clone()));
         }
     }
 
     pub fn receive(&mut self, now: Timestamp, random: &mut Random) -> Option<Packet> {
-        let due = Vec::from_iter((0..self.packets.len()).filter(|it| self.packets[*it].due <= now));
-        (!due.is_empty()).then(|| self.packets.remove(random.of(&due)))
+        let due = Vec::from_iter((0..self.packets.len()).filter(|it| self.packets[*it].0 <= now));
+        (!due.is_empty()).then(|| self.packets.remove(random.of(&due)).1)
     }
 
     /// The bytes of an answer. A leader sends them from its file, which may have changed since.
     pub fn encode(
         &self,
         fetched: Fetched,
-        leader: &Apache,
+        leader: &dyn Broker,
         random: &mut Random,
     ) -> Answer<Vec<Row>> {
         let Fetched { request, error, session_id, rows } = fetched;
@@ -91,10 +107,10 @@ impl Network {
 
 /// What stands in the place of these batches now, and whether it is torn. Whole batches of a later
 /// epoch may stand there (KAFKA-18723). No follower could tell those of an earlier one.
-fn read_again(sent: Vec<Batch>, leader: &Apache, (key, ask): (Key, Ask)) -> (Vec<Batch>, bool) {
-    let Some(log) = leader.logs.get(&key) else { return (sent, false) };
+fn read_again(sent: Vec<Batch>, leader: &dyn Broker, (key, ask): (Key, Ask)) -> (Vec<Batch>, bool) {
+    let Some(log) = leader.replica(key) else { return (sent, false) };
     let present =
-        Vec::from_iter(log::from(&log.batches, ask.offset).iter().take(sent.len()).copied());
+        Vec::from_iter(log::from(log.batches, ask.offset).iter().take(sent.len()).copied());
     let is_told_apart = |it: &Batch| sent.contains(it) || ask.leader_epoch < it.epoch;
     match !present.is_empty() && present.iter().all(is_told_apart) {
         true => (present, false),

@@ -1,12 +1,11 @@
-//! An Apache broker's fetch sessions (KIP-227).
+//! A leader's fetch sessions (KIP-227).
 
 use std::collections::BTreeMap;
 
 use uringlog::replica::follower::{Ask, Fetch, Key, RequestId, code};
 use uringlog::units::Offset;
 
-use super::apache::{Apache, Reading};
-use super::controller::NODE;
+use super::broker::{Broker, Reading, Sender};
 
 const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
 
@@ -72,17 +71,22 @@ impl Session {
     }
 }
 
-/// Answers the node with at most `limit` batches. Every partition of the session is read and
+/// Answers a node with at most `limit` batches. Every partition of the session is read and
 /// counted, but only those with news are listed.
-pub fn serve(leader: &mut Apache, fetch: &Fetch, mut limit: usize) -> Fetched {
+pub fn serve(
+    (leader, sessions): (&mut dyn Broker, &mut Sessions),
+    fetch: &Fetch,
+    by: Sender,
+    mut limit: usize,
+) -> Fetched {
     let mut answer = Fetched { request: fetch.id, error: 0, session_id: 0, rows: Vec::new() };
-    let (session_id, mut session) = match leader.sessions.take(fetch) {
+    let (session_id, mut session) = match sessions.take(fetch) {
         Ok(found) => found,
         Err(error) => return Fetched { error, ..answer },
     };
     session.update(fetch);
     for Cached { key, ask, sent } in &mut session.partitions {
-        let reading = leader.read((*key, *ask), (NODE, fetch.broker_epoch), limit);
+        let reading = leader.read((*key, *ask), by, limit);
         limit -= reading.batches.len();
         let before = std::mem::replace(sent, (reading.high_watermark, reading.log_start));
         let has_news = reading.error != code::NONE || reading.diverging.is_some();
@@ -92,6 +96,6 @@ pub fn serve(leader: &mut Apache, fetch: &Fetch, mut limit: usize) -> Fetched {
     }
     let was_served = |key| answer.rows.iter().any(|it| it.0 == key && !it.2.batches.is_empty());
     session.partitions.sort_by_key(|it| was_served(it.key));
-    leader.sessions.all.insert(session_id, session);
+    sessions.all.insert(session_id, session);
     Fetched { session_id, ..answer }
 }

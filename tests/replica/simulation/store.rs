@@ -1,4 +1,4 @@
-//! One replica of the node: a real log on a simulated disk, beside the batches that it should have.
+//! One replica of a node: a real log on a simulated disk, beside the batches that it should have.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use bytes::BytesMut;
 use uringlog::disk::Disk;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::format::batch::{BatchHeader, RecordBatch};
-use uringlog::log::{Durability, LogConfig, LogSpec, Logs, Opening, PartitionLog, Truncation};
+use uringlog::log::{
+    AppendOrigin, Durability, LogConfig, LogSpec, Logs, Opening, PartitionLog, Truncation,
+};
 use uringlog::replica::follower::{Append, Key};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, usize_of};
 
@@ -51,6 +53,28 @@ impl Store {
         self.logs.log(NUMBER)
     }
 
+    pub fn log_mut(&mut self) -> &mut PartitionLog {
+        self.logs.log_mut(NUMBER)
+    }
+
+    /// The file of epochs is written with the next [`Store::settle`].
+    pub fn lead(&mut self, epoch: LeaderEpoch) {
+        self.log_mut().lead(epoch).expect("truncations take one step here");
+        self.log_start = Offset(0);
+    }
+
+    /// Stages a producer's batch, if the log takes it.
+    pub fn produce(&mut self, id: u32, records: u64) {
+        let (base, previous) =
+            (self.log().cursors().next, self.batches.last().map_or(0, |it| it.id));
+        let epoch = self.log().leadership().unwrap_or(LeaderEpoch::NONE);
+        let batch = Batch { base, next: base + records, epoch, id, previous };
+        match self.logs.append(NUMBER, batch.unassigned(), AppendOrigin::Unverified, TIME) {
+            Ok(_) => self.batches.push(batch),
+            Err(error) => assert!(error.is_not_leader(), "{error}"),
+        }
+    }
+
     pub fn append(&mut self, append: Append) {
         self.batches.extend(append.batches.iter().map(Batch::decode));
         self.logs.append_replicated(NUMBER, append.batches, TIME).expect("the log takes them");
@@ -61,6 +85,9 @@ impl Store {
 
     /// Stores what was appended.
     pub fn settle(&mut self) {
+        if self.log().leadership().is_some() {
+            self.logs.tick(TIME, 0);
+        }
         self.run_plans();
         self.logs.log_mut(NUMBER).follow_log_start(self.log_start);
     }

@@ -1,47 +1,13 @@
-//! The node: the real follower on real logs, driven as `broker::cluster::fetcher` drives it.
+//! The real follower, driven as `broker::cluster::fetcher` drives it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
-use uringlog::log::Durability;
 use uringlog::replica::follower::{
-    Action, Answer, Ask, Ends, Facts, Fetch, Follower, Key, Logs, Moment, Next, RequestId, Row,
-    Settings, Task, Throttle, Ticket,
+    Action, Answer, Ask, Fetch, Key, Moment, Next, RequestId, Row, Task, Ticket,
 };
-use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, Offset, Timestamp};
+use uringlog::units::{BrokerId, Offset, Timestamp};
 
-use super::controller::{Controller, Image, NODE};
-use super::store::Store;
-
-const SETTINGS: Settings = Settings {
-    broker: NODE,
-    wait_ms_max: 500,
-    backoff_ms: 100,
-    answer_bytes_max: ByteCount(1 << 20),
-};
-const TIMEOUT_MS: i64 = 400;
-const THROTTLE_RATE: u64 = 1000;
-
-pub struct Node {
-    /// `None` while it is down.
-    pub broker_epoch: Option<i64>,
-    pub is_shutting_down: bool,
-    pub was_stop_clean: bool,
-    pub durability: Durability,
-    pub image: Rc<Image>,
-    pub stores: Stores,
-    /// The replicas that wait to be healed.
-    pub failed: BTreeSet<Key>,
-    pub follower: Follower,
-    pub links: BTreeMap<BrokerId, Link>,
-    /// The tasks under way. Those with an action have not begun.
-    pub tasks: Vec<(Ticket, Option<Action>)>,
-    throttle: Throttle,
-}
-
-#[derive(Default)]
-pub struct Stores(pub BTreeMap<Key, Store>);
+use super::{Node, TIMEOUT_MS};
 
 #[derive(Default)]
 pub struct Link {
@@ -61,79 +27,8 @@ enum State {
     Waiting(Option<Timestamp>),
 }
 
-impl Logs for Stores {
-    fn ends(&self, key: Key) -> Option<Ends> {
-        Ends::of(self.0.get(&key)?.log())
-    }
-
-    fn end_of_epoch(&self, key: Key, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
-        self.0[&key].log().end_offset_for_epoch(epoch)
-    }
-}
-
 impl Node {
-    pub fn new(durability: Durability) -> Node {
-        let mut throttle = Throttle::default();
-        throttle.set_rate(Some(THROTTLE_RATE), Timestamp(0));
-        Node {
-            broker_epoch: None,
-            is_shutting_down: false,
-            was_stop_clean: false,
-            durability,
-            image: Rc::default(),
-            stores: Stores::default(),
-            failed: BTreeSet::new(),
-            follower: Follower::new(SETTINGS),
-            links: BTreeMap::new(),
-            tasks: Vec::new(),
-            throttle,
-        }
-    }
-
-    pub fn start(&mut self, controller: &mut Controller, now: Timestamp) {
-        self.broker_epoch = Some(controller.register(NODE, self.was_stop_clean));
-        self.apply(controller.image().clone(), now);
-    }
-
-    /// The logs are recovered at once; nothing looks at them before the next start.
-    pub fn stop(&mut self, is_clean: bool) {
-        let stores = mem::take(&mut self.stores.0).into_iter();
-        let stores = Stores(stores.map(|(key, it)| (key, it.restart(is_clean))).collect());
-        *self = Node { was_stop_clean: is_clean, stores, ..Node::new(self.durability) };
-    }
-
-    pub fn apply(&mut self, image: Rc<Image>, now: Timestamp) {
-        let is_held =
-            |key: &Key| image.partitions.get(key).is_some_and(|it| it.replicas.contains(&NODE));
-        self.stores.0.retain(|key, _| is_held(key));
-        self.failed.retain(is_held);
-        self.tasks.retain(|(ticket, _)| is_held(&ticket.key));
-        for key in image.partitions.keys().copied().filter(is_held) {
-            let seed = u64::try_from(now.0).expect("time goes forward");
-            self.stores.0.entry(key).or_insert_with(|| Store::create(key, self.durability, seed));
-        }
-        self.image = image;
-        self.update(now);
-    }
-
-    pub fn facts(&self, key: Key) -> Facts {
-        let partition = &self.image.partitions[&key];
-        Facts {
-            leader: partition.leader,
-            leader_epoch: partition.leader_epoch,
-            has_address: true,
-            is_in_isr: partition.isr.contains(&NODE),
-            is_offline: partition.is_lost || self.failed.contains(&key),
-            is_throttled: partition.is_throttled,
-            is_shutting_down: self.is_shutting_down,
-        }
-    }
-
-    pub fn update(&mut self, now: Timestamp) {
-        self.follower.retain(|key| self.stores.0.contains_key(&key));
-        for &key in self.stores.0.keys() {
-            self.follower.update(key, self.facts(key));
-        }
+    pub(super) fn update_links(&mut self, now: Timestamp) {
         let epoch_of = |id| (id, self.image.brokers[&id].epoch);
         let wanted = BTreeMap::from_iter(self.follower.leaders().map(epoch_of));
         let is_over = |id: &_, it: &mut Link| wanted.get(id) != Some(&it.leader_broker_epoch);
@@ -184,7 +79,7 @@ impl Node {
     }
 
     /// The disk does the work of one task.
-    pub fn work(&mut self, index: usize, now: Timestamp) {
+    pub fn do_task(&mut self, index: usize, now: Timestamp) {
         let (ticket, action) = self.tasks.remove(index);
         let store = self.stores.0.get_mut(&ticket.key).expect("tasks go with their replica");
         match action {
@@ -232,6 +127,9 @@ impl Node {
         let leader = self.follower.done(ticket, Ok(()), now);
         if let Some(link) = leader.and_then(|it| self.links.get_mut(&it)) {
             link.is_woken = true;
+        }
+        if self.follower.is_elected(ticket.key) {
+            self.assume_role(ticket.key, now);
         }
     }
 }

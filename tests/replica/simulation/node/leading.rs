@@ -1,0 +1,131 @@
+//! The real leader, driven as `broker::state::leadership` and `broker::cluster::isr_changes` drive
+//! it.
+
+use uringlog::replica::follower::{Ask, EpochEnd, Key, Logs};
+use uringlog::replica::leader::{
+    Change, Facts, FollowerFetch, Leadership, LogView, Peer, Settings, Verdict, code,
+};
+use uringlog::units::{BrokerId, Offset, Timestamp};
+
+use super::super::broker::Sender;
+use super::super::controller::Proposal;
+use super::super::network::{Altered, Message};
+use super::{Node, TIMEOUT_MS, ms};
+
+const LAG_MS_MAX: i64 = 500;
+
+impl Node {
+    /// Looks for followers that lag, if that is due.
+    pub fn tick(&mut self, now: Timestamp) {
+        if now.0 - self.ticked_at.0 < LAG_MS_MAX / 2 {
+            return;
+        }
+        self.ticked_at = now;
+        for key in Vec::from_iter(self.leaderships.keys().copied()) {
+            let stored_end = self.stores.0[&key].log().stored_end();
+            self.change_leadership(key, now, |it| it.tick(stored_end, now));
+        }
+    }
+
+    /// The AlterPartition request that is due.
+    pub fn poll_isr_changes(&mut self, now: Timestamp) -> Option<Message> {
+        if let Some((serial, _)) = self.altering.filter(|(_, deadline)| *deadline <= now) {
+            self.altered((serial, None), now);
+        }
+        let (broker_epoch, changes) = (self.broker_epoch?, self.isr_changes.request(ms(now))?);
+        let proposal = |change: Change| Proposal {
+            key: change.key,
+            leader_epoch: change.leader_epoch,
+            partition_epoch: change.partition_epoch,
+            isr: change.isr(broker_epoch).collect(),
+        };
+        let serial = self.next_serial();
+        self.altering = Some((serial, Timestamp(now.0 + TIMEOUT_MS)));
+        Some(Message::Alter(serial, changes.into_iter().map(proposal).collect()))
+    }
+
+    pub fn altered(&mut self, (serial, rows): (u64, Option<Altered>), now: Timestamp) {
+        if self.altering.take_if(|it| it.0 == serial).is_none() {
+            return;
+        }
+        let Some(rows) = rows else {
+            self.deposed = None;
+            return self.isr_changes.failed(ms(now));
+        };
+        let answered = self.isr_changes.answered(rows, ms(now));
+        self.deposed.take_if(|_| answered.is_wrong_controller);
+        self.outcomes.extend(answered.outcomes);
+    }
+
+    /// The shard takes one answer of the controller.
+    pub fn settle_outcome(&mut self, now: Timestamp) {
+        if let Some(outcome) = self.outcomes.pop_front() {
+            self.change_leadership(outcome.change.key, now, |it| it.settle(&outcome, now));
+        }
+    }
+
+    pub(super) fn lead(&mut self, key: Key, now: Timestamp) {
+        let image = self.image.clone();
+        let partition = &image.partitions[&key];
+        let peer = |id: BrokerId| {
+            image.brokers.get(&id).map(|it| Peer {
+                broker_epoch: it.epoch,
+                is_fenced: it.is_fenced,
+                is_shutting_down: it.is_shutting_down,
+                is_offline: partition.lost.contains(&id),
+            })
+        };
+        let facts = Facts {
+            key,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            replicas: &partition.replicas,
+            isr: &partition.isr,
+            min_isr: image.min_isr,
+            peer: &peer,
+        };
+        let store = self.stores.0.get_mut(&key).expect("it is held");
+        store.lead(partition.leader_epoch);
+        let next = store.log().cursors().next;
+        let settings = Settings { broker: self.id, lag_ms_max: LAG_MS_MAX };
+        self.leaderships.entry(key).or_insert_with(|| Leadership::new(settings, &facts, next, now));
+        self.change_leadership(key, now, |it| it.update(&facts, next, now));
+    }
+
+    pub(super) fn note_fetch(
+        &mut self,
+        (key, ask): (Key, Ask),
+        by: Sender,
+    ) -> Result<Option<EpochEnd>, i16> {
+        let ends = self.stores.ends(key).ok_or(code::NOT_LEADER_OR_FOLLOWER)?;
+        let log =
+            LogView { ends, end_of_last_epoch: self.stores.end_of_epoch(key, ask.last_epoch) };
+        let fetch = FollowerFetch {
+            broker: by.id,
+            broker_epoch: by.broker_epoch,
+            leader_epoch: ask.leader_epoch,
+            offset: ask.offset,
+            last_epoch: ask.last_epoch,
+            log_start: Some(ask.log_start),
+        };
+        let noted = self.change_leadership(key, by.now, |it| it.note_fetch(&fetch, &log, by.now));
+        match noted.ok_or(code::NOT_LEADER_OR_FOLLOWER)?? {
+            Verdict::Read => Ok(None),
+            Verdict::Diverging(at) => Ok(Some(at)),
+        }
+    }
+
+    fn change_leadership<T>(
+        &mut self,
+        key: Key,
+        now: Timestamp,
+        change: impl FnOnce(&mut Leadership) -> T,
+    ) -> Option<T> {
+        let leadership = self.leaderships.get_mut(&key)?;
+        let outcome = change(leadership);
+        let log = self.stores.0.get_mut(&key).expect("a leader has one").log_mut();
+        log.limit_high_watermark(leadership.limit(now).unwrap_or(Offset::MAX));
+        leadership.pop_change().into_iter().for_each(|it| self.isr_changes.push(it));
+        Some(outcome)
+    }
+}

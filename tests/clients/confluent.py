@@ -74,7 +74,7 @@ class Confluent:
         description = self.answer(found)
         return {part.id: part.leader.id if part.leader else -1 for part in description.partitions}
 
-    def create(self, topic, partitions, config, replicas=1):
+    def create(self, topic, partitions, config, replicas=lib.REPLICAS):
         self.answer(
             self.admin.create_topics([NewTopic(topic, partitions, replicas, config=config)])
         )

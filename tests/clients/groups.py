@@ -142,7 +142,7 @@ class Checks:
 
     def topic(self, label):
         name = lib.topic_name("groups", label)
-        self.admin.create_topics([NewTopic(name, PARTITIONS, 1)])[name].result(30)
+        self.admin.create_topics([NewTopic(name, PARTITIONS, lib.REPLICAS)])[name].result(30)
         return name
 
     def ends(self, group, topic):
@@ -389,7 +389,7 @@ class Checks:
 
         def make(number):
             name = f"{prefix}-{number}"
-            self.admin.create_topics([NewTopic(name, PARTITIONS, 1)])[name].result(30)
+            self.admin.create_topics([NewTopic(name, PARTITIONS, lib.REPLICAS)])[name].result(30)
 
         make(1)
         members = [Member(self.bootstrap, group, [f"^{prefix}-.*"], WAYS[way]) for _ in range(2)]

@@ -68,7 +68,7 @@ class Tools:
             "--partitions",
             str(partitions),
             "--replication-factor",
-            "1",
+            str(lib.REPLICAS),
             *more,
         )
 

@@ -80,7 +80,7 @@ class KafkaPython:
             raise Refused(found["error_code"])
         return {part["partition_index"]: part["leader_id"] for part in found["partitions"]}
 
-    def create(self, topic, partitions, config, replicas=1):
+    def create(self, topic, partitions, config, replicas=lib.REPLICAS):
         self.call(
             self.admin.create_topics,
             {

@@ -22,6 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 KAFKA = str(ROOT / "scripts" / "kafka")
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 PARTITIONS = 6
+# Of the topics that scripts create.
+REPLICAS = int(os.environ.get("TEST_REPLICAS", "1"))
 DEADLINE_S = 120
 
 # Kafka's error codes that the checks name.

@@ -28,9 +28,12 @@ import dump
 import lib
 import locked
 import server
+import three_brokers
 
 HERE = Path(__file__).resolve().parent
 ENGINES, TIERS, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2, 4)
+# In the place of an engine.
+CLUSTER = "cluster"
 # What a cell runs: script and arguments.
 CLIENTS = {
     "confluent": ["confluent.py"],
@@ -109,6 +112,9 @@ def build_server(cell, work, arguments):
     )
     if cell.engine == "stock":
         return server.StockKafka(work / "server", cell.shards, arguments.set)
+    if cell.engine == CLUSTER:
+        settings = [*SETTINGS.get(cell.client, []), *arguments.set]
+        return three_brokers.Cluster(work / "server", arguments.binary, cell.shards, settings)
     return server.Uringlog(
         work / "server",
         arguments.binary,
@@ -173,6 +179,7 @@ def run_cell(cell, work, arguments):
     report = lib.Report(name_of(cell))
     log = work / "client.log"
     locked.turn_off()
+    os.environ["TEST_REPLICAS"] = "3" if cell.engine == CLUSTER else "1"
     if cell.is_locked:
         beside = f"127.0.0.1:{lib.free_port(1)}" if cell.client == "java-transactions" else ""
         locked.turn_on(work / "lock", beside)
@@ -231,6 +238,9 @@ def choose(arguments):
         # Without replicas Kafka's tier promises nothing after a kill in the middle of a write.
         others = [client for client in CLIENTS if client not in ("kills", *OURS_ONLY)]
         return [Cell(client, "stock", "page-cache", 2) for client in arguments.clients or others]
+    if arguments.cluster:
+        others = [client for client in CLIENTS if client not in OWN_SERVER]
+        return [Cell(client, CLUSTER, "device", 2) for client in arguments.clients or others]
     cells = full() if arguments.full else list(QUICK)
     if arguments.locked:
         cells = [cell for cell in cells if cell.client not in ("doors", *OURS_ONLY)]
@@ -259,6 +269,9 @@ def parse():
     parser.add_argument("--full", action="store_true", help="every cell")
     parser.add_argument(
         "--stock", action="store_true", help="two stock Kafka brokers instead of uringlog"
+    )
+    parser.add_argument(
+        "--cluster", action="store_true", help="three uringlog brokers, and three replicas"
     )
     parser.add_argument(
         "--locked", action="store_true", help="all over SASL_SSL, with SCRAM and the authorizer"

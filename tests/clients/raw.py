@@ -312,7 +312,7 @@ def end_transaction(connection, name, producer, epoch, commits):
 
 def create_topics(connection, topics, is_trial=False):
     """CreateTopics 4 of names and numbers of partitions: error codes in the order of names."""
-    asked = [text(name) + i32(count) + i16(1) + array([]) * 2 for name, count in topics]
+    asked = [text(name) + i32(count) + i16(-1) + array([]) * 2 for name, count in topics]
     answer = connection.ask(CREATE_TOPICS, 4, array(asked) + i32(60_000) + i8(is_trial))
     answer.i32()
     found = [(answer.text(), answer.i16(), answer.text()) for _ in range(answer.i32())]

@@ -51,9 +51,15 @@ class Uringlog:
             settings = [*locked.server_settings(self.bootstrap), *settings]
         for setting in settings:
             self.command += ["--set", setting]
-        self.restart_command = shlex.join(
-            [sys.executable, __file__, str(self.work), str(shards), str(self.port), *self.command]
-        )
+
+    @property
+    def restart_command(self):
+        where = [str(self.work), str(self.shards), str(self.port)]
+        return shlex.join([sys.executable, __file__, *where, *self.command])
+
+    def join(self, controllers, node_id):
+        """Makes it a member of a cluster."""
+        self.command += ["--join", controllers, "--node-id", str(node_id)]
 
     def start(self):
         self.work.mkdir(parents=True, exist_ok=True)

@@ -25,7 +25,7 @@ class Broker:
 
     def create(self, topic, partitions=2):
         def made():
-            made = self.admin.create_topics([NewTopic(topic, partitions, 1)])
+            made = self.admin.create_topics([NewTopic(topic, partitions, lib.REPLICAS)])
             return made[topic].exception() is None
 
         # The name is taken for as long as the old topic is being deleted.

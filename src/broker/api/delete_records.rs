@@ -5,14 +5,20 @@
 //! - Whole segments before the new start go with the next look of retention; what is left of the
 //!   start is kept in `log-start-offset-checkpoint`.
 //! - The answer waits for that file. Kafka's doesn't: it has other replicas to remember the start.
+//! - In a cluster it also waits until every follower that is online starts there, and has the least
+//!   of all starts. After the request's timeout it is error 7, and the records stay deleted.
+
+use std::time::Duration;
 
 use kafka_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use tokio::time::{Instant, timeout_at};
 
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
 use crate::format::acl::Operation;
 use crate::log::Cursors;
 use crate::shard::Partition;
@@ -23,6 +29,14 @@ use crate::wire::topics::TopicKey;
 /// The request's way to say "everything that consumers may read".
 const HIGH_WATERMARK: i64 = -1;
 
+/// A log start that was advanced.
+#[derive(Clone, Copy)]
+struct Advanced {
+    location: Location,
+    wanted: Offset,
+    log_start: Offset,
+}
+
 /// Answers a request.
 pub async fn answer(
     broker: &BrokerShard,
@@ -30,21 +44,25 @@ pub async fn answer(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     broker.served().await;
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = Instant::now() + timeout;
     let wanted = request.topics.iter().flat_map(|wanted| {
         let topic = match caller.topic(Operation::Delete, &TopicKey::Name(wanted.name.0.clone())) {
             Ok(topic) if topic.name.is_internal() => Err(ErrorCode::InvalidTopicException),
             other => other,
         };
-        wanted
-            .partitions
-            .iter()
-            .map(move |it| (broker.location(topic.as_deref(), it.partition_index), it.offset))
+        wanted.partitions.iter().map(move |it| {
+            let location = broker.location(topic.as_deref(), it.partition_index);
+            (location, (location, it.offset))
+        })
     });
-    let starts = broker.visit(wanted, async |_, partition, to| advance(&partition, to)).await;
-    let starts = Vec::from_iter(starts);
-    let has_deleted = starts.iter().flatten().any(|start| Offset(0) < *start);
+    let advanced =
+        broker.visit_led(wanted, async |_, it, (location, to)| advance(location?, &it, to));
+    let advanced = Vec::from_iter(advanced.await);
+    let has_deleted = advanced.iter().flatten().any(|it| Offset(0) < it.log_start);
     let kept = if has_deleted { keep_starts(broker).await } else { Ok(()) };
-    let mut starts = starts.into_iter().map(|start| start.and_then(|it| kept.map(|()| it)));
+    let advanced = advanced.into_iter().map(|outcome| outcome.and_then(|it| kept.map(|()| it)));
+    let mut starts = low_watermarks(broker, advanced, deadline).await;
     let topics = request.topics.into_iter().map(|wanted| {
         let partitions = wanted.partitions.iter().zip(&mut starts).map(|(it, outcome)| {
             let index = it.partition_index;
@@ -73,14 +91,46 @@ async fn keep_starts(broker: &BrokerShard) -> Result<(), ErrorCode> {
     }
 }
 
-fn advance(partition: &Partition, offset: i64) -> Result<Offset, ErrorCode> {
+/// The least log start of each partition's replicas, once all have followed.
+async fn low_watermarks(
+    broker: &BrokerShard,
+    advanced: impl Iterator<Item = Result<Advanced, ErrorCode>>,
+    deadline: Instant,
+) -> std::vec::IntoIter<Result<Offset, ErrorCode>> {
+    if !broker.is_member() {
+        return Vec::from_iter(advanced.map(|it| Ok(it?.log_start))).into_iter();
+    }
+    let wanted = advanced.map(|advanced| (advanced.map(|it| it.location), advanced));
+    let visited = broker.visit_led(wanted, async move |broker, partition, advanced| {
+        let followed = timeout_at(deadline, await_followers(broker, &partition, advanced?));
+        followed.await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    });
+    visited.await
+}
+
+async fn await_followers(
+    broker: &BrokerShard,
+    partition: &Partition,
+    Advanced { location, wanted, .. }: Advanced,
+) -> Result<Offset, ErrorCode> {
+    loop {
+        let (changed, log_start) = (broker.leaderships_changed(), partition.cursors().log_start);
+        let least = broker.with_leadership(location, |it| it.low_watermark(log_start));
+        match least.ok_or(ErrorCode::NotLeaderOrFollower)? {
+            Some(least) if wanted <= least => return Ok(least),
+            _ => changed.await,
+        }
+    }
+}
+
+fn advance(location: Location, partition: &Partition, offset: i64) -> Result<Advanced, ErrorCode> {
     let policy = partition.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
     let to = target(offset, &partition.cursors())?;
     partition.advance_log_start(to).map_err(|_| ErrorCode::OffsetOutOfRange)?;
-    Ok(partition.cursors().log_start)
+    Ok(Advanced { location, wanted: to, log_start: partition.cursors().log_start })
 }
 
 /// The offset that a request means.

@@ -8,7 +8,10 @@
 //! - The leader epoch that the client believes in is checked from version 4 on.
 //! - A special time that the request's version doesn't have yet is error 35, a partition that is
 //!   asked for twice is error 42.
-//! - A follower answers only the replica id of debugging tools.
+//! - In a cluster a request with a replica id gets the end of what is stored for -1. A follower
+//!   answers only the replica id of debugging tools.
+//! - Until a new leader's high watermark has reached its epoch, consumers get error 78 (5 before
+//!   version 5) for the end, and for a search that finds nothing (KIP-207).
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,6 +24,7 @@ use crate::broker::api::caller::Caller;
 use crate::broker::api::fetch::{DEBUGGING_REPLICA, check_epoch, check_sound};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
 use crate::format::acl::Operation;
 use crate::shard::{FoundRecord, Partition, ReadError};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
@@ -29,6 +33,36 @@ use crate::wire::error::ErrorCode;
 use crate::wire::topics::TopicKey;
 
 const READ_COMMITTED: i8 = 1;
+
+const CONSUMER_REPLICA: i32 = -1;
+
+/// First version whose clients know OFFSET_NOT_AVAILABLE.
+const NOT_AVAILABLE_FROM: i16 = 5;
+
+/// Where a partition ends for whoever asks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum End {
+    LastStable,
+    HighWatermark,
+    Stored,
+}
+
+impl End {
+    fn of(broker: &BrokerShard, request: &ListOffsetsRequest) -> End {
+        if broker.is_member() && request.replica_id.0 != CONSUMER_REPLICA {
+            return End::Stored;
+        }
+        if request.isolation_level == READ_COMMITTED { End::LastStable } else { End::HighWatermark }
+    }
+
+    fn offset_in(self, partition: &Partition) -> Offset {
+        match self {
+            End::LastStable => partition.last_stable(),
+            End::HighWatermark => partition.cursors().high_watermark,
+            End::Stored => partition.stored_end(),
+        }
+    }
+}
 
 /// Which record a request looks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,7 +102,7 @@ pub async fn answer(
 ) -> ListOffsetsResponse {
     broker.served().await;
     let twice = repeated(&request);
-    let is_committed = request.isolation_level == READ_COMMITTED;
+    let end = End::of(broker, &request);
     let may_follow = request.replica_id.0 == DEBUGGING_REPLICA.0;
     let wanted = request.topics.iter().flat_map(|wanted| {
         let topic = caller.topic(Operation::Describe, &TopicKey::Name(wanted.name.0.clone()));
@@ -87,11 +121,15 @@ pub async fn answer(
         .visit(wanted, async move |broker, it, (location, target, believed)| {
             let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
             check_epoch(believed, it.leader_epoch())?;
-            if it.is_replica() && !may_follow {
+            if it.leadership().is_none() && !may_follow {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
             check_sound(broker, location?, &it)?;
-            look(broker, (&it, is_committed), target).await
+            let known_end = check_end(broker, location?, (end, version));
+            match (target, look(broker, (&it, end), target).await?) {
+                (Target::Latest, found) | (_, found @ None) => known_end.map(|()| found),
+                (_, found) => Ok(found),
+            }
         })
         .await;
     let topics = request.topics.into_iter().map(|wanted| {
@@ -101,6 +139,19 @@ pub async fn answer(
         ListOffsetsTopicResponse::default().with_name(wanted.name).with_partitions(partitions)
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+/// Fails while an earlier leader may have told consumers a greater end than this one knows.
+fn check_end(
+    broker: &BrokerShard,
+    location: Location,
+    (end, version): (End, i16),
+) -> Result<(), ErrorCode> {
+    match broker.check_latest_offset(location) {
+        Err(_) if end == End::Stored => Ok(()),
+        Err(_) if version < NOT_AVAILABLE_FROM => Err(ErrorCode::LeaderNotAvailable),
+        checked => checked,
+    }
 }
 
 /// Partitions of each topic that the request names more than once.
@@ -135,13 +186,13 @@ fn describe(
 
 async fn look(
     broker: &BrokerShard,
-    (partition, is_committed): (&Partition, bool),
+    (partition, end): (&Partition, End),
     target: Target,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
     let epoch = partition.leader_epoch();
     let cursors = partition.cursors();
     let found = match target {
-        Target::Latest => Ok(Some((Timestamp::NONE, end_of(partition, is_committed), epoch))),
+        Target::Latest => Ok(Some((Timestamp::NONE, end.offset_in(partition), epoch))),
         Target::Earliest => {
             let epoch = partition.epoch_of(cursors.log_start);
             Ok(Some((Timestamp::NONE, cursors.log_start, epoch)))
@@ -154,13 +205,8 @@ async fn look(
         broker.complain(|| format!("{}: {error}", partition.directory().display()));
         errors::of_read(&error)
     })?;
-    let end = end_of(partition, is_committed);
+    let end = end.offset_in(partition);
     Ok(found.filter(|(_, offset, _)| is_shown(target, *offset, end)))
-}
-
-/// Where the partition ends for this client.
-fn end_of(partition: &Partition, is_committed: bool) -> Offset {
-    if is_committed { partition.last_stable() } else { partition.cursors().high_watermark }
 }
 
 /// Whether a client may see the offset: a record that is found lies before the end.

@@ -53,7 +53,7 @@ fn look(
     wanted: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Option<Offset>), ErrorCode> {
     check_epoch(LeaderEpoch(wanted.current_leader_epoch), partition.leader_epoch())?;
-    if partition.is_replica() {
+    if partition.leadership().is_none() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     Ok(partition.end_offset_for_epoch(LeaderEpoch(wanted.leader_epoch)))

@@ -1,7 +1,7 @@
 //! Produce (0), versions 3 to 13 (advertised from 0, see the version table).
 //!
 //! - The batches are appended, or on their way to their shards, before the call returns; the answer
-//!   waits until all of them are as durable as their partitions promise, for acks 1 and -1 alike.
+//!   waits until all of them are as durable as their partitions promise, and as `acks` asks.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
 //! - Topics by id from version 13. A partition whose shard is unresponsive is error 7.
@@ -16,6 +16,10 @@ mod txn_verification;
 
 mod append;
 
+mod acks;
+
+mod answers;
+
 mod gaps;
 
 use std::pin::pin;
@@ -28,6 +32,7 @@ use smallvec::SmallVec;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
+use self::acks::Acks;
 use self::append::{PartitionAppend, Pending};
 use self::gaps::Sequenced;
 use self::txn_verification::{Question, Verified};
@@ -178,7 +183,9 @@ impl Request {
         let sequenced = header.ok().and_then(|it| Sequenced::of(location, it));
         gaps::in_order(connection, sequenced, |follows_gap| match guard {
             Ok(guard) => {
-                PartitionAppend { index, location, batch, guard, follows_gap }.deliver(&self.broker)
+                let acks = Acks::of(&self.broker, self.acks, self.deadline);
+                PartitionAppend { index, location, batch, guard, follows_gap, acks }
+                    .deliver(&self.broker)
             }
             Err(refusal) => {
                 // That one comes again and again while transactions follow one another.

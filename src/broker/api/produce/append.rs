@@ -1,19 +1,21 @@
 //! One batch on its way to its partition, on this shard or another, and its answer on the way back.
 
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use super::acks::{self, Acks};
+use super::answers::{accepted, failed, timed_out, with_log_start};
 use super::gaps::may_begin_anywhere;
 use crate::broker::api::transactions::VerificationGuard;
-use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::{Asked, Unresponsive};
 use crate::broker::state::routing::{Location, UNRESPONSIVE};
 use crate::format::batch::RecordBatch;
-use crate::log::{AppendError, AppendOrigin, Appended};
-use crate::shard::{HighWatermarkWait, Partition};
+use crate::log::{AppendError, AppendOrigin};
+use crate::shard::StoredWait;
 use crate::wire::error::ErrorCode;
-use crate::wire::produce::{PartitionAnswer, RecordError};
+use crate::wire::produce::PartitionAnswer;
 
 /// A batch whose CRC was checked where it arrived; it is still a slice of its frame.
 pub struct PartitionAppend {
@@ -25,6 +27,7 @@ pub struct PartitionAppend {
     pub guard: Option<VerificationGuard>,
     /// Whether an earlier batch of its producer was refused, and has yet to come again.
     pub follows_gap: bool,
+    pub acks: Acks,
 }
 
 /// A partition's part of the answer; as a future, the wait until that may be told.
@@ -34,13 +37,13 @@ pub struct Pending {
 }
 
 enum Due {
-    Here(HighWatermarkWait),
+    Here(StoredWait),
     There(Asked<PartitionAnswer>),
 }
 
 impl PartitionAppend {
     /// Appends the batch, or hands it to its shard behind those that went there before.
-    pub fn deliver(self, broker: &BrokerShard) -> Pending {
+    pub fn deliver(self, broker: &Rc<BrokerShard>) -> Pending {
         if self.location.shard == broker.shard {
             return self.append(broker);
         }
@@ -51,22 +54,25 @@ impl PartitionAppend {
 
     /// A batch waits for a partition that is being opened, however long: were it refused, the one
     /// behind it might be taken.
-    fn append(self, broker: &BrokerShard) -> Pending {
+    fn append(self, broker: &Rc<BrokerShard>) -> Pending {
         if !broker.is_pending(self.location.topic, self.location.partition) {
             return self.append_now(broker);
         }
-        let answer = timed_out(self.index);
-        let appended = broker.when_open(self.location, |broker| self.append_now(broker));
+        let (answer, own) = (timed_out(self.index), broker.clone());
+        let appended = broker.when_open(self.location, move |_| self.append_now(&own));
         let told = async { appended.await.expect("every opening ends").told().await };
         Pending { answer, due: Some(Due::There(Asked::Here(Box::pin(told)))) }
     }
 
-    fn append_now(self, broker: &BrokerShard) -> Pending {
-        let PartitionAppend { index, location, batch, guard, follows_gap } = self;
+    fn append_now(self, broker: &Rc<BrokerShard>) -> Pending {
+        let PartitionAppend { index, location, batch, guard, follows_gap, acks } = self;
         let partition = match broker.partition(location) {
             Ok(partition) => partition,
             Err(code) => return PartitionAnswer::refused(index, code).into(),
         };
+        if let Err(code) = acks.check(broker, location) {
+            return with_log_start(&partition, acks::refusal(broker, location, code)).into();
+        }
         if follows_gap && batch.as_ref().is_ok_and(|it| may_begin_anywhere(&partition, it.header()))
         {
             return timed_out(index).into();
@@ -77,12 +83,18 @@ impl PartitionAppend {
             let origin = if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified };
             partition.append_guarded(batch, origin)
         });
-        match appended {
-            Ok(appended) => {
-                let due = Some(Due::Here(partition.wait_for_high_watermark(appended.due)));
+        match (appended, acks) {
+            (Ok(appended), Acks::Stored) => {
+                let due = Some(Due::Here(partition.wait_until_stored(appended.due)));
                 Pending { answer: accepted(index, &appended), due }
             }
-            Err(error) => {
+            (Ok(appended), Acks::Replicated { deadline }) => {
+                let told = acks::replicated(broker, (location, &partition), appended, deadline);
+                let due = Some(Due::There(Asked::Here(Box::pin(told))));
+                Pending { answer: timed_out(index), due }
+            }
+            (Err(error), _) if error.is_not_leader() => failed(index, &error).into(),
+            (Err(error), _) => {
                 broker.complain(|| format!("{}: {error}", partition.directory().display()));
                 with_log_start(&partition, failed(index, &error)).into()
             }
@@ -140,51 +152,4 @@ impl Future for Pending {
         *due = None;
         Poll::Ready(())
     }
-}
-
-fn timed_out(index: i32) -> PartitionAnswer {
-    PartitionAnswer::refused(index, ErrorCode::RequestTimedOut)
-}
-
-fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
-    PartitionAnswer {
-        index,
-        error: ErrorCode::None,
-        base_offset: appended.base_offset.to_wire(),
-        log_append_time: appended.log_append_time.0,
-        log_start: appended.log_start.to_wire(),
-        record_errors: Vec::new(),
-        message: None,
-        leader: None,
-    }
-}
-
-fn failed(index: i32, error: &AppendError) -> PartitionAnswer {
-    let record_errors = error.record_errors().iter().map(|record| RecordError {
-        batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
-        message: Some(record.message.clone()),
-    });
-    PartitionAnswer {
-        record_errors: record_errors.collect(),
-        message: Some(error.to_string()),
-        ..PartitionAnswer::refused(index, errors::of_append(error))
-    }
-}
-
-/// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
-/// looks into the batch, and for what is wrong with the log itself.
-fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> PartitionAnswer {
-    let is_early = matches!(
-        answer.error,
-        ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::NotLeaderOrFollower
-            | ErrorCode::MessageTooLarge
-            | ErrorCode::RecordListTooLarge
-            | ErrorCode::CorruptMessage
-            | ErrorCode::KafkaStorageError
-    );
-    if is_early {
-        return answer;
-    }
-    PartitionAnswer { log_start: partition.cursors().log_start.to_wire(), ..answer }
 }

@@ -1,0 +1,54 @@
+//! A partition's part of the answer, for each outcome of an append.
+
+use crate::broker::metadata::errors;
+use crate::log::{AppendError, Appended};
+use crate::shard::Partition;
+use crate::wire::error::ErrorCode;
+use crate::wire::produce::{PartitionAnswer, RecordError};
+
+pub fn timed_out(index: i32) -> PartitionAnswer {
+    PartitionAnswer::refused(index, ErrorCode::RequestTimedOut)
+}
+
+pub fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
+    PartitionAnswer {
+        index,
+        error: ErrorCode::None,
+        base_offset: appended.base_offset.to_wire(),
+        log_append_time: appended.log_append_time.0,
+        log_start: appended.log_start.to_wire(),
+        record_errors: Vec::new(),
+        message: None,
+        leader: None,
+    }
+}
+
+pub fn failed(index: i32, error: &AppendError) -> PartitionAnswer {
+    let record_errors = error.record_errors().iter().map(|record| RecordError {
+        batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
+        message: Some(record.message.clone()),
+    });
+    PartitionAnswer {
+        record_errors: record_errors.collect(),
+        message: (!error.is_not_leader()).then(|| error.to_string()),
+        ..PartitionAnswer::refused(index, errors::of_append(error))
+    }
+}
+
+/// Kafka tells where the log starts beside a refusal, too, but for what it finds out before it
+/// looks into the batch, and for what is wrong with the log itself.
+pub fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> PartitionAnswer {
+    let is_early = matches!(
+        answer.error,
+        ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::CorruptMessage
+            | ErrorCode::KafkaStorageError
+    );
+    if is_early {
+        return answer;
+    }
+    PartitionAnswer { log_start: partition.cursors().log_start.to_wire(), ..answer }
+}

@@ -7,6 +7,7 @@ use uringlog::log::epochs::LeaderEpochs;
 use uringlog::log::{Cursors, LogState};
 use uringlog::units::{LeaderEpoch, Offset, usize_of};
 
+use crate::leader::Led;
 use crate::state::batches;
 use crate::truncations::Truncating;
 use crate::world::World;
@@ -44,6 +45,8 @@ pub struct Followed {
     pub log_start: Offset,
     pub checkpoint: Checkpoint,
     pub truncating: Option<Truncating>,
+    /// Counts only while the log leads.
+    pub led: Option<Led>,
     /// Whether a cut has begun and not succeeded: the old log's cursors say nothing any more.
     pub is_cut_open: bool,
     /// Whether a crash may leave it empty at any offset.
@@ -95,6 +98,7 @@ impl Followed {
 impl World {
     /// Takes in what the log says of itself.
     pub fn note_replica(&mut self, slot: usize) {
+        self.note_leader(slot);
         let log = self.log(slot).expect("it is open");
         let (cursors, is_serving) = (log.cursors(), log.state() == LogState::Serving);
         assert!(cursors.high_watermark <= log.stored_end(), "{cursors:?}");

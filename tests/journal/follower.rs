@@ -6,8 +6,8 @@ use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::batch::RecordBatch;
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::{
-    Located, LogState, OpenError, Opening, PartitionLog, RecoveryReport, ReplicaOpening, Slice,
-    WeakSuffix,
+    Located, LogState, OpenError, Opening, PartitionLog, ReadLimit, RecoveryReport, ReplicaOpening,
+    Slice, WeakSuffix,
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, usize_of};
 
@@ -49,6 +49,9 @@ impl World {
         let Some(log) = self.log(slot).filter(|log| log.state() == LogState::Serving) else {
             return;
         };
+        if log.leadership().is_some() {
+            return self.append_led(slot, batch);
+        }
         let (next, is_truncating) = (log.cursors().next, log.is_truncating());
         let before = next.0.checked_sub(1).and_then(|it| log.epoch_of(Offset(it)));
         let followed = &mut self.slots[slot].followed;
@@ -78,8 +81,10 @@ impl World {
         let offset =
             cursors.high_watermark + self.random.below(cursors.next - cursors.high_watermark + 3);
         self.tell(|| format!("high watermark of topic-{slot}: {offset}"));
-        let followed = &mut self.slots[slot].followed;
-        followed.committed = followed.committed.max(offset.min(cursors.next));
+        if !self.leads(slot) {
+            let followed = &mut self.slots[slot].followed;
+            followed.committed = followed.committed.max(offset.min(cursors.next));
+        }
         self.log_mut(slot).follow_high_watermark(offset);
         self.note(slot);
     }
@@ -142,16 +147,19 @@ impl World {
             self.counts.reads_across_cuts +=
                 u64::from(reader.truncations < self.counts.truncations);
         }
-        readers.extend(self.lend(slot));
+        readers.extend(self.lend(slot, ReadLimit::HighWatermark));
         readers.drain(..readers.len().saturating_sub(READERS_MAX));
         self.lent_readers = readers;
     }
 
-    fn lend(&mut self, slot: usize) -> Option<LentReader> {
-        let slice = self.locate_any(slot)?;
+    pub fn lend(&mut self, slot: usize, limit: ReadLimit) -> Option<LentReader> {
+        let slice = self.locate_any(slot, limit)?;
         let (file, log) = (self.new_file(), self.log(slot)?);
-        let (cached, shown) =
-            (log.cached(slice.file, slice.at..slice.end), log.cursors().high_watermark);
+        let cached = log.cached(slice.file, slice.at..slice.end);
+        let shown = match limit {
+            ReadLimit::HighWatermark => log.cursors().high_watermark,
+            ReadLimit::Stored => log.stored_end(),
+        };
         let (cached, truncations) = (cached.downgrade(), self.counts.truncations);
         let name = SegmentFile::new(slice.segment, FileKind::Log).to_string().into();
         let place = Place { directory: log.directory().clone(), name };
@@ -165,11 +173,11 @@ impl World {
     }
 
     /// Reads wait for a truncation.
-    fn locate_any(&mut self, slot: usize) -> Option<Slice> {
+    fn locate_any(&mut self, slot: usize, limit: ReadLimit) -> Option<Slice> {
         let cursors = self.log(slot).filter(|it| !it.is_truncating())?.cursors();
         let offset = cursors.log_start + self.random.below(cursors.next - cursors.log_start + 1);
         while !self.disk.is_crashed() {
-            match self.log_mut(slot).locate(offset).ok()? {
+            match self.log_mut(slot).locate_to(offset, limit).ok()? {
                 Located::Slice(slice) => return Some(slice).filter(|it| it.at < it.end),
                 Located::Empty => return None,
                 Located::Loading => panic!("nothing is in flight"),

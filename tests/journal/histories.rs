@@ -29,6 +29,8 @@ pub struct Kind {
     is_crowded: bool,
     has_cache: bool,
     is_replicated: bool,
+    /// Whether replicas are elected, too.
+    has_leaders: bool,
 }
 
 const PLAIN: Kind = Kind {
@@ -42,6 +44,7 @@ const PLAIN: Kind = Kind {
     is_crowded: false,
     has_cache: false,
     is_replicated: false,
+    has_leaders: false,
 };
 
 const QUIET: Weights = Weights { retention: 6, topics: 0, space: 0, faults: 0 };
@@ -116,7 +119,8 @@ impl Kind {
         if self.has_producers {
             settings.config.producer_expiration_ms = u64::MAX;
         }
-        if self.is_replicated {
+        // A leader of a compacted log would ask for keys.
+        if self.is_replicated && !self.has_leaders {
             settings.config.cleanup_policy.compact = random.one_in(2);
         }
         let mut world = World::new(settings, random);
@@ -146,6 +150,7 @@ impl Kind {
                 Event::Act(dice) => {
                     world.random = Random::new(dice);
                     match self.is_replicated {
+                        true if self.has_leaders => world.act_as_candidate(self.weights),
                         true => world.act_as_follower(self.weights),
                         false => world.act(self.weights),
                     }
@@ -153,7 +158,7 @@ impl Kind {
             }
         }
         if !world.shards.is_empty() {
-            go_on(&mut world);
+            go_on(&mut world, self.has_leaders);
         }
         world.counts.histories += 1;
         world.counts
@@ -265,10 +270,13 @@ fn spans(bytes: &[u8]) -> Vec<(u64, u64, u64)> {
 }
 
 /// Every partition takes batches and acknowledges them.
-fn go_on(world: &mut World) {
+fn go_on(world: &mut World, as_leader: bool) {
     for slot in 0..world.slots.len() {
         if world.slots[slot].phase == Phase::Gone {
             world.create(slot);
+        }
+        if as_leader {
+            world.elect(slot, true);
         }
         let batch = world.batch(1, 50);
         world.append(slot, batch);
@@ -439,4 +447,29 @@ fn a_replica_has_the_producers_and_transactions_of_what_was_not_cut() {
     let weights = Weights { retention: 0, ..QUIET };
     let kind = Kind { name: "replicated producers", weights, has_producers: true, ..REPLICAS };
     play_all(kind, 5_000, has_truncated);
+}
+
+const LEADERS: Kind = Kind { has_leaders: true, ..REPLICAS };
+
+fn has_led(it: &Counts) -> bool {
+    it.leaderships > it.histories && it.follower_reads > 0 && it.truncations > it.histories / 4
+}
+
+#[test]
+fn a_replica_leads_resigns_and_is_truncated() {
+    play_all(Kind { name: "leaders", has_cache: true, ..LEADERS }, 5_000, has_led);
+}
+
+#[test]
+fn a_replica_leads_on_full_and_failing_disks() {
+    let weights = Weights { retention: 8, topics: 0, space: 4, faults: 3 };
+    let kind = Kind { name: "failing leaders", weights, has_cache: true, ..LEADERS };
+    play_all(kind, 5_000, |it| it.follower_reads > 0 && it.resumed > 0);
+}
+
+#[test]
+fn a_leader_has_the_producers_and_transactions_of_its_batches() {
+    let weights = Weights { retention: 0, ..QUIET };
+    let kind = Kind { name: "leading producers", weights, has_producers: true, ..LEADERS };
+    play_all(kind, 3_000, has_led);
 }

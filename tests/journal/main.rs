@@ -8,6 +8,7 @@
 //!
 //! Replicas are also truncated. What was cut never returns, what was stored is there, no log has a
 //! hole, and a reader gets the bytes that it has located, none of them beyond the high watermark.
+//! A replica that leads commits what its limit allows, and gives no stored offset again.
 
 mod actions;
 mod cache;
@@ -20,6 +21,7 @@ mod followed;
 mod follower;
 mod histories;
 mod known;
+mod leader;
 mod points;
 mod random;
 mod riding;

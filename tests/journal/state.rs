@@ -48,6 +48,9 @@ impl World {
         let mut batch = batch.transactional().control();
         batch.push(&NewRecord { key: Some(&key), ..NewRecord::value(now, &value) });
         let mut batch = batch.build();
+        if self.leads(slot) {
+            return self.append_led_marker(slot, &marker, batch);
+        }
         if self.is_replicated {
             return self.append_followed(slot, batch);
         }

@@ -20,6 +20,7 @@ pub enum Truncating {
 
 impl World {
     pub fn begin_truncation(&mut self, slot: usize) {
+        self.resign(slot);
         let Some(log) = self.log(slot).filter(|it| !it.is_truncating()) else { return };
         let (cursors, is_serving) = (log.cursors(), log.state() == LogState::Serving);
         let (shown, next) = (cursors.high_watermark, cursors.next);

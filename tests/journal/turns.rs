@@ -117,7 +117,10 @@ impl World {
             if log.state() == LogState::Serving {
                 let is_waiting = self.slots[slot].known.is_waiting() && !self.is_page_cache();
                 assert!(!is_waiting, "something waits for ever: {log:#?}");
-                assert_eq!(log.stored_end(), log.cursors().next);
+                // The timer starts the writing of a new leader's epochs.
+                if !(self.leads(slot) && log.next_due().is_some()) {
+                    assert_eq!(log.stored_end(), log.cursors().next);
+                }
             }
         }
     }

@@ -140,6 +140,10 @@ pub struct Counts {
     pub cuts_of_shown: u64,
     pub interrupted_cuts: u64,
     pub reads_across_cuts: u64,
+    /// Those whose epoch was looked for in its file.
+    pub leaderships: u64,
+    /// Reads of a leader that has stored more than it has committed.
+    pub follower_reads: u64,
 }
 
 impl Counts {
@@ -174,6 +178,8 @@ impl Counts {
         self.cuts_of_shown += other.cuts_of_shown;
         self.interrupted_cuts += other.interrupted_cuts;
         self.reads_across_cuts += other.reads_across_cuts;
+        self.leaderships += other.leaderships;
+        self.follower_reads += other.follower_reads;
     }
 }
 

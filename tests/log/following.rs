@@ -3,6 +3,7 @@
 mod damage;
 mod engine;
 mod high_watermark;
+mod leading;
 mod readers;
 mod truncation;
 

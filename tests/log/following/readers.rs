@@ -20,11 +20,11 @@ use uringlog::units::{ByteCount, Offset};
 use super::{bytes_of, stamped};
 use crate::engine::{spec, within, woken};
 
-const ALL: ByteCount = ByteCount(1 << 20);
+pub const ALL: ByteCount = ByteCount(1 << 20);
 const EIO: i32 = 5;
 
 /// Runs a test on both engines, with a journal, a write cache, and room for so many files.
-fn on_engines(files_max: u32, test: impl AsyncFn(Engine, FaultHook) + Copy + 'static) {
+pub fn on_engines(files_max: u32, test: impl AsyncFn(Engine, FaultHook) + Copy + 'static) {
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
         let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
         let mut options = EngineOptions::new(directory.path(), kind);
@@ -42,7 +42,7 @@ fn on_engines(files_max: u32, test: impl AsyncFn(Engine, FaultHook) + Copy + 'st
 }
 
 /// A replica with offsets 0 to 7 in four batches, committed up to `high_watermark`.
-async fn filled(engine: &Engine, number: u32, high_watermark: u64) -> Partition {
+pub async fn filled(engine: &Engine, number: u32, high_watermark: u64) -> Partition {
     let spec = spec(number, LogConfig::defaults(Durability::Device));
     let replica = engine.create_replica(spec).await.expect("it is made");
     follow(&replica, 1, &[0, 2, 4, 6]).await;
@@ -50,7 +50,7 @@ async fn filled(engine: &Engine, number: u32, high_watermark: u64) -> Partition 
     replica
 }
 
-async fn follow(replica: &Partition, epoch: i32, bases: &[u64]) {
+pub async fn follow(replica: &Partition, epoch: i32, bases: &[u64]) {
     let batches = bases.iter().map(|base| stamped(*base, epoch, 2)).collect();
     let end = replica.append_replicated(batches).expect("they follow");
     replica.wait_until_stored(end).await.expect("it serves");

@@ -249,7 +249,8 @@ def patience_s(counts):
     return DEADLINE_S + sum(counts.values()) / 1000
 
 
-def wait_until(condition, what, seconds=DEADLINE_S, pause=0.05):
+def wait_until(condition, what, seconds=None, pause=0.05):
+    seconds = DEADLINE_S if seconds is None else seconds
     deadline = time.monotonic() + seconds
     while True:
         answer = condition()

@@ -30,12 +30,13 @@ def open_address():
     return Path(path("open")).read_text() if is_on() else ""
 
 
-def turn_on(folder, beside=""):
+def turn_on(folder, beside="", hosts=()):
     """Makes the files, for this process and its children."""
     folder.mkdir(parents=True)
     os.environ[VARIABLE] = str(folder)
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 99 -subj /CN=test"
-    files = "-addext subjectAltName=DNS:localhost,IP:127.0.0.1 -keyout key.pem -out cert.pem"
+    addresses = ",".join(f"IP:{it}" for it in ("127.0.0.1", *hosts))
+    files = f"-addext subjectAltName=DNS:localhost,{addresses} -keyout key.pem -out cert.pem"
     subprocess.run(
         f"openssl {request} {files}".split(), cwd=folder, check=True, capture_output=True
     )

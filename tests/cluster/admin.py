@@ -29,13 +29,13 @@ def checked(part, allowed=()):
     return part
 
 
-def patiently(call):
+def patiently(call, passing=PASSING):
     deadline = time.monotonic() + lib.DEADLINE_S
     while True:
         try:
             return call()
         except (OSError, lib.Refused) as error:
-            is_final = isinstance(error, lib.Refused) and error.code not in PASSING
+            is_final = isinstance(error, lib.Refused) and error.code not in passing
             if is_final or time.monotonic() > deadline:
                 raise
         time.sleep(0.1)
@@ -55,17 +55,18 @@ def fetch(address, topic, partition, offset, **more):
 class Admin:
     """Asks the first of `addresses()`, which names the brokers that can answer now."""
 
-    def __init__(self, addresses):
+    def __init__(self, addresses, send=ask):
         self.addresses = addresses
+        self.send = send
 
     def through(self, address):
         """The same calls, to one broker."""
-        return Admin(lambda: [address])
+        return Admin(lambda: [address], self.send)
 
     def ask(self, api, version, **fields):
         if not (addresses := self.addresses()):
             raise ConnectionError("no broker can answer")
-        return ask(addresses[0], api, version, **fields)
+        return self.send(addresses[0], api, version, **fields)
 
     def brokers(self):
         """Every registered broker by id, with Host, Port, Rack and IsFenced."""
@@ -193,7 +194,7 @@ class Admin:
 
     def ask_leader(self, topic, partition, api, version, **fields):
         leader = self.address(self.partitions(topic)[partition].leader)
-        return ask(leader, api, version, **fields)
+        return self.send(leader, api, version, **fields)
 
     def produce(self, topic, partition, values, acks=-1):
         """Writes one batch and returns its offset. A retry may store the batch twice."""

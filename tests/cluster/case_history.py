@@ -1,12 +1,25 @@
-"""The history checker finds what it is there for, and a short loop of faults gives it nothing."""
+"""The history checker finds what it is there for, and a short run gives it nothing."""
 
 import copy
+import subprocess
+import sys
+from pathlib import Path
 
-import faults
 import history
+import hosts
+import lib
 import replicas
-from cases import NOTHING, OWN, case
-from history import ABORTED, COMMITTED, History, Transaction, Write
+from cases import NOTHING, case
+from history import (
+    ABORTED,
+    COMMITTED,
+    FETCHED,
+    LATE,
+    UNKNOWN,
+    History,
+    Transaction,
+    Write,
+)
 
 LOG = [b"a", b"b", b"b", b"c", b"t1", b"t2", b"u1"]
 
@@ -24,6 +37,8 @@ def sound_history():
     seen.reads["committed"] = seen.reads["all"][:-1]
     seen.committed_readers = ["committed"]
     seen.watermarks["leader", 0] = [0, 3, 3, 7]
+    seen.offsets["group"] = [(FETCHED, -1), (LATE, 0), (COMMITTED, 1), (FETCHED, 0), (COMMITTED, 2)]
+    seen.offsets["group"] += [(UNKNOWN, 3), (FETCHED, 3), (COMMITTED, 4), (ABORTED, 5)]
     return seen, {0: dict(enumerate(LOG))}
 
 
@@ -41,6 +56,11 @@ PLANTED = (
     ("torn", lambda seen, _: seen.reads["committed"].pop()),
     ("torn", lambda seen, _: seen.reads["committed"].append((0, 6, b"u1"))),
     ("torn", lambda seen, _: seen.transactions.append(Transaction([b"d"], COMMITTED))),
+    ("torn", lambda seen, _: seen.transactions.append(Transaction([b"t1", b"d"], UNKNOWN))),
+    *(
+        ("wrong offset", lambda seen, _, it=offset: seen.offsets["group"].append((FETCHED, it)))
+        for offset in (-1, 2, 3, 5)
+    ),
 )
 
 
@@ -80,6 +100,21 @@ def the_comparison_finds_a_dropped_batch_and_a_wrong_epoch(cluster):
     assert replicas.epoch_faults(log[::-1], entries)
 
 
-@case(quick=True, needs=OWN)
-def nothing_is_lost_in_a_short_loop_of_faults(cluster):
-    faults.run(cluster, faults.join(cluster, shards=2), seconds=40, seed=1)
+def run_checker(cluster, arguments):
+    """As a program of its own, because it leaves this one's namespaces."""
+    if obstacle := hosts.obstacle():
+        print(f"  SKIPPED: {obstacle}")
+        return
+    command = [sys.executable, Path(__file__).with_name("main.py"), "--binary", cluster.binary]
+    command += f"--controllers 1 --cores 0 --patience {lib.DEADLINE_S} {arguments}".split()
+    subprocess.run(["setpriv", "--pdeathsig", "KILL", *command], check=True)
+
+
+@case(quick=True, needs=NOTHING)
+def nothing_is_lost_in_a_short_history(cluster):
+    run_checker(cluster, "--history uringlog --minutes 0.3 --seed 1 --faults isolate,diverge,kill")
+
+
+@case(needs=NOTHING)
+def the_checker_finds_a_loss_that_is_planted_in_a_cluster(cluster):
+    run_checker(cluster, "--history uringlog --minutes 0.01 --seed 1 --faults elect --plant")

@@ -1,81 +1,46 @@
 """A cluster with TLS, SASL and an authorizer on every listener."""
 
+import contextlib
+
 import lib
 import locked
 import raw
-from admin import TOPIC, checked, fetch_request
+import secured
+from admin import TOPIC, fetch, fetch_request
 from cases import NOTHING, case
+from cluster import TRANSACTIONS, Cluster, Layout
 from protocol import exchange
 from readers import values_at
+from secured import CLUSTER, CLUSTER_ACTION, READ, allow_guest, broker_settings
+from writers import Writer
 
-PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
-READ, ALLOW, TOPIC_AUTHORIZATION_FAILED = 3, 3, 29
-USERS = ("broker", locked.USER, "guest")
-
-
-def login(module, user):
-    return f'{module} required username="{user}" password="{locked.PASSWORD}"'
+TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TXN_STATE = 29, 31, 48
 
 
-def common_settings(user="broker"):
-    """Controllers are reached with PLAIN, because SCRAM's secrets are in their log."""
-    known = " ".join(f'user_{it}="{locked.PASSWORD}"' for it in USERS)
-    return (
-        "listener.security.protocol.map=CONTROLLER:SASL_SSL,SASL_SSL:SASL_SSL",
-        "controller.listener.names=CONTROLLER",
-        "ssl.keystore.type=PEM",
-        f"ssl.keystore.location={locked.path('both.pem')}",
-        "ssl.truststore.type=PEM",
-        f"ssl.truststore.location={locked.path('cert.pem')}",
-        "sasl.mechanism.controller.protocol=PLAIN",
-        "listener.name.controller.sasl.enabled.mechanisms=PLAIN",
-        f"listener.name.controller.plain.sasl.jaas.config={login(PLAIN, user)} {known};",
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        f"super.users=User:broker;User:{locked.USER}",
-    )
-
-
-def broker_settings(user="broker"):
-    scram = f"listener.name.sasl_ssl.{locked.MECHANISM.lower()}.sasl.jaas.config"
-    return (
-        *common_settings(user),
-        "listeners=SASL_SSL://127.0.0.1:{port}",
-        "advertised.listeners=SASL_SSL://127.0.0.1:{port}",
-        "inter.broker.listener.name=SASL_SSL",
-        f"sasl.enabled.mechanisms={locked.MECHANISM}",
-        f"sasl.mechanism.inter.broker.protocol={locked.MECHANISM}",
-        f"{scram}={login(locked.MODULE, user)};",
-    )
+@contextlib.contextmanager
+def secured_cluster(cluster, **layout):
+    with secured.certificates(cluster.work / "lock"):
+        layout = secured.secure(Layout(brokers=1, **layout))
+        with Cluster(cluster.work / "locked", cluster.binary, layout) as other:
+            yield other.start()
 
 
 @case(needs=NOTHING)
 def it_follows_over_sasl_ssl_and_obeys_the_acls(cluster):
-    folder = cluster.work / "lock"
-    locked.turn_on(folder)
-    try:
-        both = (folder / "key.pem").read_text() + (folder / "cert.pem").read_text()
-        (folder / "both.pem").write_text(both)
-        users = [f"-S {locked.MECHANISM}=[name={it},password={locked.PASSWORD}]" for it in USERS]
-        with cluster.another(
-            "locked",
-            brokers=1,
-            controller_settings=common_settings(),
-            broker_settings=broker_settings(),
-            environment={"KAFKA_FORMAT": " ".join(users)},
-        ) as secured:
-            check_rights(secured.start())
-    finally:
-        locked.turn_off()
+    with secured_cluster(cluster) as other:
+        check_rights(other)
 
 
-def node_of(cluster, user, without=()):
-    """Passwords are refused on the command line, so this node has a server.properties."""
-    node = cluster.uringlog(listen=None, join=None)
-    roles = ("process.roles=broker", f"controller.quorum.bootstrap.servers={cluster.quorum}")
-    node.flags["config"] = file = cluster.work / f"{user}.properties"
-    lines = [it for it in roles + broker_settings(user) if not it.startswith(without)]
-    file.write_text("\n".join(lines).replace("{port}", str(node.port)))
-    return node
+@case(needs=NOTHING)
+def it_leads_over_sasl_ssl_for_those_with_cluster_action(cluster):
+    with secured_cluster(cluster, uringlogs=1) as other:
+        check_that_a_client_is_no_broker(other)
+        check_a_broker_without_the_right(other)
+
+
+def node_of(cluster, user, without=(), controller_user=None):
+    lines = [it for it in broker_settings(user, controller_user) if not it.startswith(without)]
+    return cluster.uringlog().configure_by_file(lines)
 
 
 def check_rights(cluster):
@@ -98,9 +63,7 @@ def check_rights(cluster):
     # The controller decides on a forwarded request by the client's principal.
     deleted = exchange(guest, "DeleteTopics", 5, TopicNames=[topic], TimeoutMs=30_000)
     assert deleted.Responses[0].ErrorCode == TOPIC_AUTHORIZATION_FAILED
-    acl = {"ResourceType": TOPIC, "ResourceName": topic, "Principal": "User:guest", "Host": "*"}
-    acl |= {"Operation": READ, "PermissionType": ALLOW}
-    checked(cluster.admin.through(node.address).ask("CreateAcls", 3, Creations=[acl]).Results[0])
+    allow_guest(cluster.admin.through(node.address), TOPIC, topic, READ)
     lib.wait_until(lambda: b"secret" in (read().Records or b""), "the ACL to take effect")
     assert read(ReplicaId=1).ErrorCode == TOPIC_AUTHORIZATION_FAILED
 
@@ -109,3 +72,85 @@ def check_rights(cluster):
     assert stranger.id not in cluster.admin.brokers()
     for it in (node, stranger):
         assert locked.PASSWORD not in it.said()
+
+
+def check_that_a_client_is_no_broker(cluster):
+    admin, (follower, leader) = cluster.admin, cluster.brokers
+    topic = cluster.topic([[leader.id, follower.id]])
+    admin.produce(topic, 0, [b"secret"])
+    cluster.wait_until_equal(topic)
+    allow_guest(admin, TOPIC, topic, READ)
+    guest = raw.Connection(leader.address, user="guest")
+
+    def read(offset, **more):
+        answer = exchange(guest, "Fetch", 12, **fetch_request(topic, 0, offset), **more)
+        return answer.Responses[0].Partitions[0]
+
+    lib.wait_until(lambda: b"secret" in (read(0).Records or b""), "the ACL to take effect")
+    follower.pause()
+    end = admin.produce(topic, 0, [b"uncommitted"], acks=1) + 1
+    for offset in (0, end):
+        refused = read(offset, ReplicaId=follower.id)
+        assert (refused.ErrorCode, refused.Records or b"") == (TOPIC_AUTHORIZATION_FAILED, b"")
+    assert fetch(leader.address, topic, 0, 0).HighWatermark < end, "a guest counted as a follower"
+    follower.resume()
+
+    marker = {"ProducerId": 1, "Topics": [{"Name": topic, "PartitionIndexes": [0]}]}
+    written = exchange(guest, "WriteTxnMarkers", 1, Markers=[marker]).Markers[0]
+    assert written.Topics[0].Partitions[0].ErrorCode == CLUSTER_AUTHORIZATION_FAILED
+    asked = {"TransactionalId": "a", "Topics": [{"Name": topic, "Partitions": [0]}]}
+    added = exchange(guest, "AddPartitionsToTxn", 4, Transactions=[asked])
+    assert added.ErrorCode == CLUSTER_AUTHORIZATION_FAILED
+    cluster.restore()
+
+
+def transaction(cluster, transactional_id, leader):
+    """A writer, and a new topic of that leader for it."""
+    topic = cluster.topic([[leader.id]])
+    writer = Writer(cluster.admin, topic, lambda _: leader.address)
+    writer.become_idempotent(transactional_id)
+    return writer, topic
+
+
+def check_a_broker_without_the_right(cluster):
+    """The controllers take it for a broker, but the other brokers for a guest."""
+    admin, other = cluster.admin, cluster.brokers[1]
+    weak = node_of(cluster, "guest", controller_user="broker").start()
+    # By their hashes, the transactional ids "c" and "a" belong to the first two partitions.
+    admin.create_topic(TRANSACTIONS, [[weak.id], [other.id], [1]], {"min.insync.replicas": 1})
+
+    def complaints():
+        return [it for it in weak.said().splitlines() if "CLUSTER_ACTION" in it]
+
+    def wait_for_complaint(number, about):
+        lib.wait_until(lambda: len(complaints()) >= number, f"a complaint about {about}")
+
+    followed = cluster.topic([[other.id, weak.id]])
+    admin.produce(followed, 0, [b"followed"], acks=1)
+    wait_for_complaint(1, "fetching")
+
+    coordinated, marked = transaction(cluster, "c", other)
+    coordinated.write(0, [b"marked"])
+    coordinated.end_transaction(commits=True)
+    wait_for_complaint(2, "markers")
+
+    verified, led = transaction(cluster, "a", weak)
+    for _ in range(3):
+        try:
+            verified.write(0, [b"refused"])
+            raise AssertionError("a record was taken without its coordinator")
+        except lib.Refused as error:
+            assert error.code == INVALID_TXN_STATE, error
+    wait_for_complaint(3, "adding a partition")
+    admin.wait_for_isr(followed, [other.id])
+    assert admin.offset(marked, 0, IsolationLevel=1) == 0
+    assert len(complaints()) == 3, complaints()
+
+    allow_guest(admin, CLUSTER, "kafka-cluster", CLUSTER_ACTION)
+    admin.wait_for_isr(followed)
+    cluster.wait_until_equal(followed)
+    assert values_at(other, marked, 2, is_committed=True) == [b"marked"]
+    verified.write(0, [b"verified"])
+    verified.end_transaction(commits=True)
+    assert values_at(weak, led, 2, is_committed=True) == [b"verified"]
+    assert locked.PASSWORD not in weak.said() + other.said()

@@ -64,12 +64,14 @@ class Layout:
     controller_settings: tuple = ()
     broker_settings: tuple = ()
     uringlog_settings: tuple = ()
+    uringlog_properties: tuple = ()
+    uringlog_flags: dict = field(default_factory=dict)
     environment: dict = field(default_factory=dict)
 
 
 class Cluster:
-    """`controllers` and `brokers` outlast a case, unlike the nodes that it has `added`. Brokers have
-    the ids 1, 2, ..."""
+    """`controllers` and `brokers` outlast a case, unlike the nodes that it has `added`. Brokers
+    have the ids 1, 2, ..."""
 
     def __init__(self, work, binary, layout=None, first_id=4):
         self.work = Path(work)
@@ -94,14 +96,21 @@ class Cluster:
 
     def start(self):
         self.format()
+        if self.controllers[1:]:
+            # An Apache broker that sees the quorum's first leader replaced may cut the voters from
+            # its log, and then finds no controller any more.
+            for node in [it.launch() for it in self.controllers]:
+                node.wait_until_ready()
         self.restore()
         return self
+
+    def new_address(self, _):
+        return f"127.0.0.1:{lib.free_port(8)}"
 
     def format(self):
         layout = self.layout
         ids = range(FIRST_CONTROLLER, FIRST_CONTROLLER + layout.controllers)
-        ports = {it: lib.free_port(1) for it in ids}
-        quorum = ",".join(f"{it}@{port}" for it, port in ports.items())
+        quorum = ",".join(f"{it}@{self.new_address(it)}" for it in ids)
         settings = [*CONTROLLER_SETTINGS, *layout.controller_settings]
         self.script("format-controllers", self.work, quorum, *settings)
         self.controllers = [Apache(self.work / str(it), layout.environment) for it in ids]
@@ -111,17 +120,20 @@ class Cluster:
             self.brokers.append(self.uringlog_broker(node_id))
 
     def uringlog_broker(self, node_id):
-        flags = {"join": self.quorum, "shards": 2, "log-level": "info"}
+        flags = {"join": self.quorum, "listen": self.new_address(node_id), "log-level": "info"}
+        flags |= {"shards": 2, **self.layout.uringlog_flags}
         settings = [*URINGLOG_SETTINGS, *self.layout.uringlog_settings]
-        return Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
+        node = Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
+        properties = self.layout.uringlog_properties
+        return node.configure_by_file(properties) if properties else node
 
     def place_internal_topics(self):
         """Partition 0 is led by broker 1, and so on. Left to the controller, replicas would go to
         nodes that a case takes away again."""
         ids = [it.id for it in self.brokers]
         turns = [index % len(ids) for index in range(INTERNAL_PARTITIONS)]
-        self.internal_assignment = [ids[turn:] + ids[:turn] for turn in turns]
-        configs = {"cleanup.policy": "compact", "min.insync.replicas": max(1, len(ids) - 1)}
+        self.internal_assignment = [(ids[turn:] + ids[:turn])[:3] for turn in turns]
+        configs = {"cleanup.policy": "compact", "min.insync.replicas": 2 if ids[2:] else 1}
         for topic in (OFFSETS, TRANSACTIONS):
             self.admin.create_topic(topic, self.internal_assignment, configs)
         self.restore_internal_topics()
@@ -153,10 +165,10 @@ class Cluster:
         self.place_internal_topics()
 
     def format_broker(self, node_id, *settings):
-        work, port = self.work / str(node_id), lib.free_port(1)
+        work, address = self.work / str(node_id), self.new_address(node_id)
         given = [*BROKER_SETTINGS, *self.layout.broker_settings, *settings]
-        given = [it.replace("{port}", str(port)) for it in [f"broker.rack=rack-{node_id}", *given]]
-        self.script("format-broker", work, f"{node_id}@{port}", self.controllers[0].work, *given)
+        given = [it.replace("{address}", address) for it in [f"broker.rack=rack-{node_id}", *given]]
+        self.script("format-broker", work, f"{node_id}@{address}", self.controllers[0].work, *given)
         return Apache(work, self.layout.environment)
 
     def attach(self, top):

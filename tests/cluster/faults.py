@@ -1,171 +1,270 @@
-"""Kills, pauses, restarts and elections under load, and then the check of the history.
+"""The faults of the history checker, and which of them may overlap.
 
-uringlog does not lead, so it must never be left as the only complete replica. Hence a round harms
-one Apache node at most, and begins only when both Apache brokers are in every ISR.
+A fault is a method that does the harm, waits, and undoes it. Those of one round run side by side.
 """
 
-import contextlib
 import random
-import re
+import shutil
 import time
-from collections import Counter
+from collections import namedtuple
 
-import history
-import replicas
-from cluster import SESSION_MS
-from workload import Workload, name_of
+import lib
+from admin import checked, patiently
+from cluster import LAG_MS, OFFSETS, SESSION_MS, TRANSACTIONS
+from hosts import CLIENTS
+from nodes import Uringlog
+from workload import LARGE_ONE_IN
 
 BELOW_HIGH_WATERMARK = "below the high watermark"
-# As uringlog says it, and as Apache Kafka does.
-TRUNCATED = "to match its leader|Truncating to offset"
-# Most of these faults make the follower truncate. A run in which so many did not has tested little.
-DIVERGENCES_WITHOUT_TRUNCATION_MAX = 10
-# The controller looks for silent brokers about once a second.
-PAUSE_S = SESSION_MS / 1000 + 1.5
-# What happens to an Apache node, and what to the follower meanwhile. Every run begins with these.
-FIRST_ROUNDS = (("diverge", None), ("kill", "kill"), ("elect", None), ("diverge", "pause"))
-TO_APACHE = ("kill", "pause", "restart", "diverge", "diverge", "elect", "controller", None)
-TO_FOLLOWER = ("kill", "kill", "pause", "restart", None, None)
+# A leader looks for slow followers twice in the lag time, the controller for silent brokers about
+# once a second.
+LONG_S = max(1.5 * LAG_MS, SESSION_MS + 1000) / 1000 + 1
+FACTOR = 3
+# A cancelled reassignment that has ended already, or whose end would need an unclean election.
+NOT_CANCELLED = (85, 39)
+
+OF_ALL_BROKERS = ("kill_all", "rolling_restart")
+OF_A_PROCESS = ("kill", "restart", "pause", "wipe", "lose_folders", "full_disk")
+OF_THE_NETWORK = ("isolate", "unplug", "cut_from_brokers", "cut_from_controllers", "one_way")
+OF_THE_ROLES = ("reassign", "cancel", "elect", "diverge")
+OF_THE_CONTROLLER = ("failover",)
+ALL = (*OF_ALL_BROKERS, *OF_A_PROCESS, *OF_THE_NETWORK, *OF_THE_ROLES, *OF_THE_CONTROLLER)
+# With min.insync.replicas=2 one replica may lose its data. The controller takes every broker that
+# was killed for such a one, and if none is left it elects the last leader, even an empty one.
+LOSSES, KILLS = {"wipe", "lose_folders"}, {"kill", "kill_all"}
+
+Step = namedtuple("Step", "fault broker delay seed")
 
 
-class Loop:
-    """A fault is a method that does the harm, and returns the function that ends it."""
+def may_overlap(one, other):
+    if one in OF_ALL_BROKERS or other in OF_ALL_BROKERS:
+        return not {one, other} <= {*OF_ALL_BROKERS, *OF_A_PROCESS}
+    if one in LOSSES or other in LOSSES:
+        return not {one, other} <= LOSSES | KILLS
+    return not one == other == "failover"
 
-    def __init__(self, cluster, node, seed):
-        self.cluster, self.admin, self.node = cluster, cluster.admin, node
-        self.chance = random.Random(seed)
-        # In the last partition the follower is elected when broker 1 fails.
-        self.assignment = [[1, 2, node.id], [2, 1, node.id], [1, node.id, 2]]
-        self.topic = cluster.topic(self.assignment, {"segment.bytes": 1 << 20})
-        self.workload = Workload(cluster, self.topic, node, seed)
-        self.counts = Counter()
 
-    def rounds(self, seconds):
-        deadline = time.monotonic() + seconds
-        yield from FIRST_ROUNDS
-        while time.monotonic() < deadline:
-            yield self.chance.choice(TO_APACHE), self.chance.choice(TO_FOLLOWER)
+def rounds(brokers, seed, names=ALL):
+    """Lists of steps, each with a broker of its own. Every fault leads a round before any leads a
+    second. Apache brokers are seldom the victims, since a start costs ten seconds of CPU."""
+    chance = random.Random(seed)
+    uringlogs = [it for it in brokers if isinstance(it, Uringlog)]
+    names = [it for it in names if it != "full_disk" or uringlogs]
+    while True:
+        for first in chance.sample(names, len(names)):
+            steps = []
+            others = [it for it in names if it not in (*OF_ALL_BROKERS, *LOSSES)]
+            for fault in [first, *chance.choices(others, k=chance.randrange(3) if others else 0)]:
+                # A full disk ends an Apache broker.
+                pool = uringlogs if fault == "full_disk" else brokers + uringlogs * 2
+                pool = [it for it in pool if all(it is not step.broker for step in steps)]
+                if pool and all(may_overlap(fault, it.fault) for it in steps):
+                    delay = chance.uniform(0, 5) if steps else 0
+                    steps.append(Step(fault, chance.choice(pool), delay, chance.getrandbits(32)))
+            yield steps
 
-    def play(self, to_apache, to_follower):
-        victim = self.chance.choice(self.cluster.brokers)
-        if to_apache == "controller":
-            victim, to_apache = self.cluster.controllers[0], self.chance.choice(["kill", "pause"])
-        ends = []
-        for fault, node in ((to_apache, victim), (to_follower, self.node)):
-            delay = self.chance.random()
-            if fault:
-                time.sleep(delay)
-                harmed = self.node if fault == "elect" else node
-                print(f"  {time.strftime('%T')} {fault}: {harmed}", flush=True)
-                self.counts[fault] += 1
-                ends.append(getattr(self, fault)(node))
-        time.sleep(self.chance.random())
-        for end in ends:
-            end()
-        self.heal(is_whole=self.chance.random() < 0.7)
 
-    def heal(self, is_whole):
-        """Unless it `is_whole`, the next fault may hit the follower while it catches up."""
-        self.cluster.restore()
-        self.node.wait_until_ready()
-        members = {1, 2, self.node.id} if is_whole else {1, 2}
-        for broker in self.cluster.brokers:
-            view = self.admin.through(broker.address)
-            view.wait_for(self.topic, lambda it: members <= set(it.isr), f"{members} in the ISR")
+class Fault:
+    """`run.until` waits for a condition, and fails if anything else has failed meanwhile."""
 
-    def kill(self, node):
-        assert node.is_running(), f"{node} has ended by itself"
-        node.kill()
-        return node.launch
+    def __init__(self, run, step):
+        self.cluster, self.workload, self.until = run.cluster, run.workload, run.until
+        self.admin, self.network = run.cluster.admin, run.cluster.network
+        self.step, self.broker = step, step.broker
+        self.chance = random.Random(step.seed)
+        self.topics = [run.workload.topic, OFFSETS, TRANSACTIONS]
+        self.other_brokers = [it.id for it in run.cluster.brokers if it is not step.broker]
+        self.controllers = [it.id for it in run.cluster.controllers]
 
-    def pause(self, node):
-        node.pause()
-        until = time.monotonic() + PAUSE_S
+    def say(self, text):
+        print(f"  {time.strftime('%T')} {self.step.fault}: {text}\n", end="", flush=True)
 
-        def end():
-            time.sleep(max(0, until - time.monotonic()))
-            node.resume()
+    def play(self):
+        time.sleep(self.step.delay)
+        self.workload.hurry(0.6)
+        time.sleep(0.3)
+        getattr(self, self.step.fault)()
+        self.say("over")
 
-        return end
+    def last(self, what):
+        """Mostly beyond the session and the lag time, else a time that may end about then."""
+        seconds = self.chance.uniform(*self.chance.choice([(0.5, LONG_S), (LONG_S, 1.4 * LONG_S)]))
+        self.say(f"{what} for {seconds:.1f} s")
+        time.sleep(seconds)
 
-    def restart(self, node):
-        node.terminate()
-
-        def end():
-            assert node.wait_for_end() == node.STOPPED, f"{node} has not stopped in order"
+    def kill_and(self, nodes, meanwhile=lambda: None):
+        self.say(", ".join(map(str, nodes)))
+        for node in nodes:
+            node.kill()
+        meanwhile()
+        for node in self.chance.sample(nodes, len(nodes)):
+            time.sleep(self.chance.choice([0, 0, 1, 4]))
             node.launch()
 
-        return end
+    def kill(self):
+        self.kill_and([self.broker])
 
-    def diverge(self, node):
-        """Elects a broker that has just missed some records, which the other two must give up."""
-        self.prefer(3 - node.id)
-        self.workload.wait_for_progress()
+    def kill_all(self):
+        self.kill_and(self.cluster.brokers)
+
+    def wipe(self):
+        self.kill_and([self.broker], lambda: self.cluster.wipe(self.broker))
+
+    def lose_folders(self):
+        def remove():
+            for topic in self.topics:
+                shutil.rmtree(self.broker.folder(topic, self.chance.randrange(3)), True)
+
+        self.kill_and([self.broker], remove)
+
+    def restart(self, node=None):
+        node = node or self.broker
+        self.until(node.has_started, f"{node} to start")
+        self.say(node)
+        node.terminate()
+        self.until(lambda: not node.is_running(), f"{node} to stop")
+        assert node.wait_for_end() == node.STOPPED, f"{node} has not stopped in order"
+        node.launch()
+
+    def rolling_restart(self):
+        for node in self.cluster.brokers:
+            self.workload.hurry(0.3)
+            self.restart(node)
+            self.until(node.has_started, f"{node} to start")
+
+    def pause(self, node=None):
+        node = node or self.broker
         node.pause()
-        # The first records may still reach it, as the answer to a fetch that it has left behind.
-        with contextlib.suppress(TimeoutError):
-            for _ in range(3):
-                self.workload.wait_for_progress(["unsafe"], seconds=1)
-        self.prefer(node.id)
-        time.sleep(0.2)
+        self.last(node)
         node.resume()
-        return self.reorder
 
-    def elect(self, _):
-        """Elects the follower, which has to give the partitions up."""
-        self.prefer(self.node.id)
-        return self.reorder
+    def full_disk(self):
+        self.workload.large_one_in = 10
+        with self.cluster.disks[self.broker].full():
+            self.last(self.broker)
+        self.workload.large_one_in = LARGE_ONE_IN
 
-    def prefer(self, first):
-        orders = [sorted(ids, key=lambda it: it != first) for ids in self.assignment]
-        self.admin.reassign(self.topic, orders)
-        self.admin.try_to_elect(self.topic)
+    def cut_off(self, others, node=None):
+        node = node or self.broker
+        with self.network.cut([node.id], others):
+            self.last(node)
 
-    def reorder(self):
-        self.admin.reassign(self.topic, self.assignment)
-        self.admin.try_to_elect(self.topic)
+    def isolate(self):
+        """Clients still reach it, and it does not learn that it leads no more."""
+        self.cut_off(self.other_brokers + self.controllers)
 
+    def unplug(self):
+        self.cut_off([*self.other_brokers, *self.controllers, CLIENTS])
 
-def join(cluster, **flags):
-    """A node that logs its truncations."""
-    return cluster.join(**flags, **{"log-level": "info"})
+    def cut_from_brokers(self):
+        """Nobody is fenced, so only the leaders can notice."""
+        self.cut_off(self.other_brokers)
 
+    def cut_from_controllers(self):
+        self.cut_off(self.controllers)
 
-def run(cluster, node, seconds, seed):
-    """`node` has joined the cluster. Raises an error if anything does not hold."""
-    loop = Loop(cluster, node, seed)
-    with loop.workload as workload:
-        workload.wait_for_progress()
-        for faults in loop.rounds(seconds):
-            loop.play(*faults)
-            workload.wait_for_progress()
-        loop.heal(is_whole=True)
-    cluster.wait_until_equal(loop.topic, node)
-    folders = [node.folder(loop.topic, index) for index in workload.indexes]
-    workload.read_to_the_end([replicas.batches(it)[-1].last + 1 for it in folders])
-    for broker in cluster.brokers:
-        cluster.wait_until_equal(loop.topic, broker)
-    assert node.stop() == node.STOPPED, f"{node} has not stopped in order"
-    found, logs = [], {}
-    for index, folder in enumerate(folders):
-        log = replicas.batches(folder)
-        found += replicas.epoch_faults(log, replicas.epoch_entries(folder))
-        records = (it for batch in log if not batch.is_control for it in batch.records())
-        logs[index] = {offset: name_of(value) for offset, _, value in records}
-    found += history.violations(workload.history, logs)
-    found += [line for line in node.said(0).splitlines() if BELOW_HIGH_WATERMARK in line]
-    truncations = len(re.findall(TRUNCATED, node.said(0)))
-    report(loop, workload.history, truncations)
-    assert truncations or loop.counts["diverge"] <= DIVERGENCES_WITHOUT_TRUNCATION_MAX
-    assert not found, "\n".join([f"{len(found)} violations, seed {seed}:", *found[:20]])
+    def one_way(self):
+        brokers, everybody = self.other_brokers, self.other_brokers + self.controllers
+        ends = [[self.broker.id], self.chance.choice([brokers, brokers[:1], everybody])]
+        self.chance.shuffle(ends)
+        only_requests = self.chance.random() < 0.5
+        with self.network.dropping(*ends, only_requests):
+            self.last(
+                f"no {'requests' if only_requests else 'packets'} from {ends[0]} to {ends[1]}"
+            )
 
+    def failover(self):
+        active = self.cluster.node(self.admin.quorum().LeaderId)
+        way = self.chance.choice(["kill", "pause", "pause", "cut", "cut"])
+        if way == "kill":
+            self.kill_and([active])
+        elif way == "pause":
+            self.pause(active)
+        else:
+            self.cut_off([it for it in self.controllers if it != active.id], active)
 
-def report(loop, seen, truncations):
-    faults = ", ".join(f"{count} {name}" for name, count in sorted(loop.counts.items()))
-    outcomes = Counter(it.outcome for it in seen.transactions)
-    print(
-        f"  {loop.counts.total()} faults ({faults}), {truncations} truncations at {loop.node}\n"
-        f"  {sum(it.acked_at is not None for it in seen.writes)} records acknowledged, "
-        f"{outcomes[history.COMMITTED]} commits, {outcomes[history.ABORTED]} aborts, "
-        f"{sum(map(len, seen.reads.values()))} records read by {len(seen.reads)} readers"
-    )
+    def move(self, topic, assignment):
+        self.say(f"{topic} to {assignment}")
+        self.admin.reassign(topic, assignment)
+
+    def reassign(self):
+        ids = [it.id for it in self.cluster.brokers]
+        for topic in self.chance.sample(self.topics, self.chance.randint(1, 3)):
+            self.move(topic, [self.chance.sample(ids, FACTOR) for _ in range(3)])
+
+    def first_everywhere(self):
+        return [[self.broker.id, *self.chance.sample(self.other_brokers, 2)] for _ in range(3)]
+
+    def cancel(self):
+        """A new replica cannot fetch, or has just begun to, when the reassignment is cancelled."""
+        topic, is_early = self.chance.choice(self.topics), self.chance.random() < 0.5
+        with self.network.dropping([self.broker.id], self.other_brokers, only_requests=True):
+            self.move(topic, self.first_everywhere())
+            time.sleep(2)
+            if is_early:
+                self.cancel_reassignment(topic)
+        if not is_early:
+            time.sleep(self.chance.uniform(0, 1))
+            self.cancel_reassignment(topic)
+
+    def cancel_reassignment(self, topic):
+        asked = [{"PartitionIndex": index, "Replicas": None} for index in range(3)]
+
+        def call():
+            topics = [{"Name": topic, "Partitions": asked}]
+            answer = checked(self.admin.ask("AlterPartitionReassignments", 0, Topics=topics))
+            return [checked(it, NOT_CANCELLED).ErrorCode for it in answer.Responses[0].Partitions]
+
+        self.say(f"{patiently(call).count(0)} of 3 cancelled")
+
+    def prefer(self):
+        """Makes the broker the preferred leader of the partitions that it has."""
+        self.say(self.broker)
+        for topic in self.topics:
+            lists = [it.replicas for it in self.admin.partitions(topic)]
+            orders = [sorted(ids, key=lambda it: it != self.broker.id)[:FACTOR] for ids in lists]
+            self.admin.reassign(topic, orders)
+
+    def elect_preferred(self):
+        for topic in self.topics:
+            self.admin.try_to_elect(topic)
+
+    def elect(self):
+        self.prefer()
+        self.workload.hurry(0.5)
+        self.elect_preferred()
+
+    def diverge(self):
+        """Elects a broker that has just missed some records, which the others must give up."""
+        self.prefer()
+        with self.network.dropping([self.broker.id], self.other_brokers, only_requests=True):
+            self.workload.hurry(0.7)
+            time.sleep(1)
+            self.elect_preferred()
+
+    def plant(self):
+        """Not a fault that the promise allows: an unclean election of a replica that lags."""
+        topic, stale = self.topics[0], self.broker
+
+        def has_left():
+            return all(stale.id not in it.isr for it in self.admin.partitions(topic))
+
+        others = list(map(self.cluster.node, self.other_brokers))
+        stale.kill()
+        self.until(has_left, f"{stale} to leave the ISRs")
+        since = time.monotonic()
+        self.until(lambda: self.workload.have_gone_on(since), "every client to go on")
+        self.workload.end()
+        self.until(self.workload.has_ended, "the clients to end")
+        for node in others:
+            node.kill()
+        stale.start()
+
+        def leads():
+            self.admin.try_to_elect(topic, is_unclean=True)
+            partitions = self.admin.partitions(topic)
+            return all(it.leader == stale.id for it in partitions if stale.id in it.replicas)
+
+        lib.wait_until(leads, f"the unclean election of {stale}", pause=1)
+        for node in others:
+            node.launch()

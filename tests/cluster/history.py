@@ -8,7 +8,9 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-COMMITTED, ABORTED = "committed", "aborted"
+COMMITTED, ABORTED, UNKNOWN = "committed", "aborted", "unknown"
+# Of offsets only: a commit that got no answer and may take effect at any time, and what was read.
+LATE, FETCHED = "late", "fetched"
 
 
 @dataclass(slots=True)
@@ -39,11 +41,20 @@ class History:
     committed_readers: list = field(default_factory=list)
     # By source and partition: the high watermarks that it gave, in order.
     watermarks: dict = field(default_factory=lambda: defaultdict(list))
+    # By group: the outcome and the offset of each commit, and each offset that was fetched.
+    offsets: dict = field(default_factory=lambda: defaultdict(list))
+
+
+def text_of(history):
+    lines = [*history.writes, *history.transactions]
+    for part in (history.reads, history.watermarks, history.offsets):
+        lines += [f"{source}: {it}" for source, events in list(part.items()) for it in events]
+    return "".join(f"{it}\n" for it in lines)
 
 
 def violations(history, logs):
     rules = (lost_or_repeated, reordered, changed_offsets, fallen_watermarks, torn_transactions)
-    return [line for rule in rules for line in rule(history, logs)]
+    return [line for rule in (*rules, wrong_group_offsets) for line in rule(history, logs)]
 
 
 def lost_or_repeated(history, logs):
@@ -94,9 +105,23 @@ def fallen_watermarks(history, _):
 
 
 def torn_transactions(history, _):
+    allowed = {COMMITTED: [{1}], ABORTED: [{0}], UNKNOWN: [{0}, {1}]}
     for reader in history.committed_readers:
         counts = Counter(name for _, _, name in history.reads[reader])
         for transaction in history.transactions:
             seen = {counts[name] for name in transaction.names}
-            if seen != {1 if transaction.outcome == COMMITTED else 0}:
+            if seen not in allowed[transaction.outcome]:
                 yield f"torn: {reader} has the records of {transaction} {sorted(seen)} times"
+
+
+def wrong_group_offsets(history, _):
+    """A group has the offset of its last acknowledged commit, or of one whose outcome is open."""
+    for group, events in history.offsets.items():
+        possible, late = {-1}, set()
+        for kind, offset in events:
+            if kind == FETCHED and offset not in possible | late:
+                yield f"wrong offset: {group} has {offset}, not one of {sorted(possible)}"
+            elif kind == COMMITTED:
+                possible = {offset}
+            elif kind in (UNKNOWN, LATE):
+                (late if kind == LATE else possible).add(offset)

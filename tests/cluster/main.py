@@ -12,11 +12,19 @@ from pathlib import Path
 
 import benchmark
 import cases
+import checker
 import faults
+import hosts
 import lib
 import samples
 from cluster import Cluster, Layout
 from nodes import Uringlog
+
+
+def faults_of(text):
+    if unknown := set(text.split(",")) - set(faults.ALL):
+        raise argparse.ArgumentTypeError(f"there is no fault {min(unknown)}")
+    return text.split(",")
 
 
 def options():
@@ -29,11 +37,16 @@ def options():
     add("--attach", metavar="TOP", help="use the Apache nodes that run in TOP/ID")
     add("--first-id", type=int, default=4, metavar="ID", help="of uringlog's nodes (4)")
     add("--keep", action="store_true", help="keep the directories, as after a failure")
-    add("--minutes", type=float, help="run the loop of faults, or the benchmark, for so long")
-    add("--seed", type=int, default=int(time.time()), help="of the loop (the time)")
-    add("--shards", type=int, default=2, help="in the loop (2)")
-    add("--durability", default="device", help="in the loop (device)")
-    add("--stock", action="store_true", help="the loop with an Apache broker in uringlog's place")
+    add("--minutes", type=float, help="of the history checker (10), or of the benchmark (4)")
+    add("--history", choices=checker.KINDS, help="run the history checker on such a cluster")
+    add("--seed", type=int, default=int(time.time()), help="of its faults (the time)")
+    add("--faults", type=faults_of, default=faults.ALL, help=f"some of {','.join(faults.ALL)}")
+    add("--plant", action="store_true", help="lose records at the end; passes if that is found")
+    add("--controllers", type=int, default=3, help="of its cluster (3)")
+    add("--shards", type=int, default=2, help="of its uringlog brokers (2)")
+    add("--durability", default="device", help="of its uringlog brokers (device)")
+    add("--cores", type=float, default=0.25, help="it rests to use only so many; 0: never (0.25)")
+    add("--patience", type=int, default=600, metavar="S", help="how long it waits at most (600)")
     add("--benchmark", action="store_true", help="compare the cost of following")
     add("--rate", type=float, default=20, metavar="MB", help="a second, in the benchmark (20)")
     add("--sample", action="store_true", help="make the sample of KAFKA_VERSION's metadata log")
@@ -110,16 +123,9 @@ def run_cases(given, work):
             yield passes(case.name, case.run, cluster)
 
 
-def run_loop(given, work):
-    def loop(cluster):
-        if given.stock:
-            cluster.added.append(cluster.format_broker(3).start())
-        else:
-            faults.join(cluster, shards=given.shards, durability=given.durability)
-        faults.run(cluster, cluster.added[0], given.minutes * 60, given.seed)
-
-    with Cluster(work, given.binary) as cluster:
-        yield passes(f"the loop of faults, seed {given.seed}", loop, cluster.start())
+def run_checker(given, work):
+    given.minutes = given.minutes or 10
+    yield checker.passes(given, work)
 
 
 def run_benchmark(given, work):
@@ -140,8 +146,10 @@ def main():
     if given.list:
         print("\n".join(it.name for it in chosen(given)))
         return 0
+    if given.history:
+        hosts.enter_namespaces()
     signal.signal(signal.SIGINT, lambda *_: sys.exit(128 + signal.SIGINT))
-    modes = {run_sample: given.sample, run_benchmark: given.benchmark, run_loop: given.minutes}
+    modes = {run_sample: given.sample, run_benchmark: given.benchmark, run_checker: given.history}
     mode = next((mode for mode, is_chosen in modes.items() if is_chosen), run_cases)
     work, results = Path(tempfile.mkdtemp(prefix="uringlog-cluster-")), []
     try:

@@ -15,17 +15,19 @@ class Node:
     # What it says when it serves, and its exit status after an orderly stop.
     READY, STOPPED = "", 0
 
-    def __init__(self, work, node_id, port):
+    def __init__(self, work, node_id, address):
         self.work = Path(work)
         self.id = node_id
-        self.port = port
-        self.address = f"127.0.0.1:{port}"
+        self.address = address
+        self.port = lib.split_address(address)[1]
         self.data = self.work / "data"
         self.log = self.work / "server.log"
-        self.command = []
+        self.wrapper, self.command = [], []
         self.environment = {}
         self.process = None
         self.is_ready = self.is_paused = False
+        # The last process that was told to end.
+        self.ended = None
         self.log_start = 0
 
     def __repr__(self):
@@ -35,14 +37,14 @@ class Node:
         return self.data / f"{topic}-{partition}"
 
     def launch(self):
-        """Starts the process without waiting. Only the main thread may call this: the kernel kills
-        the node when the thread that started it ends, however that happens."""
+        """Starts the process without waiting. The kernel kills the node when the thread that
+        called this ends, however that happens."""
         assert not self.is_running(), f"{self} runs already"
         self.work.mkdir(parents=True, exist_ok=True)
         with open(self.log, "ab") as log:
             self.log_start, self.is_ready = log.tell(), False
             self.process = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", *map(str, self.command)],
+                ["setpriv", "--pdeathsig", "KILL", *self.wrapper, *map(str, self.command)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -59,6 +61,14 @@ class Node:
         assert self.is_running(), f"{self} has ended: {self.said()[-2000:]}"
         self.is_ready = True
         return self
+
+    def has_started(self):
+        self.is_ready = self.is_ready or self.READY in self.said()
+        return self.is_ready
+
+    def has_ended_by_itself(self):
+        process = self.process
+        return process.poll() is not None and process is not self.ended
 
     def wait_to_say(self, text):
         def has_said():
@@ -87,7 +97,7 @@ class Node:
         return self.process.wait(lib.DEADLINE_S)
 
     def terminate(self):
-        self.is_ready = False
+        self.is_ready, self.ended = False, self.process
         self.resume()
         self.process.terminate()
 
@@ -98,6 +108,7 @@ class Node:
 
     def kill(self):
         if self.is_running():
+            self.ended = self.process
             self.process.kill()
             self.wait_for_end()
         self.is_paused = False
@@ -120,11 +131,17 @@ class Apache(Node):
     def __init__(self, work, environment=None):
         lines = (Path(work) / "server.properties").read_text().splitlines()
         self.settings = dict(line.split("=", 1) for line in lines if line)
-        port = int(self.settings["listeners"].split(",")[0].rsplit(":", 1)[1])
-        super().__init__(work, int(self.settings["node.id"]), port)
+        address = self.settings["listeners"].split(",")[0].partition("://")[2]
+        super().__init__(work, int(self.settings["node.id"]), address)
         self.rack = self.settings.get("broker.rack")
         self.command = [lib.KAFKA, "run", self.work]
         self.environment = environment or {}
+
+    def prepare_directory(self, controller):
+        """What `kafka-storage format` leaves in a broker's empty directory."""
+        lines = (controller.data / "meta.properties").read_text().splitlines()
+        cluster = next(it for it in lines if it.startswith("cluster.id="))
+        (self.data / "meta.properties").write_text(f"version=1\n{cluster}\nnode.id={self.id}\n")
 
 
 class Attached(Apache):
@@ -146,12 +163,28 @@ class Uringlog(Node):
     READY = "ready:"
 
     def __init__(self, work, node_id, binary, flags, settings):
-        super().__init__(work, node_id, lib.free_port(8))
+        super().__init__(work, node_id, flags.get("listen") or f"127.0.0.1:{lib.free_port(8)}")
         self.binary = binary
         self.rack = f"rack-{node_id}"
         self.flags = {"listen": self.address, "rack": self.rack, "shards": 1, **flags}
         self.settings = list(settings)
         self.first = dict(self.flags), list(settings), {}
+
+    def prepare_directory(self, _):
+        """An empty one needs nothing."""
+
+    def configure_by_file(self, properties):
+        """Passwords are refused on the command line. The file takes the place of two flags."""
+        roles = (
+            "process.roles=broker",
+            f"controller.quorum.bootstrap.servers={self.flags['join']}",
+        )
+        self.work.mkdir(parents=True, exist_ok=True)
+        file = self.work / "server.properties"
+        file.write_text("\n".join((*roles, *properties)).replace("{address}", self.address))
+        self.flags |= {"config": file, "listen": None, "join": None}
+        self.first = dict(self.flags), list(self.settings), {}
+        return self
 
     def reset(self):
         """Ends the process if its flags, settings or environment were changed, and undoes that."""
@@ -163,7 +196,9 @@ class Uringlog(Node):
         flags = {"dir": self.data, "node-id": self.id, **self.flags}
         self.command = [self.binary, "serve"]
         self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]
-        self.command += [f"--set={it}".replace("{port}", str(self.port)) for it in self.settings]
+        # As in Apache Kafka's file, the last value of a name counts.
+        settings = {it.partition("=")[0]: it for it in self.settings}.values()
+        self.command += [f"--set={it}".replace("{port}", str(self.port)) for it in settings]
         return super().launch()
 
     def refusal(self):

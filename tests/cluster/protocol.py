@@ -14,6 +14,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import lib
+import locked
 import raw
 
 NUMBERS = {
@@ -41,13 +42,13 @@ class Connections:
     """One connection to each address, for one thread. A paused broker keeps its connections open,
     so a request gives up soon."""
 
-    TIMEOUT_S = 4
-
-    def __init__(self):
+    def __init__(self, timeout=4, user=locked.USER):
+        self.timeout, self.user = timeout, user
         self.open = {}
 
     def ask(self, address, api, version, **fields):
-        connection = self.open.pop(address, None) or raw.Connection(address, self.TIMEOUT_S)
+        connection = self.open.pop(address, None)
+        connection = connection or raw.Connection(address, self.timeout, self.user)
         answer = exchange(connection, api, version, **fields)
         self.open[address] = connection
         return answer

@@ -1,159 +1,119 @@
-"""Writers and readers that note what they see in a history, each on a thread."""
+"""The clients of one topic, each on a thread, and the history that they write."""
 
-import contextlib
-import itertools
-import random
 import threading
 import time
 import traceback
+from collections import namedtuple
 
-import lib
-from admin import LATEST, checked
-from history import ABORTED, COMMITTED, History, Transaction, Write
-from protocol import Connections
-from readers import Reader
-from writers import Writer
+from clients import (
+    ClassicMember,
+    Consumer,
+    ConsumerMember,
+    Producer,
+    Transactor,
+    Watcher,
+)
+from history import FETCHED, History
 
-WRITE_PAUSE_S, READ_PAUSE_S = 0.2, 0.25
-# The last writes with acks=1. Its records may be lost, and are most of what followers truncate.
-WRITERS = ("idempotent", "plain", "unsafe")
-
-
-def name_of(value):
-    return value.partition(b" ")[0]
-
-
-def value_of(name, chance):
-    """One in 500 is too large for the commit journal."""
-    return name + b" " * (300_000 if chance.randrange(500) == 0 else chance.randrange(1, 300))
+Known = namedtuple("Known", "leader epoch replicas")
+# What a client's pauses shrink to while a fault begins, so that the fault meets requests in flight.
+HURRIED = 0.04
+LARGE_ONE_IN = 500
 
 
 class Workload:
-    """On `topic`, of which `node` is a follower."""
+    # Where there are ACLs, they decide each request of this user.
+    USER = "guest"
 
-    def __init__(self, cluster, topic, node, seed):
-        self.cluster, self.topic, self.node, self.seed = cluster, topic, node, seed
+    def __init__(self, cluster, topic, seed):
+        self.cluster, self.topic, self.seed = cluster, topic, seed
         self.history = History()
-        self.partitions = cluster.admin.partitions(topic)
-        self.indexes = range(len(self.partitions))
-        self.is_over = threading.Event()
+        partitions = cluster.admin.partitions(topic)
+        self.known = [Known(it.replicas[0], it.epoch, it.replicas) for it in partitions]
+        self.indexes = range(len(partitions))
+        self.large_one_in = LARGE_ONE_IN
+        self.hurries_until = 0
+        self.is_over = False
+        self.changed = threading.Condition()
         self.failures = []
-        self.acked_at = {}
-        self.readers = {
-            name: [Reader(topic, index, "committed" in name) for index in self.indexes]
-            for name in ("leader", "follower", "follower, committed")
-        }
-        jobs = [(self.transact,), (self.watch,)]
-        jobs += [(self.write, name, index) for name in WRITERS for index in self.indexes]
-        jobs += [(self.read, name) for name in self.readers]
-        self.threads = [threading.Thread(target=self.guard, args=it, daemon=True) for it in jobs]
+        kinds = ("idempotent", "plain", "unsafe")
+        self.writers = [Producer(self, kind, index) for kind in kinds for index in self.indexes]
+        self.committers = [Transactor(self, 1), Transactor(self, 2)]
+        self.committers += [ClassicMember(self, "classic"), ConsumerMember(self, "consumer")]
+        self.consumers = [Consumer(self, it) for it in ("leader", "replica", "replica, committed")]
+        self.clients = [*self.writers, *self.committers, *self.consumers, Watcher(self)]
+        self.threads = [
+            threading.Thread(target=self.drive, args=[it], daemon=True) for it in self.clients
+        ]
 
-    def __enter__(self):
+    def start(self):
         for thread in self.threads:
             thread.start()
-        return self
 
-    def __exit__(self, failure, *_):
-        self.is_over.set()
-        for thread in [] if failure else self.threads:
-            thread.join(3 * lib.DEADLINE_S)
-            assert not thread.is_alive(), "a client does not end"
-        assert not self.failures, self.failures[0]
-
-    def guard(self, job, *arguments):
+    def drive(self, client):
         try:
-            job(*arguments)
+            while not self.is_over:
+                began = time.monotonic()
+                client.step()
+                client.done_at = began
+                scale = HURRIED if time.monotonic() < self.hurries_until else 1
+                with self.changed:
+                    if not self.is_over:
+                        self.changed.wait(client.chance.uniform(0, 2) * client.PAUSE_S * scale)
         except Exception:  # noqa: BLE001 - the main thread reports it
-            self.failures.append(traceback.format_exc())
+            self.failures.append(f"{client.name}, {client.last_request}: {traceback.format_exc()}")
 
-    def wait_for_progress(self, kinds=(*WRITERS, "transactional"), seconds=lib.DEADLINE_S):
-        """Waits until each kind of writer has had another acknowledgement from each partition."""
-        since, writers = time.monotonic(), list(itertools.product(kinds, self.indexes))
+    def hurry(self, seconds):
+        with self.changed:
+            self.hurries_until = time.monotonic() + seconds
+            self.changed.notify_all()
 
-        def have_gone_on():
-            return all(self.acked_at.get(it, 0) > since for it in writers)
+    def end(self):
+        with self.changed:
+            self.is_over = True
+            self.changed.notify_all()
 
-        lib.wait_until(lambda: self.failures or have_gone_on(), "every writer to go on", seconds)
-        assert not self.failures, self.failures[0]
+    def has_ended(self):
+        return not any(it.is_alive() for it in self.threads)
 
-    def writer(self):
-        return Writer(self.cluster.admin, self.topic, lambda index: self.leader(index).address)
+    def have_gone_on(self, since):
+        """Whether every client has completed a step that it began after that time."""
+        return all(it.done_at > since for it in self.clients)
 
-    def write(self, kind, index):
-        chance, writer = random.Random(f"{self.seed} {kind} {index}"), self.writer()
-        if kind == "idempotent":
-            writer.become_idempotent()
-        names = (f"{kind}-{index}-{number}".encode() for number in itertools.count())
-        while not self.is_over.wait(chance.random() * 2 * WRITE_PAUSE_S):
-            writes = [
-                Write(index, name, kind == "idempotent", time.monotonic())
-                for name in itertools.islice(names, chance.randint(1, 4))
-            ]
-            self.history.writes += writes
-            values = [value_of(it.name, chance) for it in writes]
-            base = writer.write(index, values, acks=1 if kind == "unsafe" else -1)
-            now = self.acked_at[kind, index] = time.monotonic()
-            for offset, write in enumerate([] if kind == "unsafe" else writes, base):
-                write.acked_at, write.offset = now, offset
-
-    def transact(self):
-        chance, writer = random.Random(self.seed), self.writer()
-        writer.become_idempotent(self.topic)
-        names = (f"transactional-{number}".encode() for number in itertools.count())
-        while not self.is_over.wait(WRITE_PAUSE_S):
-            outcome = chance.choice([COMMITTED, COMMITTED, ABORTED])
-            transaction = Transaction(list(itertools.islice(names, 4)), outcome)
-            self.history.transactions.append(transaction)
-            for name in transaction.names:
-                writer.write(chance.choice(self.indexes), [value_of(name, chance)])
-            writer.end_transaction(outcome == COMMITTED)
-            self.acked_at |= {("transactional", it): time.monotonic() for it in self.indexes}
-
-    def watch(self):
-        """Follows the leaders, and notes their high watermarks. Like any client it never goes back
-        to an older leader epoch: a broker that wakes from a pause still takes itself for leader."""
-        connections = Connections()
-        while not self.is_over.wait(READ_PAUSE_S):
-            with contextlib.suppress(OSError, lib.Refused):
-                self.partitions = [
-                    max(pair, key=lambda it: it.epoch)
-                    for pair in zip(self.partitions, self.cluster.admin.partitions(self.topic))
-                ]
-            for index in self.indexes:
-                if self.leader(index).can_answer():
-                    with contextlib.suppress(OSError, lib.Refused):
-                        self.note_latest(connections, index)
-
-    def note_latest(self, connections, index):
-        asked = {"PartitionIndex": index, "Timestamp": LATEST}
-        asked["CurrentLeaderEpoch"] = self.partitions[index].epoch
-        fields = {"ReplicaId": -1, "Topics": [{"Name": self.topic, "Partitions": [asked]}]}
-        answer = connections.ask(self.leader(index).address, "ListOffsets", 7, **fields)
-        offset = checked(answer.Topics[0].Partitions[0]).Offset
-        self.history.watermarks["the leader", index].append(offset)
+    def learn(self, index, leader, epoch, replicas):
+        if epoch >= self.known[index].epoch and leader >= 0:
+            self.known[index] = Known(leader, epoch, replicas)
 
     def leader(self, index):
-        return self.cluster.leader(self.partitions[index]) or self.node
+        return self.cluster.node(self.known[index].leader)
 
-    def source(self, name, index):
-        return self.leader(index) if name.startswith("leader") else self.node
-
-    def read(self, name):
-        while not self.is_over.wait(READ_PAUSE_S):
-            for index, reader in enumerate(self.readers[name]):
-                with contextlib.suppress(OSError, lib.Refused):
-                    self.note_reads(name, index, reader.poll(self.source(name, index)))
-
-    def note_reads(self, name, index, records):
-        self.history.reads[name] += [(index, offset, name_of(value)) for offset, value in records]
+    def replicas(self, index):
+        return self.known[index].replicas
 
     def read_to_the_end(self, ends):
-        """The readers catch up, and new ones read everything. A transaction that hangs holds up
-        those that read committed records."""
-        self.partitions = self.cluster.admin.partitions(self.topic)
-        for name in ("leader, committed, afterwards", "follower, committed, afterwards"):
-            self.readers[name] = [Reader(self.topic, index, True) for index in self.indexes]
-        for name, readers in self.readers.items():
-            for index, reader in enumerate(readers):
-                self.note_reads(name, index, reader.read_to(self.source(name, index), ends[index]))
-        self.history.committed_readers = [name for name in self.readers if "committed" in name]
+        """The consumers catch up, and new ones read the committed records of every replica."""
+        for index, partition in enumerate(self.cluster.admin.partitions(self.topic)):
+            self.learn(index, partition.leader, partition.epoch, partition.replicas)
+        for consumer in self.consumers:
+            for index, end in enumerate(ends):
+                consumer.read_to(index, consumer.source(index), end)
+        for place in range(max(len(it.replicas) for it in self.known)):
+            consumer = Consumer(self, f"replica {place} in the list, committed, afterwards")
+            for index, end in enumerate(ends):
+                ids = self.replicas(index)
+                consumer.read_to(index, self.cluster.node(ids[place % len(ids)]), end)
+
+    def fetch_last_offsets(self, patiently):
+        for client in self.committers:
+
+            def fetch(client=client):
+                client.addresses.clear()
+                return client.fetch_offset(client.group)
+
+            client.offsets.append((FETCHED, patiently(fetch)))
+
+    def describe(self):
+        now = time.monotonic()
+        for it in self.clients:
+            done = f"began {now - it.done_at:.0f} s ago" if it.done_at else "has not ended"
+            yield f"{it.name}: its last whole step {done}; last error: {it.last_error}"

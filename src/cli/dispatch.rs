@@ -41,11 +41,11 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
         Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
         Command::Acl(own) => run_client(acl::run(&own, &mut out())),
-        Command::Cluster(Cluster::Live(own)) => run_client(cluster::run(&own, &mut out())),
-        Command::Cluster(Cluster::Image(own)) => exit_advised(cluster_image::run(&own, &mut out())),
-        Command::Cluster(Cluster::Convert(own)) => {
-            exit_advised(super::cluster_convert::run(&own, &mut out()))
-        }
+        Command::Cluster(own) => match own.action() {
+            Cluster::Live(own) => run_client(cluster::run(&own, &mut out())),
+            Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
+            Cluster::Convert(own) => exit_advised(super::cluster_convert::run(&own, &mut out())),
+        },
         Command::User(own) => run_client(user::run(&own, &mut out())),
         Command::Health(own) => run_client(health::run(&own, &mut out())),
         Command::Top(own) => run_client(top::run(&own, &mut out())),

@@ -173,20 +173,25 @@ impl Client {
         let cluster = self.metadata(Some(&[])).await?;
         let mut all = Vec::new();
         for broker in &cluster.brokers {
-            let connection = self.broker(broker.id).await?;
-            let answer = connection.ask(&ListGroupsRequest::default()).await?;
-            ClientError::check(answer.error_code, || format!("list groups of {}", broker.id))?;
-            all.extend(answer.groups.iter().map(|one| GroupListing {
-                id: one.group_id.to_string(),
-                protocol_type: one.protocol_type.to_string(),
-                state: one.group_state.to_string(),
-                kind: one.group_type.to_string(),
-                coordinator: broker.id,
-            }));
+            all.extend(self.groups_at(broker.id).await?);
         }
         all.sort_by(|one, other| one.id.cmp(&other.id));
         all.dedup_by(|one, other| one.id == other.id);
         Ok(all)
+    }
+
+    /// The groups of one broker, which is asked once.
+    pub(crate) async fn groups_at(&self, broker: i32) -> Result<Vec<GroupListing>, ClientError> {
+        let answer = self.broker(broker).await?.ask(&ListGroupsRequest::default()).await?;
+        ClientError::check(answer.error_code, || format!("list groups of {broker}"))?;
+        let listed = answer.groups.iter().map(|one| GroupListing {
+            id: one.group_id.to_string(),
+            protocol_type: one.protocol_type.to_string(),
+            state: one.group_state.to_string(),
+            kind: one.group_type.to_string(),
+            coordinator: broker,
+        });
+        Ok(listed.collect())
     }
 
     /// A group with its members; `None` when there is no such group.

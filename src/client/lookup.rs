@@ -142,7 +142,8 @@ impl Client {
     }
 }
 
-async fn lookup_at(
+/// One request to one broker.
+pub(crate) async fn lookup_at(
     connection: &Connection,
     wanted: &[TopicPartition],
     (target, asker): (i64, Asker),

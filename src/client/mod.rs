@@ -51,6 +51,8 @@ mod resources;
 
 mod nodes;
 
+pub(crate) mod placement;
+
 pub mod member;
 
 mod peer;
@@ -77,6 +79,7 @@ pub use fetch::{
 pub(crate) use group_batches::GroupOffsets;
 pub use groups::{Committed, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use keys::{key_hash, partition_of_key};
+pub(crate) use lookup::lookup_at;
 pub use lookup::{Asker, Lookup};
 pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 #[doc(hidden)]

@@ -73,7 +73,8 @@ impl Tracker {
     /// Those that are not known yet.
     pub fn suspects(&self, survey: &Survey) -> Suspects {
         let mut suspects = Suspects::default();
-        visit(survey, &survey.topics(), |(group, topic), row, committed| {
+        let held = survey.topics();
+        visit(survey, &survey.read_topics(&held), |(group, topic), row, committed| {
             let is_fresh = is_open(row) || row.state == State::Unopened;
             if !is_fresh || row.figures.high_watermark.is_none_or(|end| committed <= end) {
                 return;

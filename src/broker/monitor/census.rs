@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::broker::config::ServerConfig;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
-use crate::broker::monitor::cluster::{Counts, Replica};
 use crate::broker::monitor::limits::{self, Usage};
 use crate::broker::monitor::mismatches::Mismatches;
+use crate::broker::monitor::replicas::{self, Counts, Replica};
 use crate::broker::monitor::segments::Segments;
 use crate::broker::monitor::transactions::{self, Oldest, Unfinished};
+use crate::broker::monitor::unserved::Unserved;
 use crate::broker::state::BrokerShard;
+use crate::coordinator::group::UnservedKind;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::RetentionView;
@@ -29,6 +32,8 @@ const ABORTED_MAX: usize = 16;
 pub struct Census {
     pub stats: ShardStats,
     pub image: Arc<Image>,
+    /// With what was set at run time.
+    pub config: Arc<ServerConfig>,
     /// Of the limits of its coordinators.
     pub usages: Vec<Usage>,
     /// Descriptors of its cache of open files.
@@ -44,6 +49,8 @@ pub struct Census {
     /// How often a client lacked a right.
     pub denials: u64,
     pub replication: Counts,
+    /// Those that it would have to coordinate.
+    pub unserved: Unserved,
 }
 
 /// What a partition does; the worst first.
@@ -134,13 +141,15 @@ pub async fn take(broker: &BrokerShard) -> Census {
         for number in held(&image, topic, broker.shared.node).filter(is_own) {
             let mut figures = match broker.open_partition(topic.id, number) {
                 Some(partition) => {
-                    let is_old = broker.openings.is_old((topic.id, number));
+                    // A replica may have fetched what it lacked at its opening.
+                    let is_old =
+                        broker.openings.is_old((topic.id, number)) && !image.is_of_cluster();
                     let opened_end = is_old.then(|| partition.opened_end());
                     Figures { opened_end, ..of_open(&partition, now) }
                 }
                 None => of_closed(broker, topic, number),
             };
-            let replica = |it| Replica::of(broker, (topic.id, number), it);
+            let replica = |it| Replica::of(broker, broker.location_of(topic.id, number), it);
             figures.replica = topic.registration(number).and_then(replica).map(Box::new);
             partitions.push((topic.id, number, figures));
             pace.keep().await;
@@ -154,6 +163,7 @@ pub async fn take(broker: &BrokerShard) -> Census {
     Census {
         stats,
         image,
+        config: broker.config(),
         usages: limits::of_coordinators(broker),
         cached_descriptors: broker.engine.cached_descriptors(),
         mismatches: mismatches(broker, &mut pace).await,
@@ -163,7 +173,8 @@ pub async fn take(broker: &BrokerShard) -> Census {
         transaction_coordinators_loading: broker.coordinators.transactions.loading(),
         transactions: unfinished,
         denials: broker.denials.borrow().total,
-        replication: Counts::of(broker),
+        replication: replicas::counts(broker),
+        unserved: unserved(broker),
     }
 }
 
@@ -184,6 +195,21 @@ async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize)
         }
     }
     (groups, loading)
+}
+
+fn unserved(broker: &BrokerShard) -> Unserved {
+    let (store, mut all) = (&broker.coordinators.groups, Unserved::default());
+    for id in store.partitions() {
+        store.look(id, |coordinator| {
+            for (group, kind) in coordinator.unserved_groups() {
+                match kind {
+                    UnservedKind::Share => all.share.insert(group.to_owned()),
+                    UnservedKind::Streams => all.streams.insert(group.to_owned()),
+                };
+            }
+        });
+    }
+    all
 }
 
 fn of_open(partition: &Partition, now: Timestamp) -> Figures {

@@ -1,209 +1,179 @@
-//! A member of a cluster seen from outside: its state with the controllers, and its replicas.
+//! A member of a cluster in metrics and `/status`: its state with the controllers, its replicas,
+//! and the partitions of the whole cluster.
 //!
 //! A standalone server shows nothing of this.
 
 use serde_json::{Value, json};
 
-use crate::broker::metadata::registration::Registration;
 use crate::broker::monitor::exposition::{Exposition, Labels};
+use crate::broker::monitor::overview;
+use crate::broker::monitor::placement::{self, Condition, Node, Placement, TROUBLES};
+use crate::broker::monitor::replicas::{COUNTERS, Replica, ReplicaState};
 use crate::broker::monitor::survey::{Row, Survey, Topics};
-use crate::broker::state::BrokerShard;
-use crate::broker::state::membership::Membership;
-use crate::format::properties::DirectoryId;
-use crate::replica::follower::{Reason, Status};
-use crate::units::{BrokerId, PartitionId, TopicId};
+use crate::broker::state::membership::{MemberStatus, Membership};
 
-/// How a replica stands; the worst first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum ReplicaState {
-    /// Its log has failed, and is fetched again once another broker leads.
-    Healing,
-    /// It was elected, or is sound again, and no other broker leads yet.
-    GivenUp,
-    OutOfSync,
-    InSync,
+/// A survey of a member.
+pub(super) struct Member<'a> {
+    survey: &'a Survey,
+    membership: &'a Membership,
+    status: MemberStatus,
+    held: &'a Topics<'a>,
+    nodes: Vec<Node>,
+    placements: Vec<Placement<'a>>,
 }
 
-/// What a shard knows of one of its replicas.
-pub struct Replica {
-    pub state: ReplicaState,
-    /// Offsets that it was behind the leader's high watermark at the last answer.
-    pub lag: Option<u64>,
-    /// Why it is not fetched.
-    pub reason: Option<Reason>,
-    /// Why it is healing.
-    pub cause: Option<String>,
-}
+impl<'a> Member<'a> {
+    pub fn of(survey: &'a Survey, held: &'a Topics<'a>) -> Option<Member<'a>> {
+        let membership = survey.shared.cluster.as_deref()?;
+        let (nodes, placements) = survey.newest().map_or_else(Default::default, |it| {
+            (
+                overview::nodes(&it.image, &it.config),
+                overview::placements(&it.image, &it.config, held),
+            )
+        });
+        let status = membership.status().clone();
+        Some(Member { survey, membership, status, held, nodes, placements })
+    }
 
-/// What a shard has counted since the start.
-#[derive(Clone, Copy, Default)]
-pub struct Counts {
-    truncations: u64,
-    truncations_below_high_watermark: u64,
-    refused_answers: u64,
-    healed: u64,
-}
-
-type Count = fn(Counts) -> u64;
-
-const COUNTS: [(&str, &str, Count); 4] = [
-    ("truncations", "Logs cut to match their leader's.", |it| it.truncations),
-    (
-        "truncations_below_high_watermark",
-        "Those that dropped committed records, as after an unclean election.",
-        |it| it.truncations_below_high_watermark,
-    ),
-    ("refused_answers", "Answers of leaders that were damaged or impossible.", |it| {
-        it.refused_answers
-    }),
-    ("healings", "Failed replicas that were made ready to be fetched again.", |it| it.healed),
-];
-
-impl ReplicaState {
-    const ALL: [ReplicaState; 4] = [
-        ReplicaState::InSync,
-        ReplicaState::OutOfSync,
-        ReplicaState::GivenUp,
-        ReplicaState::Healing,
-    ];
-
-    fn name(self) -> &'static str {
-        match self {
-            ReplicaState::Healing => "healing",
-            ReplicaState::GivenUp => "given_up",
-            ReplicaState::OutOfSync => "out_of_sync",
-            ReplicaState::InSync => "in_sync",
+    pub fn write(&self, out: &mut Exposition) {
+        let help = "1 unless the controller's last answer said that this broker is unfenced.";
+        out.single("uringlog_cluster_fenced", help, Some(u8::from(!self.status.is_unfenced)));
+        let help = "The epoch of this broker's registration.";
+        out.single("uringlog_cluster_broker_epoch", help, Some(self.membership.broker_epoch()));
+        let help = "The offset after the last metadata record that is applied.";
+        out.single("uringlog_cluster_metadata_offset", help, Some(self.status.applied_end));
+        let help = "Time since a controller last accepted a heartbeat.";
+        out.single("uringlog_cluster_heartbeat_age_seconds", help, self.heartbeat_age());
+        let states = ReplicaState::ALL.map(|it| (Labels::of("state", it.name()), it));
+        out.family(("uringlog_replicas", "Replicas on this broker, by state."), &states, |it| {
+            Some(self.in_state(*it).count())
+        });
+        let help = "The largest lag of any replica behind its leader's high watermark.";
+        out.single("uringlog_max_replica_lag_records", help, Some(self.largest_lag()));
+        for (at, (name, _, help, _)) in COUNTERS.iter().enumerate() {
+            out.single(&format!("uringlog_{name}_total"), help, Some(self.total(at)));
         }
+        self.write_led(out);
+        self.write_whole(out);
     }
 
-    fn of(partition: &Registration, node: BrokerId, is_failed: bool) -> ReplicaState {
-        let is_lost = partition.directory_of(node) == Some(DirectoryId::LOST);
-        match (is_failed, is_lost || partition.leader == node, partition.isr().contains(&node)) {
-            (true, ..) => ReplicaState::Healing,
-            (_, true, _) => ReplicaState::GivenUp,
-            (.., true) => ReplicaState::InSync,
-            (.., false) => ReplicaState::OutOfSync,
+    /// As Kafka's metrics of the same names: the sum over all brokers is the cluster's figure.
+    fn write_led(&self, out: &mut Exposition) {
+        let count = |condition| Some(self.led().filter(|it| it.is(condition)).count());
+        out.single(
+            "uringlog_leaders",
+            "Partitions that this broker leads.",
+            Some(self.led().count()),
+        );
+        let help = "Those with a replica outside the ISR that is not being added.";
+        out.single("uringlog_under_replicated_partitions", help, count(Condition::UnderReplicated));
+        let help = "Those with fewer replicas in sync than min.insync.replicas.";
+        out.single("uringlog_under_min_isr_partitions", help, count(Condition::UnderMinIsr));
+        let help = "The largest lag of any of their followers.";
+        out.single("uringlog_max_follower_lag_records", help, Some(self.largest_follower_lag()));
+    }
+
+    fn write_whole(&self, out: &mut Exposition) {
+        for condition in TROUBLES {
+            let name = format!("uringlog_cluster_{}_partitions", condition.name());
+            let count = self.placements.iter().filter(|it| it.is(condition)).count();
+            out.single(&name, "Such partitions in the whole cluster.", Some(count));
         }
-    }
-}
-
-impl Replica {
-    /// Runs on the shard.
-    pub fn of(
-        broker: &BrokerShard,
-        key: (TopicId, PartitionId),
-        partition: &Registration,
-    ) -> Option<Replica> {
-        let is_failed = broker.shared.cluster.as_ref()?.is_failed(key);
-        let status = broker.replication.status(key);
-        let Status { lag, reason } = status.unwrap_or(Status { lag: None, reason: None });
-        let state = ReplicaState::of(partition, broker.shared.node, is_failed);
-        Some(Replica { state, lag, reason, cause: broker.replicas.cause(key) })
+        let states = ["up", "shutting_down", "fenced"].map(|it| (Labels::of("state", it), it));
+        out.family(
+            ("uringlog_cluster_brokers", "Registered brokers, by state."),
+            &states,
+            |state| Some(self.nodes.iter().filter(|it| it.state == *state).count()),
+        );
+        let kinds = self.survey.unserved().kinds().map(|(it, has)| (Labels::of("kind", it), has));
+        let help = "1 if the cluster has groups of a kind that this broker does not serve.";
+        out.family(("uringlog_cluster_unserved_groups", help), &kinds, |has| Some(u8::from(*has)));
     }
 
-    /// For a partition's row in `/status`.
-    pub fn json(&self) -> Value {
-        json!({
-            "state": self.state.name(),
-            "lag": self.lag,
-            "reason": self.reason.as_ref().map(Reason::name),
-            "cause": self.why(),
-        })
-    }
-
-    /// Whether an operator should look at it.
-    pub fn is_troubled(&self) -> bool {
-        self.state != ReplicaState::InSync || self.reason.is_some()
-    }
-
-    fn why(&self) -> Option<String> {
-        self.cause.clone().or_else(|| self.reason.as_ref().map(ToString::to_string))
-    }
-}
-
-impl Counts {
-    /// Runs on the shard.
-    pub fn of(broker: &BrokerShard) -> Counts {
-        let replication = &broker.replication;
-        Counts {
-            truncations: replication.truncations(),
-            truncations_below_high_watermark: replication.truncations_below_high_watermark(),
-            refused_answers: replication.refused_answers(),
-            healed: broker.replicas.healed(),
+    /// For `/status`, with at most `limit` of the partitions that are wanted.
+    pub fn json(&self, is_wanted: impl Fn(&Placement<'_>) -> bool, limit: usize) -> Value {
+        let replicas = ReplicaState::ALL.map(|it| (it.name(), self.in_state(it).count()));
+        let (listed, omitted) =
+            placement::worst(self.placements.iter().filter(|it| is_wanted(it)), limit);
+        let controller = self.membership.controllers.active();
+        let mut json = placement::summary(&self.nodes, &self.placements);
+        for (key, value) in [
+            ("fenced", json!(!self.status.is_unfenced)),
+            ("broker_epoch", json!(self.membership.broker_epoch())),
+            ("metadata_offset", json!(self.status.applied_end.0)),
+            ("controller", json!(controller.as_ref().map(|it| &it.address))),
+            ("controller_id", json!(controller.as_ref().map(|it| it.id.0))),
+            ("heartbeat_age_seconds", json!(self.heartbeat_age())),
+            ("replica_count", json!(replicas.iter().map(|it| it.1).sum::<usize>())),
+            ("replicas", Value::from_iter(replicas)),
+            ("max_replica_lag", json!(self.largest_lag())),
+            ("leaders", json!(self.led().count())),
+            ("max_follower_lag", json!(self.largest_follower_lag())),
+            ("partitions", Value::from_iter(listed.into_iter().map(Placement::json))),
+            ("partitions_omitted", json!(omitted)),
+        ] {
+            json[key] = value;
         }
+        for (at, (_, key, ..)) in COUNTERS.iter().enumerate() {
+            json[*key] = self.total(at).into();
+        }
+        json
     }
-}
 
-pub(super) fn write(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) {
-    let Some(membership) = &survey.shared.cluster else { return };
-    let status = membership.status().clone();
-    let help = "1 unless the controller's last answer said that this broker is unfenced.";
-    out.single("uringlog_cluster_fenced", help, Some(u8::from(!status.is_unfenced)));
-    let help = "The epoch of this broker's registration.";
-    out.single("uringlog_cluster_broker_epoch", help, Some(membership.broker_epoch()));
-    let help = "The offset after the last metadata record that is applied.";
-    out.single("uringlog_cluster_metadata_offset", help, Some(status.applied_end));
-    let help = "Time since a controller last accepted a heartbeat.";
-    out.single("uringlog_cluster_heartbeat_age_seconds", help, heartbeat_age(membership));
-    let states = ReplicaState::ALL.map(|it| (Labels::of("state", it.name()), it));
-    out.family(("uringlog_replicas", "Replicas on this broker, by state."), &states, |it| {
-        Some(in_state(topics, *it).count())
-    });
-    let help = "The largest lag of any replica behind its leader's high watermark.";
-    out.single("uringlog_max_replica_lag_records", help, Some(largest_lag(topics)));
-    for (name, help, count) in COUNTS {
-        out.single(&format!("uringlog_replica_{name}_total"), help, Some(total(survey, count)));
+    /// A sentence for each kind of problem, with its remedy.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::from_iter(self.status.heartbeat_failure.as_ref().map(|why| {
+            format!("Heartbeats fail ({why}). The controllers fence a broker that they don't hear.")
+        }));
+        if !self.status.is_unfenced {
+            let text =
+                "Fenced: this broker leads nothing, joins no ISR, and clients are not told of it.";
+            problems.push(text.to_owned());
+        }
+        problems.extend(placement::problems(&self.placements));
+        for (state, word, remedy) in [
+            (ReplicaState::Healing, "Healing", "It is fetched again once another broker leads."),
+            (ReplicaState::OutOfSync, "Not in sync", "It joins the ISR when it has caught up."),
+        ] {
+            let named = first_of(self.in_state(state));
+            problems.extend(named.map(|it| format!("{word}: {it}. {remedy}")));
+        }
+        let stalled = self.in_state(ReplicaState::InSync).filter(|(_, it)| it.reason.is_some());
+        problems.extend(first_of(stalled).map(|it| format!("Not being fetched: {it}.")));
+        problems.extend(self.survey.unserved().problems("this broker"));
+        problems
     }
-}
 
-/// For `/status`.
-pub(super) fn json(survey: &Survey, topics: &Topics<'_>) -> Option<Value> {
-    let membership = survey.shared.cluster.as_ref()?;
-    let status = membership.status().clone();
-    let replicas = ReplicaState::ALL.map(|it| (it.name(), in_state(topics, it).count()));
-    let mut json = json!({
-        "fenced": !status.is_unfenced,
-        "broker_epoch": membership.broker_epoch(),
-        "metadata_offset": status.applied_end.0,
-        "controller": membership.controllers.active().map(|it| it.address),
-        "heartbeat_age_seconds": heartbeat_age(membership),
-        "replica_count": replicas.iter().map(|it| it.1).sum::<usize>(),
-        "replicas": Value::from_iter(replicas),
-        "max_replica_lag": largest_lag(topics),
-    });
-    for (name, _, count) in COUNTS {
-        json[name] = total(survey, count).into();
+    fn led(&self) -> impl Iterator<Item = &Placement<'a>> {
+        self.placements.iter().filter(|it| it.leader == Some(self.survey.shared.node.0))
     }
-    Some(json)
-}
 
-/// A sentence for each kind of problem, with its remedy.
-pub(super) fn problems(survey: &Survey, topics: &Topics<'_>) -> Vec<String> {
-    let Some(membership) = &survey.shared.cluster else { return Vec::new() };
-    let status = membership.status().clone();
-    let mut problems = Vec::from_iter(status.heartbeat_failure.map(|why| {
-        format!("Heartbeats fail ({why}). The controllers fence a broker that they don't hear.")
-    }));
-    if !status.is_unfenced {
-        let text = "Fenced: this broker joins no ISR, and clients are not told of it.";
-        problems.push(text.to_owned());
+    fn replicas(&self) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> + use<'a> {
+        self.held.values().flatten().filter_map(|row| Some((row, row.figures.replica.as_deref()?)))
     }
-    for (state, word, remedy) in [
-        (ReplicaState::Healing, "Healing", "It is fetched again once another broker leads."),
-        (
-            ReplicaState::GivenUp,
-            "Given up",
-            "uringlog does not lead, so the partition needs an Apache Kafka broker that is in \
-             sync; see docs/cluster.md.",
-        ),
-        (ReplicaState::OutOfSync, "Not in sync", "It joins the ISR when it has caught up."),
-    ] {
-        let named = first_of(in_state(topics, state));
-        problems.extend(named.map(|it| format!("{word}: {it}. {remedy}")));
+
+    fn in_state(
+        &self,
+        state: ReplicaState,
+    ) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> + use<'a> {
+        self.replicas().filter(move |(_, it)| it.state == state)
     }
-    let stalled = in_state(topics, ReplicaState::InSync).filter(|(_, it)| it.reason.is_some());
-    problems.extend(first_of(stalled).map(|it| format!("Not being fetched: {it}.")));
-    problems
+
+    fn largest_lag(&self) -> u64 {
+        self.replicas().filter_map(|(_, it)| it.lag).max().unwrap_or(0)
+    }
+
+    fn largest_follower_lag(&self) -> u64 {
+        self.replicas().flat_map(|(_, it)| &it.followers).filter_map(|it| it.lag).max().unwrap_or(0)
+    }
+
+    fn total(&self, counter: usize) -> u64 {
+        self.survey.censuses().map(|(.., it)| it.replication[counter]).sum()
+    }
+
+    fn heartbeat_age(&self) -> Option<f64> {
+        self.status.heartbeat_at.map(|at| at.elapsed().as_secs_f64())
+    }
 }
 
 /// The first by its name and what it waits for, and how many more there are.
@@ -215,27 +185,4 @@ fn first_of<'a>(mut all: impl Iterator<Item = (&'a Row<'a>, &'a Replica)>) -> Op
         0 => format!("{}-{number}{why}", topic.name),
         more => format!("{}-{number}{why} and {more} more", topic.name),
     })
-}
-
-fn replicas<'a>(topics: &'a Topics<'a>) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> {
-    topics.values().flatten().filter_map(|row| Some((row, row.figures.replica.as_deref()?)))
-}
-
-fn in_state<'a>(
-    topics: &'a Topics<'a>,
-    state: ReplicaState,
-) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> {
-    replicas(topics).filter(move |(_, it)| it.state == state)
-}
-
-fn largest_lag(topics: &Topics<'_>) -> u64 {
-    replicas(topics).filter_map(|(_, it)| it.lag).max().unwrap_or(0)
-}
-
-fn total(survey: &Survey, count: Count) -> u64 {
-    survey.censuses().map(|(.., it)| count(it.replication)).sum()
-}
-
-fn heartbeat_age(membership: &Membership) -> Option<f64> {
-    membership.status().heartbeat_at.map(|at| at.elapsed().as_secs_f64())
 }

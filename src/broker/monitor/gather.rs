@@ -3,6 +3,7 @@
 //! A shard that hangs costs one survey its patience. It is not asked again until it has answered,
 //! so later surveys are quick and its mailbox doesn't fill.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::histories::Histories;
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::{Usages, Warned};
+use crate::broker::monitor::remote::{self, Question, Remote};
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::monitor::survey::{Shard, Survey};
 use crate::broker::state::commands::ShardCommand;
@@ -35,6 +37,8 @@ pub struct Monitor {
     started: Timestamp,
     asking: Arc<Mutex<Asking>>,
     loaded: mpsc::Sender<Loaded>,
+    /// In a cluster.
+    questions: Option<tokio::sync::mpsc::Sender<Question>>,
     /// Apart from `asking`, which is held while a shard is waited for. No shard takes this lock.
     histories: Arc<std::sync::Mutex<Histories>>,
 }
@@ -42,6 +46,8 @@ pub struct Monitor {
 struct Asking {
     shards: Vec<Source<Arc<Census>>>,
     host: Source<Host>,
+    /// The kinds of unserved groups that the log has named.
+    unserved: BTreeSet<&'static str>,
     newest: Option<Arc<Survey>>,
     warned: Warned,
     tracker: Tracker,
@@ -59,12 +65,14 @@ impl Monitor {
         let sources = shards.iter().map(|_| Source::new()).collect();
         let (loaded, arrivals) = mpsc::channel();
         let (warned, tracker) = (Warned::default(), Tracker::new(arrivals));
-        let asking = Asking { shards: sources, host: Source::new(), newest: None, warned, tracker };
+        let (host, unserved) = (Source::new(), BTreeSet::new());
+        let asking = Asking { shards: sources, host, unserved, newest: None, warned, tracker };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
         let asking = Arc::new(Mutex::new(asking));
         let (rest, histories) = Default::default();
-        Monitor { shared, rest, shards, started, asking, loaded, histories }
+        let questions = remote::start(&shared);
+        Monitor { shared, rest, shards, started, asking, loaded, questions, histories }
     }
 
     pub(super) fn histories(&self) -> MutexGuard<'_, Histories> {
@@ -111,8 +119,10 @@ impl Monitor {
         let topics = survey.topics();
         let usages = Usages::of(&survey, &topics);
         asking.warned.follow(&usages);
-        self.histories().follow(&survey, &topics);
-        let beyond_end = asking.tracker.follow(&survey, &topics, &suspects);
+        asking.warn_of_unserved(&survey);
+        let read = survey.read_topics(&topics);
+        self.histories().follow(&survey, &read);
+        let beyond_end = asking.tracker.follow(&survey, &read, &suspects);
         asking.newest.insert(Arc::new(Survey { usages, beyond_end, ..survey })).clone()
     }
 
@@ -132,8 +142,21 @@ impl Monitor {
         });
         let (shards, host) = asking.answers().await;
         let (started, shared) = (self.started, self.shared.clone());
-        let (usages, beyond_end) = Default::default();
-        Survey { asked, started, shared, shards, host, usages, beyond_end }
+        let (remote, usages, beyond_end) = Default::default();
+        let survey = Survey { asked, started, shared, shards, host, remote, usages, beyond_end };
+        match self.ask_other_brokers(&survey).await {
+            Some(remote) => Survey { remote, ..survey },
+            None => survey,
+        }
+    }
+
+    /// A late answer is dropped, because its ends would be older than the groups' offsets.
+    async fn ask_other_brokers(&self, survey: &Survey) -> Option<Arc<Remote>> {
+        let questions = self.questions.as_ref()?;
+        let (image, topics) = (survey.newest()?.image.clone(), survey.read_names());
+        let (answer, answered) = oneshot::channel();
+        questions.try_send(Question { image, topics, answer }).ok()?;
+        tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()
     }
 }
 
@@ -155,6 +178,17 @@ fn order(
 }
 
 impl Asking {
+    /// Once for each kind, while the server runs.
+    fn warn_of_unserved(&mut self, survey: &Survey) {
+        let unserved = survey.unserved();
+        let present = unserved.kinds().into_iter().filter(|(_, is_present)| *is_present);
+        for ((kind, _), sentence) in present.zip(unserved.problems("this broker")) {
+            if self.unserved.insert(kind) {
+                tracing::warn!("{sentence}");
+            }
+        }
+    }
+
     async fn answers(&mut self) -> (Vec<Shard>, Host) {
         let mut shards = Vec::new();
         for source in &mut self.shards {

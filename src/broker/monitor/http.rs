@@ -16,7 +16,7 @@ use crate::broker::listeners::Bound;
 use crate::broker::monitor::exposition::{Exposition, Format};
 use crate::broker::monitor::lock::{Access, Lock};
 use crate::broker::monitor::window::Windows;
-use crate::broker::monitor::{Monitor, connections, logins, metrics, status};
+use crate::broker::monitor::{Monitor, connections, logins, metrics, replicas, status};
 use crate::broker::state::peers::SILENCE_MAX;
 use crate::security::tls::ServerTls;
 
@@ -107,7 +107,7 @@ fn router(sources: Sources) -> Router {
         .route("/metrics", get(scrape))
         .route_layer(middleware::from_fn_with_state(sources.lock.clone(), admit))
         .route("/livez", get(alive))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(ready_for))
         .fallback((StatusCode::NOT_FOUND, INDEX))
         .with_state(sources)
 }
@@ -180,6 +180,22 @@ async fn alive(State(sources): State<Sources>) -> Response {
         true => "alive\n".into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, "a shard does not answer\n").into_response(),
     }
+}
+
+/// With `?in_sync` also 503 while a replica here is outside its ISR, so that a rolling restart
+/// waits before it takes the next broker.
+async fn ready_for(State(sources): State<Sources>, RawQuery(query): RawQuery) -> Response {
+    let monitor = sources.monitor.get().cloned().filter(|_| query.as_deref() == Some("in_sync"));
+    let answer = ready(State(sources)).await;
+    let Some(monitor) = monitor.filter(|_| answer.status() == StatusCode::OK) else {
+        return answer;
+    };
+    let why = match monitor.ask_any(replicas::out_of_sync).await {
+        Some(0) => return answer,
+        Some(count) => format!("replicas that are not in sync: {count}\n"),
+        None => "stopping\n".to_owned(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
 }
 
 async fn ready(State(sources): State<Sources>) -> Response {

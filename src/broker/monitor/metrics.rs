@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use crate::broker::monitor::census::State;
+use crate::broker::monitor::cluster::Member;
 use crate::broker::monitor::damage;
 use crate::broker::monitor::exposition::{Exposition, Labels};
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::{bounded, highest};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
-use crate::broker::monitor::{beyond_end, cluster, mismatches};
+use crate::broker::monitor::{beyond_end, mismatches};
 use crate::shard::{ShardStats, Traffic};
 
 /// From this age on, an open transaction keeps its partition's series within the bound. Younger
@@ -31,7 +32,8 @@ const TRAFFIC: [(&str, &str, Count); 3] = [
 /// Writes all metrics of a broker that serves, with so many series of each that has names.
 pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     let topics = survey.topics();
-    let groups = lag::of_groups(survey, &topics);
+    let read = survey.read_topics(&topics);
+    let groups = lag::of_groups(survey, &read);
     of_shards(out, survey);
     of_host(out, survey);
     survey.usages.write(out);
@@ -39,7 +41,9 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     mismatches::write(out, survey);
     of_transactions(out, survey, &topics);
     of_broker(out, survey, &topics, &groups);
-    cluster::write(out, survey, &topics);
+    if let Some(member) = Member::of(survey, &topics) {
+        member.write(out);
+    }
     let omitted = [
         ("topic", of_topics(out, &topics, series_max)),
         ("partition", of_partitions(out, &topics, series_max)),
@@ -179,11 +183,22 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
         out.family((&name, help), &series, |row| Some(count(row.figures.traffic)));
     }
     if series.iter().any(|(_, row)| row.figures.replica.is_some()) {
-        let help = "How far the replica is behind its leader's high watermark.";
-        let family = ("uringlog_partition_replica_lag_records", help);
-        out.family(family, &series, |row| row.figures.replica.as_ref()?.lag);
+        of_replicas(out, &series);
     }
     omitted
+}
+
+fn of_replicas(out: &mut Exposition, series: &[(Labels, &Row<'_>)]) {
+    let help = "How far the replica is behind its leader's high watermark.";
+    let family = ("uringlog_partition_replica_lag_records", help);
+    out.family(family, series, |row| row.figures.replica.as_ref()?.lag);
+    let mut followers = Vec::new();
+    for (labels, row) in series {
+        let own = row.figures.replica.iter().flat_map(|it| &it.followers);
+        followers.extend(own.map(|it| (labels.and("follower", it.broker), it.lag)));
+    }
+    let help = "How far a follower is behind this broker, which leads the partition.";
+    out.family(("uringlog_partition_follower_lag_records", help), &followers, |lag| *lag);
 }
 
 fn of_groups(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usize) -> usize {

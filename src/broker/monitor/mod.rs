@@ -4,18 +4,28 @@
 //! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
 //! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
-//! from which `diagnosis` tells why one lags. In a `cluster` only this broker's replicas count as
-//! partitions.
+//! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
+//! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
 
 mod segments;
 
 mod transactions;
 
+mod replicas;
+
 mod census;
 
 mod host;
 
+pub mod unserved;
+
+mod remote;
+
 mod survey;
+
+pub mod placement;
+
+mod overview;
 
 mod cluster;
 

@@ -10,15 +10,17 @@ use serde_json::{Value, json};
 
 use crate::broker::config::HostPort;
 use crate::broker::monitor::census::State;
+use crate::broker::monitor::cluster::Member;
 use crate::broker::monitor::damage;
 use crate::broker::monitor::groups::{self, Groups};
 use crate::broker::monitor::histories::Histories;
 use crate::broker::monitor::lag::{self, GroupLag};
 use crate::broker::monitor::listing::highest;
+use crate::broker::monitor::placement::Placement;
 use crate::broker::monitor::segments::{Outlook, Run, Segments};
 use crate::broker::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::broker::monitor::window::{Rates, Window};
-use crate::broker::monitor::{beyond_end, cluster, mismatches};
+use crate::broker::monitor::{beyond_end, mismatches};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -26,6 +28,8 @@ use crate::units::Timestamp;
 pub const ROWS_MAX: usize = 1_000;
 const ROWS_DEFAULT: usize = 20;
 const DELETIONS_MAX: usize = 5;
+const MEMBER_NOTE: &str = "Only this broker's replicas and groups; `uringlog cluster` and \
+                           `uringlog group list` show all.";
 
 /// The stages that a request passes: the metric's name, a label for people, and its meaning.
 const STAGES: [(&str, &str, &str); 5] = [
@@ -98,6 +102,10 @@ impl Query {
         (!is_unused || state.has_failed()) && is_found
     }
 
+    fn wants_placed(&self, it: &Placement<'_>, read: &BTreeSet<&str>) -> bool {
+        read.contains(it.topic) || self.matches(format_args!("{}-{}", it.topic, it.partition))
+    }
+
     fn rank(&self, (row, rates): &Rated<'_>) -> impl Ord + use<> {
         let rates = rates.filter(|_| self.is_by_rate).unwrap_or_default();
         // Floats that aren't negative are in the order of their bits.
@@ -115,7 +123,8 @@ pub(super) fn of(
     let (topics, before) = (survey.topics(), window.before.topics());
     let all = Vec::from_iter(topics.values().flatten().map(|it| (it, window.rates(&before, it))));
     let total = |of: fn(Rates) -> f64| all.iter().flat_map(|it| it.1).fold(0.0, |n, it| n + of(it));
-    let lags = lag::of_groups(survey, &topics);
+    let (read_topics, member) = (survey.read_topics(&topics), Member::of(survey, &topics));
+    let lags = lag::of_groups(survey, &read_topics);
     let read = query.topics_of(&lags);
     let wanted = all.iter().filter(|(row, _)| query.wants(row, &read));
     let (partitions, more_partitions) = highest(wanted.clone(), query.limit, |it| query.rank(it));
@@ -131,7 +140,7 @@ pub(super) fn of(
         "time_ms": now.0,
         "uptime_ms": now.0 - survey.started.0,
         "window_seconds": window.seconds(),
-        "problems": problems(survey, &topics, is_ready),
+        "problems": problems(survey, &topics, member.as_ref(), is_ready),
         "shards": survey.shards.len(),
         "connections": survey.connections(),
         "listeners": listeners(survey),
@@ -154,8 +163,9 @@ pub(super) fn of(
         "partitions_omitted": more_partitions,
         "next_deletions": Value::from_iter(deletions.into_iter().map(|it| partition(it.0))),
     });
-    if let Some(cluster) = cluster::json(survey, &topics) {
-        status["cluster"] = cluster;
+    if let Some(member) = &member {
+        status["cluster"] = member.json(|it| query.wants_placed(it, &read), query.limit);
+        status["note"] = MEMBER_NOTE.into();
     }
     add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);
     status
@@ -196,7 +206,12 @@ fn listeners(survey: &Survey) -> Value {
 }
 
 /// What an operator has to act on, a sentence each.
-fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String> {
+fn problems(
+    survey: &Survey,
+    topics: &Topics<'_>,
+    member: Option<&Member<'_>>,
+    is_ready: bool,
+) -> Vec<String> {
     let silent = survey.shards.iter().enumerate().filter(|(_, it)| !it.is_up);
     let mut problems = Vec::from_iter(silent.map(|(shard, _)| {
         format!("Shard {shard} does not answer; its disk may hang. Its figures are old.")
@@ -204,7 +219,7 @@ fn problems(survey: &Survey, topics: &Topics<'_>, is_ready: bool) -> Vec<String>
     if !is_ready {
         problems.push("Starting: partitions are still being opened or recovered.".to_owned());
     }
-    problems.extend(cluster::problems(survey, topics));
+    problems.extend(member.into_iter().flat_map(Member::problems));
     for (state, word) in [(State::Offline, "Offline"), (State::ReadOnly, "Read-only")] {
         let mut failed = topics.values().flatten().filter(|row| row.state == state);
         let Some(Row { topic, number, figures, .. }) = failed.next() else { continue };

@@ -1,14 +1,18 @@
 //! The whole broker at one moment: the censuses of all shards, joined by topic.
 
-use std::collections::{BTreeMap, HashMap};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Topic;
 use crate::broker::monitor::census::{self, Census, Figures, State};
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::Usages;
+use crate::broker::monitor::remote::Remote;
 use crate::broker::monitor::transactions::{Oldest, Unfinished};
+use crate::broker::monitor::unserved::Unserved;
 use crate::broker::state::Shared;
 use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::units::{PartitionId, Timestamp};
@@ -21,6 +25,8 @@ pub struct Survey {
     pub shared: Arc<Shared>,
     pub shards: Vec<Shard>,
     pub host: Host,
+    /// In a cluster; asked after the shards, so that no offset seems beyond an end that has moved.
+    pub remote: Arc<Remote>,
     pub usages: Usages,
     pub beyond_end: Vec<BeyondEnd>,
 }
@@ -50,7 +56,12 @@ pub struct Row<'a> {
 /// Each topic by name, with those of its partitions that this broker has, by number.
 pub type Topics<'a> = BTreeMap<&'a str, Vec<Row<'a>>>;
 
-impl Row<'_> {
+impl<'a> Row<'a> {
+    fn of(topic: &'a Topic, number: PartitionId, figures: &'a Figures) -> Row<'a> {
+        let state = figures.state;
+        Row { topic, number, state, figures, transaction: None, transactional_id: None }
+    }
+
     /// Whether it is listed before the others.
     pub fn is_troubled(&self) -> bool {
         self.state.has_failed() || self.figures.replica.as_ref().is_some_and(|it| it.is_troubled())
@@ -64,20 +75,18 @@ impl Survey {
         shards.filter_map(|(at, it)| Some((at, it.is_up, it.census.as_deref()?)))
     }
 
+    /// The one with the newest image.
+    pub fn newest(&self) -> Option<&Census> {
+        self.censuses().map(|(.., it)| it).max_by_key(|it| it.image.version)
+    }
+
     pub fn topics(&self) -> Topics<'_> {
-        let image = self.censuses().map(|(.., it)| &it.image).max_by_key(|it| it.version);
+        let image = self.newest().map(|it| &it.image);
         let mut by_id = HashMap::new();
         for (image, topic) in
             image.into_iter().flat_map(|it| it.topics().map(move |topic| (it, topic)))
         {
-            let row = |number| Row {
-                topic,
-                number,
-                state: State::Unknown,
-                figures: &Figures::NONE,
-                transaction: None,
-                transactional_id: None,
-            };
+            let row = |number| Row::of(topic, number, &Figures::NONE);
             let rows = Vec::from_iter(census::held(image, topic, self.shared.node).map(row));
             if !rows.is_empty() || !image.is_of_cluster() {
                 by_id.insert(topic.id, (topic.name.as_str(), rows));
@@ -99,6 +108,55 @@ impl Survey {
             }
         }
         by_id.into_values().collect()
+    }
+
+    /// The names of the topics that this broker's groups read.
+    pub fn read_names(&self) -> BTreeSet<Arc<str>> {
+        let groups = self.censuses().flat_map(|(.., it)| &it.groups);
+        groups.flat_map(|it| &it.topics).map(|it| it.topic.clone()).collect()
+    }
+
+    /// The topics as groups read them. In a cluster these have all of their partitions, each as its
+    /// leader has it: a follower's high watermark may lag.
+    pub fn read_topics<'a>(&'a self, held: &'a Topics<'a>) -> Cow<'a, Topics<'a>> {
+        let image = self.newest().map(|it| &it.image).filter(|it| it.is_of_cluster());
+        let Some(image) = image else { return Cow::Borrowed(held) };
+        // That this one exists says that logs may have markers.
+        let marked = image.topic(Kind::Transactions.topic_name());
+        let mut all = Topics::from_iter(marked.map(|it| (it.name.as_str(), Vec::new())));
+        for topic in self.read_names().iter().filter_map(|it| image.topic(it)) {
+            let name = topic.name.as_str();
+            let row = |number| {
+                let own = held.get(name).and_then(|rows| row_of(rows, number));
+                match own.filter(|it| it.figures.replica.as_ref().is_some_and(|it| it.knows_end)) {
+                    // A transaction without an id here may well have a coordinator elsewhere.
+                    Some(own) => {
+                        Row { transaction: own.transactional_id.and(own.transaction), ..*own }
+                    }
+                    None => Row::of(
+                        topic,
+                        number,
+                        self.remote.figures(name, number).unwrap_or(&Figures::NONE),
+                    ),
+                }
+            };
+            all.insert(name, topic.partitions().map(row).collect());
+        }
+        Cow::Owned(all)
+    }
+
+    /// The share groups and streams groups of the cluster.
+    pub fn unserved(&self) -> Unserved {
+        let Some(newest) = self.newest().filter(|it| it.image.is_of_cluster()) else {
+            return Unserved::default();
+        };
+        let has_share_state = newest.image.topic(Unserved::SHARE_STATE).is_some();
+        let mut all = Unserved { has_share_state, ..self.remote.unserved.clone() };
+        for (.., census) in self.censuses() {
+            all.share.extend(census.unserved.share.iter().cloned());
+            all.streams.extend(census.unserved.streams.iter().cloned());
+        }
+        all
     }
 
     /// Those that coordinators have not finished.

@@ -122,6 +122,36 @@ pub enum LiveConfig {
 }
 
 /// `uringlog cluster`.
+#[derive(Clone, PartialEq, Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct ClusterCommand {
+    /// `None` stands for `status`.
+    #[command(subcommand)]
+    pub action: Option<Cluster>,
+    /// The options of that.
+    #[command(flatten)]
+    pub status: ClusterStatus,
+}
+
+impl ClusterCommand {
+    /// What it is to do.
+    pub fn action(self) -> Cluster {
+        self.action.unwrap_or(Cluster::Live(LiveCluster::Status(self.status)))
+    }
+}
+
+/// `uringlog cluster status`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct ClusterStatus {
+    /// Show every partition, not only the 20 that stand worst.
+    #[arg(long, short)]
+    pub all: bool,
+    /// The server.
+    #[command(flatten)]
+    pub server: Server,
+}
+
+/// The subcommands of `uringlog cluster`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Cluster {
     /// What a cluster that runs says.
@@ -161,10 +191,12 @@ impl ClusterImage {
     }
 }
 
-/// `uringlog cluster describe`, `features`, `api-versions` and `log-dirs`.
+/// `uringlog cluster status`, `describe`, `features`, `api-versions` and `log-dirs`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum LiveCluster {
-    /// Show the cluster's id, its controller and its brokers.
+    /// Show who leads, who lags, and why a replica is not in sync; the default.
+    Status(ClusterStatus),
+    /// Show the cluster's id, its active controller and its brokers.
     #[command(visible_alias = "brokers")]
     Describe {
         /// The server.

@@ -51,6 +51,7 @@ const EXAMPLES: &[&str] = &[
     "uringlog acl add --deny-principal User:bob --topic hr. --pattern prefixed",
     "uringlog acl remove --allow-principal User:ada --producer --topic flights",
     "uringlog acl remove --principal User:bob --dry-run",
+    "uringlog cluster status --all",
     "uringlog cluster describe",
     "uringlog cluster features",
     "uringlog cluster api-versions",

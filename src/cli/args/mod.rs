@@ -133,9 +133,8 @@ pub enum Command {
     /// List, add and remove ACLs: who may do what.
     #[command(subcommand, alias = "acls")]
     Acl(Acl),
-    /// Show brokers, features, API versions and log directories, or read a metadata log.
-    #[command(subcommand)]
-    Cluster(Cluster),
+    /// Show leaders, lags and brokers of a cluster, or found, leave or rearrange one.
+    Cluster(admin::ClusterCommand),
     /// Add, list and delete the users who log in with SCRAM.
     #[command(subcommand, alias = "users")]
     User(user::User),

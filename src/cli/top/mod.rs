@@ -226,7 +226,11 @@ impl Source {
             None => "they need the port of serve --http 127.0.0.1:9644".to_owned(),
             Some(port) => match port.status(query).await {
                 Ok(status) if status["cluster_id"].as_str() == cluster.id.as_deref() => {
-                    return Ok((Source::Http(port), status));
+                    let is_missing = query.group.is_some() && status["group"].is_null();
+                    if !(is_missing && status["cluster"].is_object()) {
+                        return Ok((Source::Http(port), status));
+                    }
+                    "this broker does not coordinate the group".to_owned()
                 }
                 Ok(_) => format!("{} belongs to another broker", port.address),
                 Err(error) => error.to_string(),

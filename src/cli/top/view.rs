@@ -85,7 +85,8 @@ fn head(status: &Value) -> [String; 3] {
         stored += &format!(", {percent}% used");
     }
     if let Some(in_sync) = status["cluster"]["replicas"]["in_sync"].as_u64() {
-        stored += &format!("; {in_sync} of {} in sync", status["cluster"]["replica_count"]);
+        let (all, led) = (&status["cluster"]["replica_count"], &status["cluster"]["leaders"]);
+        stored += &format!("; {in_sync} of {all} in sync, {led} led");
     }
     let Some(uptime_ms) = status["uptime_ms"].as_i64() else {
         return [

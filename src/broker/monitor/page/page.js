@@ -12,7 +12,13 @@ const STATES = {
   unknown: "its shard does not answer",
 };
 
-const REPLICA_STATES = { out_of_sync: "not in sync", given_up: "given up", healing: "healing" };
+const REPLICA_STATES = { out_of_sync: "not in sync", healing: "healing" };
+const CONDITIONS = {
+  offline: "offline",
+  under_min_isr: "below min.insync.replicas",
+  under_replicated: "under-replicated",
+  reassigning: "being reassigned",
+};
 
 const trends = new Map();
 let limit = 10;
@@ -108,11 +114,11 @@ function tiles(status) {
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
   const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
   const { cluster } = status;
-  const lag = cluster && `largest lag ${count(cluster.max_replica_lag)}, ${plural(cluster.truncations, "truncation")}`;
+  const lag = cluster && `leading ${count(cluster.leaders)}, largest lag ${count(cluster.max_replica_lag)}`;
   return [
     ...(cluster ? [tile("Replicas in sync", `${count(cluster.replicas.in_sync)} of ${count(cluster.replica_count)}`, lag, trend("lag", cluster.max_replica_lag))] : []),
-    tile(cluster ? "In, from leaders" : "In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
-    tile("Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
+    tile(cluster ? "In, from producers and leaders" : "In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
+    tile(cluster ? "Out, to consumers and followers" : "Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
     tile("Disk", `${bytes(free)} free`, disk, meter),
   ];
@@ -215,6 +221,35 @@ function partitionRow(partition, now) {
   );
 }
 
+function brokerRow(it, own) {
+  const name = named(`${it.id}${it.id === own ? " (this one)" : ""}`, note([it.address, it.rack].filter(Boolean).join(", ")));
+  const state = element("span", it.state === "up" ? "" : "bad", it.state.replace("_", " "));
+  return row(name, cell(state), ...[it.leads, it.replicas, it.out_of_sync].map((n) => figure(count(n))));
+}
+
+function replicaLine(it) {
+  const state = it.cause ?? (it.lag === null ? "in sync" : `in sync, lag ${count(it.lag)}`);
+  const words = [state, it.removing && "being removed", it.eligible && "may lead without loss (ELR)"];
+  return element("div", it.in_sync ? "note" : "note warning", `${it.broker}: ${words.filter(Boolean).join("; ")}`);
+}
+
+function placementRow({ topic, partition, leader, condition, replicas }) {
+  const state = element("div", condition === "reassigning" ? "note" : "note bad", CONDITIONS[condition] ?? "");
+  const others = replicas.filter((it) => it.broker !== leader).map(replicaLine);
+  return row(named(`${topic}-${partition}`, state), cell(`${leader ?? "none"}`), cell(...others));
+}
+
+function drawCluster({ cluster, broker }, unmatched) {
+  byId("cluster").hidden = !cluster;
+  if (!cluster) return;
+  const counts = Object.entries(CONDITIONS).map(([key, words]) => `${count(cluster[key])} ${words}`);
+  const scope = "Lags are known where this broker leads; all other sections show only its own replicas.";
+  update("cluster-summary", `${plural(cluster.partition_count, "partition")}: ${counts.join(", ")}. ${scope}`);
+  update("brokers", ...cluster.brokers.map((it) => brokerRow(it, broker)));
+  fill("placements", cluster.partitions.map(placementRow), cluster.partitions_omitted, unmatched || "No topics yet.");
+  update("groups-scope", "These are the groups that this broker coordinates; uringlog group list shows all.");
+}
+
 function deletionRow({ topic, partition, deletes_next: next }, now) {
   const what = cell(amount(next.segments), note(offsets(next.segments)));
   return row(named(`${topic}-${partition}`), what, cell(when(next, now), note(rule(next))));
@@ -259,8 +294,8 @@ function verdict(status) {
   return problems.length ? problems : [element("p", "good", `Healthy: serving ${served}.`)];
 }
 
-function membership({ fenced, broker_epoch: epoch, metadata_offset: offset, controller, heartbeat_age_seconds: age }) {
-  const contact = `controller ${controller ?? UNKNOWN}, heartbeat ${ago(age === null ? null : age * 1000)}`;
+function membership({ fenced, broker_epoch: epoch, metadata_offset: offset, controller, controller_id: id, heartbeat_age_seconds: age }) {
+  const contact = `controller ${controller ? `${id} at ${controller}` : UNKNOWN}, heartbeat ${ago(age === null ? null : age * 1000)}`;
   return [`${fenced ? "fenced" : "unfenced"} in epoch ${epoch}`, `metadata offset ${count(offset)}`, contact];
 }
 
@@ -273,7 +308,7 @@ function drawGroup(group) {
   byId("group").hidden = group === undefined;
   if (group === undefined) return;
   update("group-name", `Group ${visible(group?.group ?? openGroup())}`);
-  update("group-summary", ...(group ? groupSummary(group) : [element("p", "", "There is no such group.")]));
+  update("group-summary", ...(group ? groupSummary(group) : [element("p", "", "This broker coordinates no such group.")]));
   byId("group-tables").hidden = !group;
   if (!group) return;
   fill("group-partitions", group.partitions.map(groupPartitionRow), group.partitions_omitted, "It reads no partitions.");
@@ -295,11 +330,12 @@ function draw(status) {
   byId("tiles").replaceChildren(...tiles(status));
   byId("stages").replaceChildren(...status.stages.map(stageRow));
   const unmatched = byId("match").value && "Nothing matches.";
-  const noGroups = status.cluster ? "Other brokers coordinate the groups." : "No consumer groups yet.";
+  drawCluster(status, unmatched);
+  const noGroups = status.cluster ? "This broker coordinates no group." : "No consumer groups yet.";
   fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || noGroups);
   const partitions = status.partitions.map((it) => partitionRow(it, now));
   const hint = status.cluster
-    ? "No replicas yet. Add this broker to partitions by a reassignment."
+    ? "This broker has no replicas yet."
     : "No topics yet. Try: echo hello | uringlog produce greetings";
   fill("partitions", partitions, status.partitions_omitted, unmatched || hint);
   update("retention", `Retention deletes whole segments, oldest first. It checks every ${span(status.retention_check_ms)}.`);

@@ -1,6 +1,11 @@
-//! `uringlog cluster`: brokers, features, API versions, log directories.
+//! `uringlog cluster`: leaders and lags, brokers, features, API versions, log directories.
+
+mod look;
+
+mod status;
 
 use std::io::Write;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -12,6 +17,9 @@ use crate::client::{
     Client, ClientError, ClusterDescription, Feature, LogDirectory, Node, TopicPartition, features,
 };
 
+/// How long an answer that the command can do without is waited for.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 /// Runs the command.
 ///
 /// # Errors
@@ -21,15 +29,18 @@ pub async fn run(
     out: &mut impl Write,
 ) -> Result<(), CommandError> {
     use args::admin::LiveCluster as Action;
-    let (Action::Describe { server }
+    let (Action::Status(args::admin::ClusterStatus { server, .. })
+    | Action::Describe { server }
     | Action::Features { server }
     | Action::ApiVersions { server, .. }
     | Action::LogDirs { server, .. }) = action;
     let output = server.output();
     let client = server.server.connect().await?;
     match action {
+        Action::Status(own) => status::run(&client, own.all, (&output, out)).await,
         Action::Describe { .. } => {
-            let cluster = client.describe_cluster().await?;
+            let (cluster, failure) = describe(&client).await?;
+            failure.iter().for_each(|it| output::say(&format!("warning: {it}")));
             if !output.json {
                 output::print(out, &heading(&cluster))?;
             }
@@ -56,9 +67,41 @@ pub async fn run(
     }
 }
 
+/// The cluster with its active controller, or with -1 and the reason why that is unknown.
+async fn describe(client: &Client) -> Result<(ClusterDescription, Option<String>), ClientError> {
+    let cluster = client.describe_cluster().await?;
+    Ok(match within("the active controller", client.active_controller()).await {
+        Ok(Some(controller)) => (ClusterDescription { controller, ..cluster }, None),
+        Ok(None) => (cluster, None),
+        // A standalone server is its own, whether or not the user may ask.
+        Err(error)
+            if cluster.brokers.len() == 1 && !error.is_retriable() && error.code().is_some() =>
+        {
+            (cluster, None)
+        }
+        Err(error) => {
+            let failure = format!("the active controller is unknown: {error}");
+            (ClusterDescription { controller: -1, ..cluster }, Some(failure))
+        }
+    })
+}
+
+async fn within<T>(
+    what: &str,
+    asking: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    tokio::time::timeout(PATIENCE, asking).await.unwrap_or_else(|_| {
+        let what = format!("asking for {what}");
+        Err(ClientError::Timeout { what, after: PATIENCE, last: String::new() })
+    })
+}
+
 fn heading(cluster: &ClusterDescription) -> String {
     let id = cluster.id.as_deref().unwrap_or("without an id");
-    format!("cluster {id}, controller {}\n", cluster.controller)
+    match cluster.controller {
+        -1 => format!("cluster {id}, controller unknown\n"),
+        controller => format!("cluster {id}, controller {controller}\n"),
+    }
 }
 
 fn brokers_table(cluster: &ClusterDescription) -> Table {

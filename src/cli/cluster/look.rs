@@ -1,0 +1,218 @@
+//! The state of a cluster's replicas, as far as Kafka's protocol tells it.
+//!
+//! No request asks a leader about its followers. So each broker is asked where its own logs end,
+//! and a second time if a replica is out of sync: one that has moved is catching up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::within;
+use crate::broker::monitor::placement::{self, Node, Placement, Replica, Why};
+use crate::broker::monitor::unserved::Unserved;
+use crate::client::placement::{Assignment, Reassignment};
+use crate::client::{
+    Asker, Client, ClientError, ClusterDescription, Resource, TopicPartition, lookup_at, timestamp,
+};
+use crate::replica::leader::OutOfSync;
+use crate::wire::error::ErrorCode;
+
+/// Between the two looks; longer than a follower's pause after an error.
+const PAUSE: Duration = Duration::from_millis(1_500);
+const MIN_ISR: &str = "min.insync.replicas";
+const THROTTLED: [&str; 2] =
+    ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
+const RATES: [&str; 2] =
+    ["follower.replication.throttled.rate", "leader.replication.throttled.rate"];
+/// ShareFetch, which came with Kafka 4.1.
+const SHARE_FETCH: i16 = 78;
+
+/// What was found.
+pub struct Look {
+    pub cluster: ClusterDescription,
+    /// What could not be asked.
+    pub failures: Vec<String>,
+    assignments: BTreeMap<TopicPartition, Assignment>,
+    reassignments: BTreeMap<TopicPartition, Reassignment>,
+    /// Of topics with a replica that is not in sync.
+    settings: BTreeMap<(String, String), String>,
+    /// The brokers that have a throttle, with the name of its setting.
+    rates: BTreeSet<(i32, String)>,
+    before: Ends,
+    ends: Ends,
+}
+
+/// By broker, unless it is fenced: the ends of its logs, or why it has not told them.
+type Ends = BTreeMap<i32, Result<OwnEnds, ClientError>>;
+type OwnEnds = BTreeMap<TopicPartition, Result<i64, ClientError>>;
+
+impl Look {
+    /// Only the brokers and the partitions are a must; a user may lack the rights for the rest.
+    pub async fn take(client: &Client) -> Result<Look, ClientError> {
+        // From here on the client turns to another broker if one fails.
+        client.metadata(Some(&[])).await?;
+        let assignments = client.assignments().await?;
+        let mut failures = Vec::new();
+        let (cluster, reassignments) =
+            tokio::join!(super::describe(client), within("reassignments", client.reassignments()));
+        let (cluster, unknown_controller) = cluster?;
+        failures.extend(unknown_controller);
+        let reassignments = or_note(reassignments, "reassignments are unknown", &mut failures);
+        let (settings, rates, before, ends) = Default::default();
+        let mut look =
+            Look { cluster, failures, assignments, reassignments, settings, rates, before, ends };
+        look.ends = look.ask_ends(client).await;
+        if look.assignments.values().any(|it| it.in_sync.len() < it.replicas.len()) {
+            tokio::join!(look.ask_settings(client), tokio::time::sleep(PAUSE));
+            let again = look.ask_ends(client).await;
+            look.before = std::mem::replace(&mut look.ends, again);
+        }
+        Ok(look)
+    }
+
+    pub fn nodes(&self) -> Vec<Node> {
+        let node = |it: &crate::client::Node| {
+            let state = match self.ends.get(&it.id) {
+                None => "fenced",
+                Some(Err(_)) => "unreachable",
+                Some(Ok(_)) => "up",
+            };
+            Node { id: it.id, address: Some(it.address.clone()), rack: it.rack.clone(), state }
+        };
+        self.cluster.brokers.iter().map(node).collect()
+    }
+
+    pub fn placements(&self) -> Vec<Placement<'_>> {
+        let mut all = Vec::with_capacity(self.assignments.len());
+        for (at, assignment) in &self.assignments {
+            let replica = |broker: &i32| self.replica(at, assignment, *broker);
+            all.push(Placement {
+                topic: &at.topic,
+                partition: at.partition,
+                leader: Some(assignment.leader).filter(|it| 0 <= *it),
+                min_isr: self.setting(at, MIN_ISR).and_then(|it| it.parse().ok()),
+                replicas: assignment.replicas.iter().map(replica).collect(),
+            });
+        }
+        all
+    }
+
+    /// The warnings about share groups and streams groups, if a broker does not serve them.
+    pub async fn unserved(&self, client: &Client) -> Vec<String> {
+        let (mut lacking, mut unserved) = (Vec::new(), Unserved::default());
+        for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
+            let Ok(connection) = client.broker(*id).await else { continue };
+            if !connection.spoken().iter().any(|(key, ..)| *key == SHARE_FETCH) {
+                lacking.push(id.to_string());
+            }
+            let groups = within("groups", client.groups_at(*id)).await.unwrap_or_default();
+            groups.iter().for_each(|it| unserved.add(&it.id, &it.kind));
+        }
+        unserved.has_share_state =
+            self.assignments.keys().any(|it| it.topic == Unserved::SHARE_STATE);
+        match lacking.as_slice() {
+            [] => Vec::new(),
+            [one] => unserved.problems(&format!("broker {one}")),
+            several => unserved.problems(&format!("brokers {}", several.join(", "))),
+        }
+    }
+
+    async fn ask_ends(&self, client: &Client) -> Ends {
+        let ask = async |broker: i32| -> Result<OwnEnds, ClientError> {
+            let held = self.assignments.iter().filter(|(_, it)| it.replicas.contains(&broker));
+            let held = Vec::from_iter(held.map(|(at, _)| at.clone()));
+            let connection = client.broker(broker).await?;
+            let found = lookup_at(&connection, &held, (timestamp::LATEST, Asker::Debugger)).await?;
+            Ok(found.into_iter().map(|(at, it)| (at, it.map(|it| it.offset))).collect())
+        };
+        let ask = &ask;
+        let unfenced = self.cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
+        let answers = unfenced.map(|id| async move { (id, within("offsets", ask(id)).await) });
+        join_all(answers).await.into_iter().collect()
+    }
+
+    async fn ask_settings(&mut self, client: &Client) {
+        let short = self.assignments.iter().filter(|(_, it)| it.in_sync.len() < it.replicas.len());
+        let topics = Vec::from_iter(BTreeSet::from_iter(short.map(|(at, _)| at.topic.as_str())));
+        let names = [MIN_ISR, THROTTLED[0], THROTTLED[1]];
+        let found = within("settings", client.settings_of_topics(&topics, &names)).await;
+        self.settings = or_note(found, "min.insync.replicas is unknown", &mut self.failures);
+        if self.settings.iter().all(|((_, name), value)| name == MIN_ISR || value.is_empty()) {
+            return;
+        }
+        for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
+            let found = within("settings", client.settings(&Resource::Broker(Some(*id)))).await;
+            let set = found.unwrap_or_default().into_iter().filter(|it| !it.is_default());
+            self.rates.extend(set.filter(|it| RATES.contains(&&*it.name)).map(|it| (*id, it.name)));
+        }
+    }
+
+    fn replica(&self, at: &TopicPartition, assignment: &Assignment, broker: i32) -> Replica {
+        let ends = end(&self.ends, assignment.leader, at).zip(end(&self.ends, broker, at));
+        let lag = ends.map(|(leader, own)| u64::try_from(leader.saturating_sub(own)).unwrap_or(0));
+        let moving = self.reassignments.get(at);
+        let why = || self.why(at, assignment, (broker, lag));
+        Replica {
+            broker,
+            why: (!assignment.in_sync.contains(&broker)).then(why),
+            is_eligible: assignment.eligible.contains(&broker),
+            is_adding: moving.is_some_and(|(adding, _)| adding.contains(&broker)),
+            is_removing: moving.is_some_and(|(_, removing)| removing.contains(&broker)),
+            lag,
+            fetched_ms_ago: None,
+        }
+    }
+
+    fn why(&self, at: &TopicPartition, of: &Assignment, (broker, lag): (i32, Option<u64>)) -> Why {
+        let is_registered = self.cluster.brokers.iter().any(|it| it.id == broker);
+        let own = match self.ends.get(&broker) {
+            None if is_registered => return Why::Seen(OutOfSync::Fenced),
+            None => return Why::Seen(OutOfSync::Unregistered),
+            Some(_) if of.offline.contains(&broker) => return Why::Seen(OutOfSync::Offline),
+            Some(_) if of.leader < 0 => return Why::NoLeader,
+            Some(Err(error)) => {
+                return Why::Hindered(
+                    "unreachable",
+                    format!("its broker does not answer: {error}"),
+                );
+            }
+            Some(Ok(ends)) => ends.get(at).and_then(|it| it.as_ref().err()),
+        };
+        let has_moved = end(&self.before, broker, at) != end(&self.ends, broker, at);
+        match own {
+            Some(it) if it.code() == Some(ErrorCode::KafkaStorageError) => {
+                Why::Seen(OutOfSync::Offline)
+            }
+            Some(error) => Why::Hindered("unknown", format!("its broker tells no offset: {error}")),
+            None if lag == Some(0) && !has_moved => {
+                let text = "it has all records, but does not fetch or has yet to be added";
+                Why::Hindered("not_added", text.to_owned())
+            }
+            None if self.is_throttled(at, [broker, of.leader]) => Why::Throttled,
+            None if has_moved => Why::Seen(OutOfSync::CatchingUp),
+            None => Why::Seen(OutOfSync::NotFetching),
+        }
+    }
+
+    /// `brokers` are the follower and the leader.
+    fn is_throttled(&self, at: &TopicPartition, brokers: [i32; 2]) -> bool {
+        THROTTLED.into_iter().zip(RATES).zip(brokers).any(|((list, rate), broker)| {
+            let is_listed = |it: &str| placement::lists(it, at.partition.into(), broker);
+            self.rates.contains(&(broker, rate.to_owned()))
+                && self.setting(at, list).is_some_and(is_listed)
+        })
+    }
+
+    fn setting(&self, at: &TopicPartition, name: &str) -> Option<&str> {
+        self.settings.get(&(at.topic.clone(), name.to_owned())).map(String::as_str)
+    }
+}
+
+fn end(ends: &Ends, broker: i32, at: &TopicPartition) -> Option<i64> {
+    ends.get(&broker)?.as_ref().ok()?.get(at)?.as_ref().ok().copied()
+}
+
+fn or_note<T: Default>(found: Result<T, ClientError>, what: &str, notes: &mut Vec<String>) -> T {
+    found.inspect_err(|error| notes.push(format!("{what}: {error}"))).unwrap_or_default()
+}

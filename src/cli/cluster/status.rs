@@ -1,0 +1,141 @@
+//! `uringlog cluster status`: who leads, who lags, and why a replica is not in sync.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use serde_json::Value;
+
+use super::look::Look;
+use crate::broker::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
+use crate::cli::command::CommandError;
+use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
+use crate::client::Client;
+
+/// Partitions in the table without `--all`.
+const ROWS_DEFAULT: usize = 20;
+
+pub async fn run(
+    client: &Client,
+    shows_all: bool,
+    (output, out): (&Output, &mut impl Write),
+) -> Result<(), CommandError> {
+    let look = Look::take(client).await?;
+    let all = look.placements();
+    let mut summary = placement::summary(&look.nodes(), &all);
+    let problems = [placement::problems(&all), look.unserved(client).await].concat();
+    look.failures.iter().for_each(|it| output::say(&format!("warning: {it}")));
+    if output.json {
+        summary["cluster_id"] = look.cluster.id.clone().into();
+        summary["controller"] = look.cluster.controller.into();
+        summary["problems"] = problems.into();
+        summary["partitions"] = all.iter().map(Placement::json).collect();
+        return output.show(out, &Table::new(&[]), &summary);
+    }
+    let (listed, more) = placement::worst(&all, if shows_all { all.len() } else { ROWS_DEFAULT });
+    let render = |table: Table| table.render(output.colour, output.width);
+    let mut text = super::heading(&look.cluster) + &render(brokers_table(&summary));
+    text += &format!("\n{}\n", counts(&summary));
+    if !listed.is_empty() {
+        text += &render(partitions_table(&listed));
+    }
+    if more != 0 {
+        text += &format!("({more} more; --all shows them)\n");
+    }
+    for lines in [reasons(&listed), problems] {
+        let lines = String::from_iter(lines.iter().map(|it| output::printable(it) + "\n"));
+        text += &if lines.is_empty() { lines } else { format!("\n{lines}") };
+    }
+    output::print(out, &text)
+}
+
+fn brokers_table(summary: &Value) -> Table {
+    let mut table = Table::new(&[
+        right("BROKER"),
+        left("ADDRESS").optional(1),
+        left("RACK").optional(2),
+        left("STATE"),
+        right("LEADS"),
+        right("REPLICAS"),
+        right("OUT-OF-SYNC"),
+        right("MAX-LAG"),
+    ]);
+    for it in summary["brokers"].as_array().into_iter().flatten() {
+        let text = |key: &str| Cell::from(it[key].as_str().unwrap_or("-"));
+        let number = |key: &str| Cell::known(it[key].as_i64());
+        let state = text("state").toned(if it["state"] == "up" { Tone::Good } else { Tone::Bad });
+        let who = [number("id"), text("address"), text("rack"), state];
+        table.row(
+            who.into_iter().chain(["leads", "replicas", "out_of_sync", "max_lag"].map(number)),
+        );
+    }
+    table
+}
+
+fn counts(summary: &Value) -> String {
+    let each = TROUBLES.map(|it| format!("{} {}", summary[it.name()], word(it)));
+    let all = output::plural(summary["partition_count"].as_u64().unwrap_or(0), "partition");
+    format!("{all}: {}", each.join(", "))
+}
+
+fn word(condition: Condition) -> String {
+    condition.name().replace('_', "-")
+}
+
+fn partitions_table(listed: &[&Placement<'_>]) -> Table {
+    let mut table = Table::new(&[
+        left("PARTITION").shortened(),
+        right("LEADER"),
+        left("REPLICAS").optional(2),
+        left("IN-SYNC"),
+        left("ELR").optional(3),
+        left("LAG").optional(1),
+        left("STATE"),
+    ]);
+    for one in listed {
+        let list = |entry: fn(&Replica) -> Option<String>| {
+            let entries = Vec::from_iter(one.replicas.iter().filter_map(entry));
+            Cell::from(if entries.is_empty() { "-".to_owned() } else { entries.join(",") })
+        };
+        let tone = match one.condition() {
+            Condition::Offline | Condition::UnderMinIsr => Tone::Bad,
+            Condition::UnderReplicated | Condition::Reassigning => Tone::Warning,
+            Condition::Healthy => Tone::Good,
+        };
+        table.row([
+            Cell::from(format!("{}-{}", one.topic, one.partition)),
+            one.leader.map_or_else(|| Cell::from("none").toned(Tone::Bad), Cell::from),
+            list(|it| Some(format!("{}{}", sign(it), it.broker))),
+            list(|it| it.why.is_none().then(|| it.broker.to_string())),
+            list(|it| it.is_eligible.then(|| it.broker.to_string())),
+            list(|it| Some(format!("{}:{}", it.broker, it.lag.filter(|it| *it != 0)?))),
+            Cell::from(word(one.condition())).toned(tone),
+        ]);
+    }
+    table
+}
+
+/// What a reassignment does with the replica.
+fn sign(replica: &Replica) -> &'static str {
+    match (replica.is_adding, replica.is_removing) {
+        (true, _) => "+",
+        (_, true) => "-",
+        (_, _) => "",
+    }
+}
+
+/// A line for each broker and reason: one that is down has the same for all of its replicas.
+fn reasons(listed: &[&Placement<'_>]) -> Vec<String> {
+    let mut all = BTreeMap::<(i32, String), Vec<String>>::new();
+    for one in listed {
+        for replica in &one.replicas {
+            let Some(why) = replica.explanation() else { continue };
+            let name = format!("{}-{}", one.topic, one.partition);
+            all.entry((replica.broker, why)).or_default().push(name);
+        }
+    }
+    let line = |((broker, why), names): ((i32, String), Vec<String>)| match names.len() - 1 {
+        0 => format!("{} on broker {broker}: {why}", names[0]),
+        more => format!("{} and {more} more on broker {broker}: {why}", names[0]),
+    };
+    all.into_iter().map(line).collect()
+}

@@ -1,0 +1,171 @@
+//! Where a cluster has its partitions, which of them it is moving, and its active controller.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::describe_topic_partitions_request::Cursor;
+use kafka_protocol::messages::{
+    BrokerId, DescribeConfigsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
+    ListPartitionReassignmentsRequest, TopicName,
+};
+
+use super::cluster::Client;
+use super::connection::Connection;
+use super::error::ClientError;
+use super::groups::{TopicPartition, text};
+use super::resources::only;
+use crate::format::names::CLUSTER_METADATA;
+use crate::wire::versions::api;
+
+/// Kafka's default for the most that a broker answers.
+const PARTITIONS_PER_ANSWER: i32 = 2_000;
+const TOPICS_PER_REQUEST: usize = 1_000;
+const RESOURCE_TOPIC: i8 = 2;
+
+/// A partition's leader and lists of brokers.
+#[derive(Clone, Debug, Default)]
+pub struct Assignment {
+    /// -1 for none.
+    pub leader: i32,
+    pub replicas: Vec<i32>,
+    pub in_sync: Vec<i32>,
+    /// The eligible leader replicas.
+    pub eligible: Vec<i32>,
+    /// Those on a fenced broker or in an offline directory.
+    pub offline: Vec<i32>,
+}
+
+/// The replicas that a reassignment adds, and those that it removes.
+pub type Reassignment = (Vec<i32>, Vec<i32>);
+
+impl Client {
+    /// All partitions that the user may describe.
+    pub(crate) async fn assignments(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
+        let attempt = move || async move {
+            let connection = self.any_connection().await?;
+            match connection.speaks(api::DESCRIBE_TOPIC_PARTITIONS) {
+                true => described(&connection).await,
+                false => self.assignments_by_metadata().await,
+            }
+        };
+        self.retried("describing partitions".to_owned(), attempt).await
+    }
+
+    /// Before Kafka 3.8, which had no eligible leader replicas either.
+    async fn assignments_by_metadata(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
+        let mut all = BTreeMap::new();
+        for topic in self.metadata(None).await?.topics {
+            for it in topic.partitions {
+                let (leader, replicas, in_sync) = (it.leader, it.replicas, it.in_sync);
+                let assignment = Assignment { leader, replicas, in_sync, ..Assignment::default() };
+                all.insert(TopicPartition::new(&topic.name, it.index), assignment);
+            }
+        }
+        Ok(all)
+    }
+
+    /// The reassignments that are under way.
+    pub(crate) async fn reassignments(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
+        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+        let answer = self.unshared().await?.ask(&request).await?;
+        let what = || "list reassignments".to_owned();
+        ClientError::check_message(answer.error_code, answer.error_message.as_deref(), what)?;
+        let mut all = BTreeMap::new();
+        for topic in &answer.topics {
+            for it in &topic.partitions {
+                let moving = (ids(&it.adding_replicas), ids(&it.removing_replicas));
+                all.insert(TopicPartition::new(&topic.name, it.partition_index), moving);
+            }
+        }
+        Ok(all)
+    }
+
+    /// The leader of the controllers' quorum; `None` in a cluster without KRaft. In one with it,
+    /// what a broker calls the controller is only a broker that forwards.
+    pub(crate) async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
+        let connection = self.unshared().await?;
+        if !connection.speaks(api::DESCRIBE_QUORUM) {
+            return Ok(None);
+        }
+        let log = TopicData::default()
+            .with_topic_name(TopicName(text(CLUSTER_METADATA)))
+            .with_partitions(vec![PartitionData::default()]);
+        let answer =
+            connection.ask(&DescribeQuorumRequest::default().with_topics(vec![log])).await?;
+        let what = || "describe the quorum".to_owned();
+        ClientError::check(answer.error_code, what)?;
+        let partitions = only(&connection, answer.topics, "topics")?.partitions;
+        let found = only(&connection, partitions, "partitions")?;
+        ClientError::check(found.error_code, what).map(|()| Some(found.leader_id.0))
+    }
+
+    /// Some settings of many topics, by topic and name. Topics that refuse are left out.
+    pub(crate) async fn settings_of_topics(
+        &self,
+        topics: &[&str],
+        names: &[&str],
+    ) -> Result<BTreeMap<(String, String), String>, ClientError> {
+        let resource = |topic: &&str| {
+            DescribeConfigsResource::default()
+                .with_resource_type(RESOURCE_TOPIC)
+                .with_resource_name(text(topic))
+                .with_configuration_keys(Some(names.iter().map(|it| text(it)).collect()))
+        };
+        let mut all = BTreeMap::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            let resources = topics.iter().map(resource).collect();
+            let request = DescribeConfigsRequest::default().with_resources(resources);
+            for topic in self.any_connection().await?.call(&request).await?.results {
+                for it in &topic.configs {
+                    let key = (topic.resource_name.to_string(), it.name.to_string());
+                    all.extend(it.value.as_ref().map(|value| (key, value.to_string())));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// For a request that is forwarded: without a controller it holds up all that follow it.
+    async fn unshared(&self) -> Result<Connection, ClientError> {
+        self.open(self.any_connection().await?.address()).await
+    }
+}
+
+async fn described(
+    connection: &Connection,
+) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
+    let (mut all, mut cursor) = (BTreeMap::new(), None);
+    loop {
+        let request = DescribeTopicPartitionsRequest::default()
+            .with_response_partition_limit(PARTITIONS_PER_ANSWER)
+            .with_cursor(cursor);
+        let answer = connection.ask(&request).await?;
+        for topic in &answer.topics {
+            let Some(name) = &topic.name else { continue };
+            for it in &topic.partitions {
+                let assignment = Assignment {
+                    leader: it.leader_id.0,
+                    replicas: ids(&it.replica_nodes),
+                    in_sync: ids(&it.isr_nodes),
+                    eligible: ids(it.eligible_leader_replicas.as_deref().unwrap_or_default()),
+                    offline: ids(&it.offline_replicas),
+                };
+                all.insert(TopicPartition::new(name, it.partition_index), assignment);
+            }
+        }
+        let Some(next) = answer.next_cursor else { return Ok(all) };
+        let from = Cursor::default().with_topic_name(next.topic_name);
+        cursor = Some(from.with_partition_index(next.partition_index));
+    }
+}
+
+fn ids(brokers: &[BrokerId]) -> Vec<i32> {
+    brokers.iter().map(|it| it.0).collect()
+}

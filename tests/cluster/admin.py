@@ -15,9 +15,9 @@ LATEST, EARLIEST = -1, -2
 TOPIC, BROKER = 2, 4
 NOT_LEADER_OR_FOLLOWER, ELECTION_NOT_NEEDED = 6, 84
 # Unknown topic, no leader, not the leader, timed out, no coordinator yet (three codes), not enough
-# replicas (two), not the controller, a transaction that is ending, a stale leader epoch (two), and
-# an offset that is not available yet.
-PASSING = (3, 5, 6, 7, 14, 15, 16, 19, 20, 41, 51, 74, 75, 78)
+# replicas (two), not the controller, a transaction that is ending, a storage error, a stale leader
+# epoch (two), and an offset that is not available yet.
+PASSING = (3, 5, 6, 7, 14, 15, 16, 19, 20, 41, 51, 56, 74, 75, 78)
 NO_CANDIDATE = (80, 83)
 
 Partition = namedtuple("Partition", "leader epoch replicas isr offline")

@@ -132,7 +132,7 @@ def partitions_are_served_as_by_an_apache_follower(cluster):
     same("WriteTxnMarkers", 1, Markers=[marker])
     [directory] = ask(node.address, "DescribeLogDirs", 5, Topics=None).Results
     assert [(it.Name, len(it.Partitions)) for it in directory.Topics] == [(topic, 1)]
-    assert directory.IsCordoned
+    assert not directory.IsCordoned
     assert fetch(node.address, topic, 0, 0).Records == fetch(leader, topic, 0, 0).Records
     # A fetch waits for the leader's next records, and no longer than the replica is here.
     waiting = {"MinBytes": 1, "MaxWaitMs": 600_000, "timeout": lib.DEADLINE_S}

@@ -1,4 +1,4 @@
-"""Elections: uringlog truncates what a new leader lacks, and gives up what it is elected for."""
+"""Elections: uringlog truncates what a new leader lacks, and leads when it is elected."""
 
 import lib
 import replicas
@@ -86,11 +86,12 @@ def an_unclean_election_truncates_committed_records_and_is_reported(cluster):
     admin.wait_for_isr(topic, [1, node.id])
     admin.produce(topic, 0, [b"lost"] * 3)
     assert values_at(node, topic, 4) == [b"everywhere", b"lost", b"lost", b"lost"]
+    node.stop()
     first.stop()
     second.start()
-    admin.wait_for(topic, lambda it: it.leader == -1, "the only candidate to give up")
     assert b"lost" in stored(node, topic)
     admin.elect(topic, is_unclean=True)
+    node.start()
     admin.wait_for_isr(topic, [2, node.id])
     admin.produce(topic, 0, [b"new"])
     cluster.wait_until_equal(topic, node)
@@ -99,28 +100,37 @@ def an_unclean_election_truncates_committed_records_and_is_reported(cluster):
 
 
 @case(quick=True)
-def an_elected_node_gives_up_and_follows_again(cluster):
-    admin, node = cluster.admin, cluster.join()
-    topic = cluster.topic([[1, node.id, 2]])
-    admin.produce(topic, 0, [b"before"])
-    epoch = admin.partitions(topic)[0].epoch
-    admin.move(topic, [[node.id, 1, 2]])
-    admin.elect(topic)
-    admin.wait_for(topic, lambda it: it.epoch >= epoch + 2 and it.leader in (1, 2), "a new leader")
-    end = admin.produce(topic, 0, [b"after"]) + 1
-    admin.wait_for(topic, lambda it: node.id in it.isr and not it.offline, "the replica's return")
-    assert values_at(node, topic, end) == [b"before", b"after"]
-    node.wait_to_say(f"{topic}-0")
-
-
-@case(quick=True)
-def a_topic_that_is_created_with_it_as_leader_gets_another(cluster):
-    node = cluster.join()
+def a_node_leads_the_topics_that_are_created_with_it_first(cluster):
+    node = cluster.join(shards=2)
     topic = cluster.topic([[node.id, 1, 2], [node.id, 2, 1]])
     for index in range(2):
         cluster.admin.produce(topic, index, [b"value"])
-    cluster.admin.wait_for_isr(topic)
-    cluster.wait_until_equal(topic, node)
+    assert [it.leader for it in cluster.admin.wait_for_isr(topic)] == [node.id] * 2
+    cluster.wait_until_equal(topic)
+
+
+@case(needs=OWN)
+def apache_brokers_truncate_what_the_node_lacks_when_it_is_elected(cluster):
+    admin, node = cluster.admin, cluster.join()
+
+    def attempt():
+        lib.wait_until(lambda: admin.is_unfenced(node.id), "the node to be unfenced")
+        topic = cluster.topic([[1, 2, node.id]])
+        admin.produce(topic, 0, [b"committed"])
+        admin.move(topic, [[node.id, 1, 2]])
+        node.pause()
+        for value in (b"perhaps", b"uncommitted"):
+            admin.produce(topic, 0, [value], acks=1)
+        is_elected = admin.try_to_elect(topic)
+        if is_elected:
+            lib.wait_until(lambda: not leads(cluster.node(1), topic), "broker 1 to resign")
+        node.resume()
+        return is_elected and topic
+
+    topic = lib.wait_until(attempt, "a divergence")
+    admin.produce(topic, 0, [b"new"])
+    cluster.wait_until_equal(topic)
+    assert stored(node, topic) in ([b"committed", b"new"], [b"committed", b"perhaps", b"new"])
 
 
 @case()

@@ -118,7 +118,6 @@ def it_joins_a_cluster_of_kafka_4_4(cluster):
     with cluster.another("new", brokers=1, environment={"KAFKA_VERSION": "4.4.0"}) as new:
         node = new.start().join()
         topic = check_following(new, node)
-        # These controllers refuse to assign to a cordoned broker, so the node is none by default.
         own = new.admin.through(node.address)
         for value, is_cordoned in (("*", True), (None, False)):
             own.configure(BROKER, node.id, {"cordoned.log.dirs": value})

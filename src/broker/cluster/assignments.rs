@@ -80,8 +80,8 @@ impl<'a> Assigner<'a> {
         let leaderless = BTreeSet::from_iter(leaderless.map(|it| it.id));
         if let Some(names) = name_new(image, &leaderless, &self.leaderless) {
             tracing::error!(
-                "no leader for {names}: the replica here has failed, and no other was in sync; \
-                 check the disk and restart this node, or see Healing in docs/cluster.md"
+                "no leader for {names}: the replica here has failed, and no other is known to be \
+                 complete; see Healing in docs/cluster.md"
             );
         }
         self.leaderless = leaderless;

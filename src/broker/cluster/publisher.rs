@@ -52,7 +52,10 @@ impl<'a> Publisher<'a> {
         self.shared.progress.expect();
         loop {
             let newest = images.borrow_and_update().clone();
-            if let Some(Published { image, end }) = newest {
+            // An image from before the registration has the roles of the node's last run.
+            let is_current =
+                |it: &Published| self.agent.membership.broker_epoch() < it.end.to_wire();
+            if let Some(Published { image, end }) = newest.filter(is_current) {
                 if let Err(fault) = self.publish(image).await {
                     return fault;
                 }

@@ -61,8 +61,12 @@ impl ReplicaLoader {
 
     fn create(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         let (log_dir, name) = (self.log_dir(), self.name(&spec));
-        let (state, node) = (log_dir.startup_state(), self.shared.node);
-        let reached = self.reached(name);
+        let (state, reached) = (log_dir.startup_state(), self.reached(name));
+        if self.would_empty_the_others(reached) {
+            let why = "its records are gone, and the other replicas would drop theirs if it were \
+                       elected; wait for another leader, or run an unclean election";
+            return Err(why.to_owned().into());
+        }
         if Offset(0) < reached {
             let (topic, partition) = &self.key;
             tracing::error!(
@@ -70,10 +74,7 @@ impl ReplicaLoader {
                  it is fetched anew"
             );
         }
-        // The controller would elect it without asking what it has.
-        let is_candidate =
-            self.registration.isr().contains(&node) || self.registration.eligible().contains(&node);
-        if Offset(0) < reached || (self.past != Past::New && is_candidate) {
+        if Offset(0) < reached || (self.past != Past::New && self.is_candidate()) {
             self.shared.note_loss();
         }
         // Before the folder has the topic's id, and looks as if it always had.
@@ -194,6 +195,26 @@ impl ReplicaLoader {
         let checkpoints = &state.checkpoints;
         let line = checkpoints.recovery_point(&self.key).max(checkpoints.high_watermark(&self.key));
         point.max(line).filter(|_| self.past != Past::New).unwrap_or_default()
+    }
+
+    /// Whether the controller may elect it without asking what it has.
+    fn is_candidate(&self) -> bool {
+        let it = &self.registration;
+        let ranks = [it.isr(), it.eligible(), it.last_known_eligible()];
+        ranks.iter().any(|rank| rank.contains(&self.shared.node))
+    }
+
+    /// Whether a new log in the place of a lost one would become the leader. The controller falls
+    /// back on the last leader even after an unclean stop. No folder is made then, so that the
+    /// next start sees the loss too.
+    fn would_empty_the_others(&self, reached: Offset) -> bool {
+        let assigned = self.registration.directory_of(self.shared.node);
+        let is_lost = Offset(0) < reached || assigned != Some(self.log_dir().id());
+        self.past != Past::New
+            && is_lost
+            && self.is_candidate()
+            && !self.has_other_leader()
+            && 1 < self.registration.replicas().len()
     }
 
     /// The node has not fetched with this log in this run, or was out of the ISR when it closed

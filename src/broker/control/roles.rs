@@ -110,7 +110,7 @@ impl Roles<'_> {
     /// repaired only while another broker leads.
     fn may_lead(&self, registration: &Registration, (id, partition): (Id, &Partition)) -> bool {
         let (broker, node) = (self.broker, self.broker.shared.node);
-        // An image from before the registration names the last run, whose log may have been longer.
+        // Another process may have taken the node's id.
         let is_registered =
             || self.image.broker(node).is_some_and(|it| it.epoch == self.membership.broker_epoch());
         registration.leader() == Some(node)

@@ -27,6 +27,7 @@ use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile};
 use crate::format::properties::{self, MetaProperties};
 use crate::format::{clean_shutdown, durable_points, journal, partition_metadata};
+use crate::units::BrokerId;
 
 const WORK_SUFFIX: &str = ".uringlog-partial";
 
@@ -119,6 +120,15 @@ impl Destination {
         }
         self.was_served = self.path.join(BOOT_ID).exists();
         self.operators_files().map(drop)
+    }
+
+    /// The brokers of a cluster have one cluster id, and different records.
+    pub fn refuse_other_broker(&self, own: BrokerId) -> Result<(), BackupError> {
+        let written = fs::read(self.path.join(properties::FILE_NAME)).unwrap_or_default();
+        match properties::parse(&written).ok().filter(|it| it.node_id != own) {
+            Some(found) => Err(BackupError::OtherBroker(self.path.clone(), found.node_id.0)),
+            None => Ok(()),
+        }
     }
 
     /// Refuses to replace a directory that a server has run on by what looks like its backup: one

@@ -29,10 +29,10 @@ pub enum BackupError {
          repair` with --to makes a usable copy", .0.display()
     )]
     NoMetadata(PathBuf),
-    /// A replica may be truncated while it is copied, and only the cluster can recover one.
+    /// Only the cluster can recover a replica.
     #[error(
-        "{} belongs to a broker of a cluster, which is backed up only after a stop in order; stop \
-         it with SIGTERM, after a start if it was killed", .0.display()
+        "{} belongs to a broker of a cluster, which is backed up while it runs or after a stop in \
+         order; start it first", .0.display()
     )]
     Member(PathBuf),
     /// Source and backup share files.
@@ -70,6 +70,9 @@ pub enum BackupError {
         /// The source's.
         own: String,
     },
+    /// The destination is the backup of another broker of the cluster.
+    #[error("{} is a backup of broker {id}: give each broker its own", .0.display(), id = .1)]
+    OtherBroker(PathBuf, i32),
     /// Its manifest has a later version.
     #[error("a newer uringlog wrote {}: use that one, or another directory", .0.display())]
     Newer(PathBuf),
@@ -141,6 +144,7 @@ impl BackupError {
             BackupError::Stranger(_)
                 | BackupError::Member(_)
                 | BackupError::OtherCluster { .. }
+                | BackupError::OtherBroker(..)
                 | BackupError::Served(..)
                 | BackupError::Unreachable { .. }
                 | BackupError::Refused(_)

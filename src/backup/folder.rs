@@ -5,7 +5,7 @@
 //! A link shares its file with the previous backup, so what recovery may write in place is copied.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -22,6 +22,7 @@ use crate::broker::metadata::image::Overrides;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::format::checksums::OffsetCopy;
+use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile};
 use crate::format::partition_metadata;
 use crate::log::recovery::{CoordinatorLog, Evidence, ReportDoubts};
@@ -92,6 +93,23 @@ pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupEr
             .map_err(failed("write", &to))?;
     }
     Ok(Assembled { copied, path, is_complete })
+}
+
+/// The metadata log of a running member, which is one snapshot.
+pub fn of_metadata(job: &Job<'_>, name: &str, snapshot: &[u8]) -> Result<(), BackupError> {
+    let (root, own) = (&job.options.directory, format!("{CLUSTER_METADATA}-0"));
+    let access = root.join(&own).metadata().or_else(|_| root.metadata());
+    let (access, path) = (access.map_err(failed("read", root))?, job.destination.stage().join(own));
+    fs::create_dir(&path).map_err(failed("make", &path))?;
+    let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
+    for (name, bytes) in [(name, snapshot), (partition_metadata::FILE_NAME, topic_id.as_bytes())] {
+        let mut file = files::create(&path.join(name))?;
+        files::set_access(&file, &access, (access.mode() & 0o666) | 0o600);
+        file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed("write", &path))?;
+    }
+    let folder = File::open(&path).map_err(failed("read", &path))?;
+    files::set_access(&folder, &access, access.mode() | 0o700);
+    folder.sync_all().map_err(failed("sync", &path))
 }
 
 /// Takes over what the previous backup has for the pieces that stay.

@@ -18,7 +18,8 @@ use super::source::{self, Partition, ROOT_NAMES, Segment, SmallFile, Source, Sou
 use super::{Job, files};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
 use crate::disk::lock::LOCK_FILE;
-use crate::format::names::{DirectoryState, PartitionDirectory};
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::ring::peer_of;
 use crate::shard::now;
 use crate::units::{Offset, TopicId, u64_of};
@@ -74,13 +75,18 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
 
 pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Source, BackupError> {
     let (root, mut input) = (&job.options.directory, BufReader::new(socket));
-    let mut points = Vec::new();
+    let (mut points, mut metadata) = (Vec::new(), None);
     loop {
         match receive(&mut input, root)? {
             Message::Partition(point) => {
                 let mut unwritten = vec![0; point.unwritten];
                 input.read_exact(&mut unwritten).map_err(|it| interrupted(root, &it))?;
                 points.push((point, unwritten));
+            }
+            Message::Metadata { name, bytes } => {
+                let mut snapshot = vec![0; bytes];
+                input.read_exact(&mut snapshot).map_err(|it| interrupted(root, &it))?;
+                metadata = SnapshotId::parse(&name).map(|_| (name, snapshot));
             }
             Message::Complete => break,
             _ => job.meter.say("waiting for the server to open its partitions"),
@@ -104,7 +110,7 @@ pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Sourc
     socket.write_all(&[OPENED]).map_err(|it| interrupted(root, &it))?;
     while !matches!(receive(&mut input, root)?, Message::Released) {}
     let root_files = SmallFile::read_all(root, &ROOT_NAMES)?;
-    Ok(Source { state: SourceState::Running, time, partitions, root_files })
+    Ok(Source { state: SourceState::Running, time, partitions, root_files, metadata })
 }
 
 fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError> {
@@ -132,7 +138,10 @@ fn unreachable(root: &Path, error: &io::Error) -> BackupError {
 fn warn_of_other_folders(job: &Job<'_>, served: HashSet<&str>) -> Result<(), BackupError> {
     let root = &job.options.directory;
     for name in files::names(root)?.iter().filter(|it| !served.contains(it.as_str())) {
-        let is_kept = |it: PartitionDirectory| !matches!(it.state, DirectoryState::Deleted(_));
+        let is_kept = |it: PartitionDirectory| match it.state {
+            DirectoryState::Live => it.topic.as_str() != CLUSTER_METADATA,
+            state => !matches!(state, DirectoryState::Deleted(_)),
+        };
         if PartitionDirectory::parse(name).is_ok_and(is_kept) && root.join(name).is_dir() {
             job.warn(format!("{name} belongs to no topic of the server, and is left out"));
         }

@@ -56,7 +56,7 @@ use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::member;
 use crate::format::properties::{self, MetaProperties};
 use crate::shard::now;
-use crate::units::{Offset, Timestamp};
+use crate::units::{BrokerId, Offset, Timestamp};
 
 /// How often the backup begins anew because the source has changed under it.
 const ATTEMPTS_MAX: usize = 20;
@@ -87,6 +87,8 @@ pub struct BackupOptions {
 pub struct Summary {
     /// How the source was found.
     pub state: SourceState,
+    /// The broker of a cluster whose replicas it has; `None` for a standalone server.
+    pub member: Option<BrokerId>,
     /// The instant that it shows.
     pub time: Timestamp,
     /// Those of internal topics and the metadata log included.
@@ -122,6 +124,9 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     let identity = identity(&options.directory)?;
     let mut destination = Destination::lock(&options.destination, &options.directory)?;
     let outcome = destination.inspect(&identity).and_then(|()| {
+        if member::is_member(&options.directory) {
+            destination.refuse_other_broker(identity.node_id)?;
+        }
         destination.refuse_swapped(&options.directory)?;
         let mut attempts = 1;
         loop {
@@ -157,14 +162,9 @@ fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
 
 impl Job<'_> {
     fn run(self) -> Result<Summary, BackupError> {
-        let refusal = || BackupError::Member(self.options.directory.clone());
-        if self.is_member && live::holder(&self.options.directory)?.is_some() {
-            return Err(refusal());
-        }
         self.destination.clear()?;
         let pool = Pool::load(self.destination)?;
-        let Source { state, time, partitions, root_files } = match live::connect(&self)? {
-            Some(_) if self.is_member => return Err(refusal()),
+        let Source { state, time, partitions, root_files, metadata } = match live::connect(&self)? {
             Some(socket) => live::open(&self, &pool, &socket)?,
             None => stopped::open(&self, &pool)?,
         };
@@ -193,14 +193,16 @@ impl Job<'_> {
         })?;
         // Only now: the repair of a damaged partition reads the transaction coordinator's log.
         let closed = in_parallel(folders, |it| folder::close(&self, it))?;
-        let partitions = closed.len();
+        let partitions = closed.len() + usize::from(metadata.is_some());
+        metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(&self, name, bytes))?;
         let _locked = self.finish_root(&root_files, closed, time)?;
         self.destination.switch(&self.options.directory)?;
         let mut warnings = self.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
         warnings.sort();
         warnings.extend(self.destination.warning());
         let cloned_bytes = self.meter.cloned();
-        Ok(Summary { state, time, partitions, bytes, reused_bytes, cloned_bytes, warnings })
+        let member = self.is_member.then_some(self.identity.node_id);
+        Ok(Summary { state, member, time, partitions, bytes, reused_bytes, cloned_bytes, warnings })
     }
 
     /// Writes what a clean stop leaves at the root, and the manifest.

@@ -13,6 +13,7 @@ use super::error::{BackupError, failed};
 use super::files;
 use super::pool::Pool;
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::founding;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{id, loss_report, properties};
@@ -23,8 +24,8 @@ use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
 /// What a backup takes from the root as it is.
-pub const ROOT_NAMES: [&str; 3] =
-    [properties::FILE_NAME, "bootstrap.checkpoint", loss_report::FILE_NAME];
+pub const ROOT_NAMES: [&str; 4] =
+    [properties::FILE_NAME, "bootstrap.checkpoint", loss_report::FILE_NAME, founding::FILE_NAME];
 
 /// How the data directory was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +54,8 @@ pub struct Source {
     pub time: Timestamp,
     pub partitions: Vec<Partition>,
     pub root_files: Vec<SmallFile>,
+    /// Name and bytes of the snapshot that stands for a running member's metadata log.
+    pub metadata: Option<(String, Vec<u8>)>,
 }
 
 pub struct Partition {

@@ -50,7 +50,7 @@ pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
     let before = listing(root)?;
     let opened = read(job).and_then(|(state, mut partitions, root_files)| {
         source::pin(&mut partitions, pool, || {})?;
-        Ok(Source { state, time, partitions, root_files })
+        Ok(Source { state, time, partitions, root_files, metadata: None })
     });
     // From here on a server only appends to the open files, or takes their names.
     if live::holder(root)?.is_some() || listing(root)? != before {

@@ -10,6 +10,7 @@ use super::{args, output};
 use crate::backup::{self, BackupError, BackupOptions};
 use crate::inspect::words::plural;
 use crate::ring::limits;
+use crate::units::BrokerId;
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +44,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
         let json = json!({
             "destination": options.dest.to_string_lossy(),
             "source": summary.state.name(),
+            "cluster_broker": summary.member.map(|it| it.0),
             "time_ms": summary.time.0,
             "partitions": summary.partitions,
             "bytes": summary.bytes,
@@ -60,13 +62,14 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
             count => format!(" ({} as reflinks)", bytes(count)),
         };
         format!(
-            "{}: backup of a {} server, {}, {}: {} copied{cloned}, {} reused, in {seconds:.1} s",
+            "{}: backup of a {} server, {}, {}: {} copied{cloned}, {} reused, in {seconds:.1} s{}",
             options.dest.display(),
             summary.state.name(),
             plural(summary.partitions, "partition"),
             bytes(summary.bytes),
             bytes(copied),
             bytes(summary.reused_bytes),
+            summary.member.map(scope).unwrap_or_default(),
         )
     };
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
@@ -76,4 +79,13 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
         }
         _ => Ok(()),
     }
+}
+
+fn scope(broker: BrokerId) -> String {
+    format!(
+        "\nIt has the replicas of broker {broker}, as far as that had come, and the cluster's \
+         topics, users and ACLs.\nIt is no backup of the cluster, and can't join one: a broker \
+         that has lost its data starts empty.\nIf the cluster is lost, `uringlog cluster leave` \
+         makes it a standalone server's directory."
+    )
 }

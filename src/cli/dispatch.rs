@@ -44,6 +44,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Cluster(own) => match own.action() {
             Cluster::Live(own) => run_client(cluster::run(&own, &mut out())),
             Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
+            Cluster::Reassign(own) => run_client(super::cluster_reassign::run(&own, &mut out())),
             Cluster::Convert(own) => exit_advised(super::cluster_convert::run(&own, &mut out())),
         },
         Command::User(own) => run_client(user::run(&own, &mut out())),

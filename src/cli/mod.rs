@@ -48,6 +48,8 @@ pub mod cluster_image;
 
 pub mod cluster_convert;
 
+pub mod cluster_reassign;
+
 pub mod produce;
 
 pub mod consume;

@@ -53,6 +53,8 @@ mod nodes;
 
 pub(crate) mod placement;
 
+mod reassignment;
+
 pub mod member;
 
 mod peer;

@@ -16,6 +16,7 @@ mod dump;
 mod errors;
 mod examples;
 mod explain;
+mod founding;
 mod groups;
 mod health;
 mod ingest;

@@ -13,7 +13,9 @@ use tokio::sync::oneshot;
 
 use super::protocol::PartitionPoint;
 use super::rendezvous::Rendezvous;
+use crate::broker::metadata::image::Image;
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::peers::Message;
@@ -126,6 +128,11 @@ impl<'a> Hold<'a> {
         Err(HoldError::Late)
     }
 
+    /// The image that the shards have; `None` for a standalone server.
+    pub fn cluster_image(&self) -> Result<Option<Arc<Image>>, HoldError> {
+        Ok(self.ask_all(BrokerShard::image)?.pop().filter(|it| it.is_of_cluster()))
+    }
+
     /// The bytes that only the write cache has, of as many of these as make one portion.
     pub fn unwritten(&self, shard: usize, marks: &[Mark]) -> Result<Vec<Vec<u8>>, HoldError> {
         let end = |it: &PartitionPoint| (Offset(it.segment), Position(it.position));
@@ -220,9 +227,11 @@ fn other_marks(broker: &BrokerShard, open: &[Mark]) -> Vec<Mark> {
     // A log joins the engine a moment before the broker knows it.
     let open = LazyCell::new(|| open.iter().map(|it| it.1.folder.as_str()).collect::<HashSet<_>>());
     let mut marks = Vec::new();
-    for topic in broker.image().topics() {
+    let image = broker.image();
+    for topic in image.topics() {
         let is_other = |number: &_| {
             shard_of(topic.id, *number, broker.shared.shards) == broker.shard
+                && image.role(topic, *number, broker.shared.node) != Role::None
                 && broker.open_partition(topic.id, *number).is_none()
         };
         for number in topic.partitions().filter(is_other) {

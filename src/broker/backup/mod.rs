@@ -9,6 +9,8 @@ mod rendezvous;
 
 mod hold;
 
+mod metadata;
+
 mod session;
 
 use std::convert::Infallible;

@@ -1,8 +1,8 @@
 //! What the server and the command say to each other.
 //!
 //! ```text
-//! server   waiting ... | partition [bytes] ... | complete |                  | released
-//! command                                                 | OPENING ... OPENED |
+//! server   waiting ... | partition [bytes] ... | [metadata] | complete |        | released
+//! command                                                     | OPENING ... OPENED |
 //! ```
 //!
 //! The server's messages are lines of JSON, and `refused` or `retry` may take the place of any. The
@@ -37,6 +37,13 @@ pub enum Message {
     Retry(String),
     /// Followed by its unwritten bytes.
     Partition(PartitionPoint),
+    /// Of a cluster's member: followed by a snapshot of the metadata.
+    Metadata {
+        /// The file's name.
+        name: String,
+        /// Its length.
+        bytes: usize,
+    },
     /// All partitions are named, and their files keep their names.
     Complete,
     /// They have kept them until the command had opened them.

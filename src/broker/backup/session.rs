@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::hold::{self, Hold, HoldError};
+use super::metadata;
 use super::protocol::{Message, OPENED, PartitionPoint, SILENCE_MAX};
 use crate::broker::state::commands::ShardCommand;
 use crate::ring::peer_of;
@@ -72,6 +73,10 @@ fn converse(
                 check_time()?;
             }
         }
+    }
+    if let Some((name, bytes)) = hold.cluster_image()?.map(|it| metadata::snapshot(&it)) {
+        say(out, &Message::Metadata { name, bytes: bytes.len() })?;
+        out.write_all(&bytes)?;
     }
     say(out, &Message::Complete)?;
     out.flush()?;

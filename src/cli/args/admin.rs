@@ -161,6 +161,11 @@ pub enum Cluster {
     ///
     /// Reads the files of a controller or a broker, Apache Kafka's or ours, and changes nothing.
     Image(ClusterImage),
+    /// Change how many replicas partitions have and on which brokers, and wait until that is done.
+    ///
+    /// Spreads replicas and preferred leaders evenly over brokers and racks, and moves no more than
+    /// that takes. A replica is dropped only when the new ones are in sync.
+    Reassign(super::reassign::Reassign),
     /// Between standalone and cluster.
     #[command(flatten)]
     Convert(super::convert::Convert),

@@ -57,6 +57,8 @@ const EXAMPLES: &[&str] = &[
     "uringlog cluster api-versions",
     "uringlog cluster log-dirs --partitions",
     "uringlog cluster image /var/lib/kafka/data",
+    "uringlog cluster reassign --replicas 3 --min-isr 2",
+    "uringlog cluster reassign --without 2 --dry-run",
     "uringlog cluster found /var/lib/uringlog/data",
     "uringlog cluster seed cluster-founding.checkpoint /var/lib/kafka/metadata",
     "uringlog cluster leave /var/lib/uringlog/data --dry-run",

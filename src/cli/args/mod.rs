@@ -9,6 +9,8 @@ pub mod admin;
 
 pub mod convert;
 
+pub mod reassign;
+
 pub mod backup;
 
 pub mod bench;

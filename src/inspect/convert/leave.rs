@@ -77,7 +77,7 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
     if !losses.is_empty() && !options.accepts_loss {
         let reason = format!(
             "leaving would lose something: {}. Start the cluster and run `uringlog cluster \
-             reassign --brokers {node} --replicas 1` first; or add --accept-loss",
+             reassign --to {node} --replicas 1` first; or add --accept-loss",
             listed(&losses, "; ")
         );
         return Err(refused(&root.path, reason));

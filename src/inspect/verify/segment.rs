@@ -11,7 +11,7 @@ use super::transactions::Event;
 use crate::broker::files::member;
 use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
-use crate::format::names::CLUSTER_METADATA;
+use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::record::RecordsIter;
 use crate::inspect::dump;
 use crate::inspect::holder;
@@ -70,9 +70,12 @@ pub fn walk(partition: &Partition, number: usize, is_deep: bool, progress: &Prog
 }
 
 /// A cluster's member reads its copy of the metadata log only from the start, and keeps no indexes.
+/// That copy becomes a stray when the node leaves.
 fn is_observed(folder: &Path) -> bool {
-    partition_of(folder).is_some_and(|it| it.topic.as_str() == CLUSTER_METADATA)
-        && member::is_member(&root_of(folder))
+    partition_of(folder).is_some_and(|it| {
+        it.topic.as_str() == CLUSTER_METADATA
+            && (it.state != DirectoryState::Live || member::is_member(&root_of(folder)))
+    })
 }
 
 struct Walk<'a> {

@@ -1,0 +1,26 @@
+//! The metadata in a backup of a cluster's member.
+//!
+//! The node's copy of the metadata log runs ahead of its shards or behind them, and its files are
+//! replaced without notice. So the backup gets a snapshot of the image that the shards have.
+
+use crate::broker::control::metadata_log::State;
+use crate::broker::metadata::image::Image;
+use crate::format::kraft::MetadataRecord;
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::shard::now;
+use crate::units::{LeaderEpoch, Offset};
+
+/// The snapshot's name and bytes. It names no brokers.
+pub fn snapshot(image: &Image) -> (String, Vec<u8>) {
+    let mut snapshot = State { image: image.clone(), ..State::default() }.snapshot();
+    let mut records = Vec::new();
+    for topic in image.topics() {
+        records.push(MetadataRecord::Topic { name: topic.name.clone(), topic_id: topic.id });
+        let all = topic.partitions().zip(&topic.registrations);
+        records.extend(all.map(|(at, it)| MetadataRecord::Partition(it.record(topic.id, at))));
+    }
+    // A replay takes topics before their configs, wherever they stand.
+    snapshot.values.extend(records.iter().map(MetadataRecord::encode));
+    let id = SnapshotId { end: image.log_end.max(Offset(1)), epoch: LeaderEpoch(0) };
+    (id.to_string(), snapshot.encode(id.epoch, now()))
+}

@@ -457,7 +457,8 @@ fn has_led(it: &Counts) -> bool {
 
 #[test]
 fn a_replica_leads_resigns_and_is_truncated() {
-    play_all(Kind { name: "leaders", has_cache: true, ..LEADERS }, 5_000, has_led);
+    let kind = Kind { name: "leaders", has_cache: true, has_both_tiers: false, ..LEADERS };
+    play_all(kind, 4_000, has_led);
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn a_leader_that_ran_out_of_space_resumes_in_its_epoch_and_under_its_limit() {
     sim.append(batch(2, 10, START));
     sim.settle();
     sim.disk.set_quota(Some(ByteCount(0)));
-    sim.append(batch(2, 1_000, START));
+    sim.append(batch(1, 3_700, START));
     sim.settle();
     assert!(matches!(sim.log.state(), LogState::ReadOnly(_)));
     assert_eq!(sim.log.limit_high_watermark(Offset::MAX), Some(Offset(6)));

@@ -32,6 +32,14 @@ def listed(node, topic, time=LATEST, replica=CONSUMER, version=7):
     return answer.Topics[0].Partitions[0].ErrorCode, answer.Topics[0].Partitions[0].Offset
 
 
+def await_records(node, topic, offset, believed):
+    """A Fetch that would wait for longer than its connection does."""
+    asked = {"FetchOffset": offset, "CurrentLeaderEpoch": believed, "PartitionMaxBytes": 1 << 20}
+    topics = [{"Topic": topic, "Partitions": [asked]}]
+    answer = ask(node.address, "Fetch", 12, MinBytes=1, MaxWaitMs=120_000, Topics=topics)
+    return answer.Responses[0].Partitions[0]
+
+
 def end_of_epoch(node, topic, epoch, believed=-1):
     asked = [{"Partition": 0, "LeaderEpoch": epoch, "CurrentLeaderEpoch": believed}]
     topics = [{"Topic": topic, "Partitions": asked}]
@@ -159,12 +167,12 @@ def an_election_answers_who_waits_and_never_lowers_the_latest_offset(cluster):
     before = admin.partitions(topic)[0].epoch
     absent.pause()
     with ThreadPoolExecutor() as pool:
-        consumer = pool.submit(fetch, old.address, topic, 0, 1, MinBytes=1, MaxWaitMs=120_000)
+        consumer = pool.submit(await_records, old, topic, 1, before)
         producer = pool.submit(produce, old, topic, replicas.batch_of([b"waiting"]))
         wait_until_stored(new, topic, 2)
         epoch = elect_second(cluster, topic)
         assert producer.result().ErrorCode == NOT_LEADER_OR_FOLLOWER
-        assert not consumer.result().Records
+        assert consumer.result().ErrorCode == FENCED_LEADER_EPOCH
 
     lib.wait_until(lambda: listed(new, topic)[0] == OFFSET_NOT_AVAILABLE, "the new leader")
     assert listed(new, topic, version=4)[0] == LEADER_NOT_AVAILABLE

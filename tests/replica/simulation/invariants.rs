@@ -39,10 +39,9 @@ pub fn check(world: &mut World) {
         if !partition.had_unclean_election {
             leader_candidate_completeness(world, (key, partition), &truth);
             leader_completeness(world, (key, partition), &truth);
-            for node in world.nodes.values() {
-                consistent_read(node, key, &truth);
-                no_committed_record_lost(node, key, &truth);
-            }
+            world.nodes.values().for_each(|node| consistent_read(node, key, &truth));
+            let candidates = partition.candidates().filter_map(|id| world.nodes.get(&id));
+            candidates.for_each(|node| no_committed_record_lost(node, key, &truth));
         }
         world.truths.insert(key, truth);
     }
@@ -178,7 +177,8 @@ fn consistent_read(node: &Node, key: Key, truth: &Truth) {
     }
 }
 
-/// The follower never decides to cut a committed record, unless a leader has deleted it.
+/// A candidate never decides to cut a committed record, unless a leader has deleted it. Another
+/// replica may obey a leader whose successor has committed the record meanwhile.
 fn no_committed_record_lost(node: &Node, key: Key, truth: &Truth) {
     for (_, action) in node.tasks.iter().filter(|it| it.0.key == key) {
         let from = match action {

@@ -1,7 +1,10 @@
 //! A mutant that applies no more proves nothing, and nobody notices until all of them are run.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+
+use regex::Regex;
 
 #[test]
 fn every_mutant_finds_the_lines_that_it_changes() {
@@ -21,4 +24,16 @@ fn every_mutant_finds_the_lines_that_it_changes() {
         }
     }
     assert!(29 <= hunks, "only {hunks} were found");
+}
+
+#[test]
+fn the_table_of_apaches_faults_names_the_mutants_that_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let pattern = Regex::new("[a-z]+-KAFKA[0-9]+-").expect("the pattern is valid");
+    let prefixes =
+        |text: &str| BTreeSet::from_iter(pattern.find_iter(text).map(|it| it.as_str().to_owned()));
+    let files = fs::read_dir(root.join("tests/mutants")).expect("they are there").flatten();
+    let names = Vec::from_iter(files.map(|it| it.file_name().to_string_lossy().into_owned()));
+    let page = fs::read_to_string(root.join("docs/dev/testing.md")).expect("text");
+    assert_eq!(prefixes(&page), prefixes(&names.join(" ")));
 }

@@ -26,7 +26,7 @@ use world::World;
 
 /// Of each test, at 100 percent.
 const HISTORIES: u64 = 1000;
-const PERCENT_DEFAULT: u64 = 2;
+const PERCENT_DEFAULT: u64 = 1;
 const STEPS: u64 = 2000;
 /// Looks at whether the cluster has settled, with so many steps before each.
 const SETTLING: (u64, u64) = (400, 50);

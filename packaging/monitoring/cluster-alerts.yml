@@ -17,4 +17,52 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Replicas on {{ $labels.instance }} that are not in sync: {{ $value }}"
-          description: The status page says whether they catch up, heal, or wait for an Apache Kafka broker to lead.
+          description: The status page says whether they catch up or heal.
+
+      - alert: UringlogPartitionsWithoutLeader
+        expr: max without (instance) (uringlog_cluster_offline_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions without a leader: {{ $value }}"
+          description: Nobody can write or read there. uringlog cluster names the brokers that can lead them without loss.
+
+      - alert: UringlogUnderMinIsr
+        expr: max without (instance) (uringlog_cluster_under_min_isr_partitions) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions below min.insync.replicas: {{ $value }}"
+          description: Writes with acks=all are refused. uringlog cluster says why replicas are out of sync.
+
+      - alert: UringlogUnderReplicated
+        expr: max without (instance) (uringlog_cluster_under_replicated_partitions) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Under-replicated partitions: {{ $value }}"
+          description: uringlog cluster says why replicas are out of sync.
+
+      - alert: UringlogIsrKeepsShrinking
+        expr: count_over_time((increase(uringlog_isr_shrinks_total[2m]) > 0)[30m:2m]) >= 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "ISRs led by {{ $labels.instance }} have shrunk again and again for 30 minutes"
+          description: A follower cannot keep up or keeps failing. The status page shows its lag.
+
+      - alert: UringlogIsrChangesFail
+        expr: rate(uringlog_isr_failed_changes_total[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller keeps refusing the ISR changes of {{ $labels.instance }}"
+          description: Followers cannot join or leave, and writes may wait. The log has the error.
+
+      - alert: UringlogUnservedGroups
+        expr: max without (instance) (uringlog_cluster_unserved_groups) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has {{ $labels.kind }} groups, which uringlog does not serve"
+          description: Their clients may stall. uringlog cluster names what belongs on Apache Kafka brokers.

@@ -13,10 +13,69 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'uringlog_replicas{instance="ill", state="given_up"}', values: 1x60}
+      - {series: 'uringlog_replicas{instance="ill", state="healing"}', values: 1x60}
       - {series: 'uringlog_replicas{instance="well", state="out_of_sync"}', values: 3x9 0x50}
       - {series: 'uringlog_replicas{instance="well", state="in_sync"}', values: 0x9 3x50}
     promql_expr_test:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogReplicasNotInSync", instance="ill"}', value: 1}]
+
+  # All brokers report these, and a cluster gets one alert.
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_offline_partitions{job="ill", instance="a"}', values: 1x60}
+      - {series: 'uringlog_cluster_offline_partitions{job="ill", instance="b"}', values: 1x60}
+      - {series: 'uringlog_cluster_offline_partitions{job="well", instance="c"}', values: 0 3 0x58}
+    promql_expr_test:
+      - expr: &of_cluster count by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogPartitionsWithoutLeader", job="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_under_min_isr_partitions{job="ill", instance="a"}', values: 1x60}
+      - {series: 'uringlog_cluster_under_min_isr_partitions{job="ill", instance="b"}', values: 1x60}
+      - {series: 'uringlog_cluster_under_min_isr_partitions{job="well", instance="c"}', values: 0 3 3 0x57}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUnderMinIsr", job="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_under_replicated_partitions{job="ill", instance="a"}', values: 1x60}
+      - {series: 'uringlog_cluster_under_replicated_partitions{job="ill", instance="b"}', values: 1x60}
+      - {series: 'uringlog_cluster_under_replicated_partitions{job="well", instance="c"}', values: 9x8 0x51}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUnderReplicated", job="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_unserved_groups{job="ill", instance="a", kind="share"}', values: 1x60}
+      - {series: 'uringlog_cluster_unserved_groups{job="ill", instance="b", kind="share"}', values: 1x60}
+      - {series: 'uringlog_cluster_unserved_groups{job="well", instance="c", kind="share"}', values: 0x60}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUnservedGroups", job="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_isr_shrinks_total{instance="ill"}', values: 0+1x60}
+      - {series: 'uringlog_isr_shrinks_total{instance="well"}', values: 0x9 500x9 1000x40}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogIsrKeepsShrinking", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_isr_failed_changes_total{instance="ill"}', values: 0+2x60}
+      - {series: 'uringlog_isr_failed_changes_total{instance="well"}', values: 0x9 40x50}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogIsrChangesFail", instance="ill"}', value: 1}]

@@ -125,6 +125,11 @@ class OutsideTools(unittest.TestCase):
         for panel in dashboard["panels"]:
             for target in panel["targets"]:
                 self.assertTrue(query(target["expr"]), target["expr"])
+        # A standalone server has none of these series, but Prometheus refuses a wrong query.
+        text = (SHIPPED / "cluster-dashboard.json").read_text().replace("$__rate_interval", "5m")
+        for panel in json.loads(text)["panels"]:
+            for target in panel["targets"]:
+                self.assertEqual(query(target["expr"]), [])
 
     def test_the_page_draws_segments_and_names_stay_text(self):
         page = run(

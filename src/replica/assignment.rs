@@ -86,10 +86,10 @@ impl Replica {
     /// The assignment to ask for, if any.
     pub fn wanted(&self) -> Option<Directory> {
         let (wanted, is_needed_again) = match (self.health, self.leader) {
-            (Health::Failed | Health::Refilling, Leader::This) => (Directory::Lost, true),
-            // A fetch from before the failure has brought it back, and producers wait for it.
-            (Health::Failed, Leader::Other) => (Directory::Lost, self.is_in_isr),
-            (Health::Failed | Health::Refilling, _) => (Directory::Lost, false),
+            (Health::Refilling, Leader::Other) => (Directory::Lost, false),
+            // A fetch may have brought it back. Producers would wait for it then, and without a
+            // leader it would keep the eligible replicas from being elected.
+            (Health::Failed | Health::Refilling, _) => (Directory::Lost, self.is_in_isr),
             // The controller elects with each assignment, but by the directory before it.
             (Health::Sound, Leader::None) => (Directory::Own, self.is_next_leader),
             (Health::Sound, _) => (Directory::Own, false),

@@ -117,12 +117,12 @@ fn in_the_end_every_sound_replica_is_back_and_no_other_leads() {
 }
 
 #[test]
-fn only_a_failed_replica_is_taken_out_of_the_isr_again() {
+fn an_offline_replica_stays_in_the_isr_only_while_it_follows() {
     let back = Replica { is_in_isr: true, ..failed(0, Leader::Other, Directory::Lost) };
     assert_eq!(back.wanted(), Some(Directory::Lost));
-    assert_eq!(Replica { health: Health::Refilling, ..back }.wanted(), None);
-    // Without eligible leader replicas the last member stays in the ISR.
-    assert_eq!(Replica { leader: Leader::None, ..back }.wanted(), None);
+    let refilling = Replica { health: Health::Refilling, ..back };
+    assert_eq!(refilling.wanted(), None);
+    assert_eq!(Replica { leader: Leader::None, ..refilling }.wanted(), Some(Directory::Lost));
 }
 
 #[test]

@@ -316,7 +316,7 @@ fn an_answer_to_an_old_request_is_dropped() {
     let changes: [fn(&mut Rig); 5] = [
         |rig| rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS }),
         |rig| rig.follower.update(key(0), Facts { leader: Some(BrokerId(2)), ..FACTS }),
-        |rig| rig.follower.retain(|it| it != key(0)),
+        |rig| rig.follower.remove(key(0)),
         |rig| {
             rig.logs.0.extend([(key(0), Ends { next: Offset(18), stored_end: Offset(18), ..ENDS })])
         },

@@ -140,15 +140,7 @@ impl Follower {
         self.fetchers.entry(leader).or_insert_with(|| Fetcher::new(leader)).add(key, replica);
     }
 
-    /// Forgets the replicas that are deleted, or assigned to other brokers.
-    pub fn retain(&mut self, is_held: impl Fn(Key) -> bool) {
-        let keys = self.leaders.keys().chain(self.unfollowed.keys()).copied();
-        for key in Vec::from_iter(keys.filter(|key| !is_held(*key))) {
-            self.take(key);
-        }
-    }
-
-    /// The same for one replica.
+    /// Forgets a replica that is deleted, or assigned to other brokers.
     pub fn remove(&mut self, key: Key) {
         self.take(key);
     }

@@ -119,7 +119,9 @@ impl Broker for Node {
     fn apply(&mut self, image: Rc<Image>, now: Timestamp) {
         let is_held =
             |key: &Key| image.partitions.get(key).is_some_and(|it| it.replicas.contains(&self.id));
-        self.stores.0.retain(|key, _| is_held(key));
+        for (key, _) in self.stores.0.extract_if(.., |key, _| !is_held(key)) {
+            self.follower.remove(key);
+        }
         self.leaderships.retain(|key, _| is_held(key));
         self.failed.retain(|key, _| is_held(key));
         self.refilling.retain(is_held);
@@ -222,7 +224,6 @@ impl Node {
 
     /// After a change of the image, or of a replica's health.
     pub fn update(&mut self, now: Timestamp) {
-        self.follower.retain(|key| self.stores.0.contains_key(&key));
         for key in Vec::from_iter(self.stores.0.keys().copied()) {
             self.follower.update(key, self.facts(key));
             self.assume_role(key, now);

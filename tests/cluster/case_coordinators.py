@@ -232,7 +232,8 @@ def internal_topics_are_created_again_with_three_replicas_and_no_old_state(clust
 
 @case(needs=LEADING)
 def more_replicas_than_brokers_are_refused_and_the_remedy_is_said_once(cluster):
-    node = cluster.join("offsets.topic.replication.factor=9", shards=2)
+    settings = "offsets.topic.replication.factor=9", "transaction.state.log.num.partitions=1"
+    node = cluster.join(*settings, shards=2)
     wanted = {"Name": lib.topic_name("wide"), "NumPartitions": 1, "ReplicationFactor": 9}
     created = ask(node.address, "CreateTopics", 7, Topics=[wanted]).Topics[0]
     assert created.ErrorCode == lib.INVALID_REPLICATION_FACTOR

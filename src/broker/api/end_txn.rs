@@ -8,7 +8,7 @@
 use kafka_protocol::messages::end_txn_request::EndTxnRequest;
 use kafka_protocol::messages::end_txn_response::EndTxnResponse;
 
-use crate::broker::api::transactions::{fenced_as, producer, refusal};
+use crate::broker::api::transactions::{fenced_as, log_refusal, producer, refusal};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
@@ -30,9 +30,7 @@ pub async fn answer(broker: &BrokerShard, request: EndTxnRequest, version: i16) 
         }
         Err(refusal) => {
             let id = request.transactional_id.0.as_str();
-            if refusal.code != ErrorCode::ConcurrentTransactions {
-                broker.complain(|| format!("EndTxn for {id:?}: {refusal}"));
-            }
+            log_refusal(broker, refusal.code, || format!("EndTxn for {id:?}: {refusal}"));
             let code = fenced_as(refusal.code, version >= FENCED_FROM);
             EndTxnResponse::default().with_error_code(code.to_wire())
         }

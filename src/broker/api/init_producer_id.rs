@@ -12,7 +12,7 @@
 use kafka_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use kafka_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
-use crate::broker::api::transactions::{fenced_as, refusal};
+use crate::broker::api::transactions::{fenced_as, log_refusal, refusal};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
@@ -35,9 +35,7 @@ pub async fn answer(
             .with_producer_id(id.0.into())
             .with_producer_epoch(epoch.0),
         Err(refusal) => {
-            if refusal.code != ErrorCode::ConcurrentTransactions {
-                broker.complain(|| format!("InitProducerId: {refusal}"));
-            }
+            log_refusal(broker, refusal.code, || format!("InitProducerId: {refusal}"));
             let code = fenced_as(refusal.code, version >= FENCED_FROM);
             InitProducerIdResponse::default()
                 .with_error_code(code.to_wire())

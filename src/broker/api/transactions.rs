@@ -21,6 +21,22 @@ pub fn refusal(refused: &Refused) -> Refusal {
     Refusal::new(of_transaction(refused), refused.to_string())
 }
 
+/// Logs a refusal. In a cluster coordinators move and wait for followers, and clients ask again
+/// until that is over, so those refusals are logged once a minute.
+pub fn log_refusal(broker: &BrokerShard, code: ErrorCode, line: impl FnOnce() -> String) {
+    match code {
+        ErrorCode::ConcurrentTransactions => {}
+        ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::NotCoordinator
+            if broker.is_member() =>
+        {
+            broker.mention(line);
+        }
+        _ => broker.complain(line),
+    }
+}
+
 /// Clients of the first versions know INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED.
 pub fn fenced_as(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
     match code {

@@ -10,7 +10,7 @@ import os
 import re
 import time
 import traceback
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -265,21 +265,26 @@ class Run:
             f"    {sum(self.counts[it] for it in faults.ALL)} faults: {done}\n    {rest}"
         )
 
+    def views(self):
+        """Of the brokers that answer at once."""
+        lib.DEADLINE_S, found = 1, defaultdict(list)
+        for broker, topic in itertools.product(self.cluster.brokers, self.topics):
+            with contextlib.suppress(OSError, lib.Refused):
+                for index, it in enumerate(self.admin.through(broker.address).partitions(topic)):
+                    found[f"{topic}-{index}", str(it)].append(broker.id)
+        lib.DEADLINE_S = self.given.patience
+        return found
+
     def explain(self):
         """What the logs do not tell: the clients' last errors, and each broker's view."""
         if self.workload:
             print("\n".join(self.workload.describe()))
             (self.cluster.work / "history.txt").write_text(history.text_of(self.workload.history))
-        lib.DEADLINE_S = 1
-        for broker in self.cluster.brokers:
-            with contextlib.suppress(OSError, lib.Refused):
-                for topic in self.topics if self.workload else []:
-                    for at, it in enumerate(self.admin.through(broker.address).partitions(topic)):
-                        print(f"{broker} sees {topic}-{at} as {it}")
-        lib.DEADLINE_S = self.given.patience
+            for (name, view), ids in sorted(self.views().items()):
+                print(f"{name} is {view} for the brokers {ids}")
         for node in self.nodes:
             if node.process and (isinstance(node, Uringlog) or not node.is_running()):
-                print(f"The end of {node.log}:\n{node.said(0)[-3000:]}")
+                print(f"The end of {node.log}:\n{node.said(0)[-2000:]}")
 
 
 def is_planted_loss(error, given):

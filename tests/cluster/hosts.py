@@ -153,8 +153,8 @@ class HostedCluster(Cluster):
         self.admin = Admin(self.any_broker, self.send)
 
     def any_broker(self):
-        """One that is cut off holds up a call only until its next try."""
-        addresses = [it.address for it in self.brokers if it.can_answer()]
+        """One that is starting or cut off holds up a call only until its next try."""
+        addresses = [it.address for it in self.brokers if it.is_running() and not it.is_paused]
         return random.sample(addresses, len(addresses))
 
     def send(self, address, api, version, **fields):

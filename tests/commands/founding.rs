@@ -250,6 +250,7 @@ fn only_logs_without_holes_are_founded_on() {
     fs::write(place.path("data/keep-0/lost.jsonl"), "").expect("room");
     place.refuses("cluster found data", "keep-0 is damaged");
     assert_eq!(place.say("repair data --in-place").code, Some(1), "records are lost");
+    place.say("recover data").fine();
     let error = place.say("cluster found data").failed();
     let remedy = error.split('`').nth(1).and_then(|it| it.strip_prefix("uringlog ")).expect(&error);
     place.serve("").fine(remedy);

@@ -19,9 +19,11 @@ const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 /// blocks, and a metadata log that has lost changes may lack many.
 const SKIPPED_PRODUCER_IDS: i64 = 200_000_000_000;
 
+const MIN_ISR: &str = "min.insync.replicas";
+
 /// Settings of one broker that don't carry over. Controllers with eligible leader replicas allow
 /// the first only for the whole cluster, and a standalone server does not know the second.
-const DROPPED: [&str; 2] = ["min.insync.replicas", "cordoned.log.dirs"];
+const DROPPED: [&str; 2] = [MIN_ISR, "cordoned.log.dirs"];
 
 /// How much metadata there is.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -82,6 +84,10 @@ pub(super) fn of_one_broker(
         }));
     }
     records.extend(settings_records(image).filter_map(|it| kept(it, root.identity.node_id, node)));
+    if image.is_of_cluster() {
+        // A standalone server takes no value but 1.
+        records.retain(|it| !matches!(it, MetadataRecord::Config { name, .. } if name == MIN_ISR));
+    }
     let next = ProducerId(image.next_producer_id().saturating_add(SKIPPED_PRODUCER_IDS));
     records.push(MetadataRecord::ProducerIds { broker: node, broker_epoch: 0, next });
     records

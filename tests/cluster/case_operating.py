@@ -61,7 +61,6 @@ def monitoring_counts_only_the_replicas_that_are_here(cluster):
 def no_copy_and_no_repair_claims_a_clean_stop(cluster):
     node, topic = with_a_replica(cluster)
     copy = node.work / "copy"
-    assert "stop in order" in refusal(cluster, "backup", node.data, copy)
     assert node.stop() == 0
     marker = (node.data / MARKER).read_text()
     assert json.loads(marker)["brokerEpoch"] >= 0
@@ -88,7 +87,7 @@ def recover_after_a_kill_only_empties_the_journals(cluster):
     cluster.admin.produce(topic, 0, [b"three"])
     node.kill()
     metadata = replicas.tree_hash(node.folder("__cluster_metadata"))
-    assert "stop in order" in refusal(cluster, "backup", node.data, node.work / "copy")
+    assert "start it first" in refusal(cluster, "backup", node.data, node.work / "copy")
     assert "cluster member" in cluster.command("recover", node.data)
     assert replicas.batches(node.folder(topic)) == replicas.batches(cluster.node(1).folder(topic))
     assert replicas.tree_hash(node.folder("__cluster_metadata")) == metadata

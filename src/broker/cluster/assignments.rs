@@ -81,7 +81,7 @@ impl<'a> Assigner<'a> {
         if let Some(names) = name_new(image, &leaderless, &self.leaderless) {
             tracing::error!(
                 "no leader for {names}: the replica here has failed, and no other is known to be \
-                 complete; see Healing in docs/cluster.md"
+                 complete; see Healing in docs/cluster-operations.md"
             );
         }
         self.leaderless = leaderless;

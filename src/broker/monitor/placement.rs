@@ -272,7 +272,11 @@ pub fn worst<'a, 'b>(
 /// A sentence for each condition that needs an operator, with the first partition in it.
 pub fn problems(all: &[Placement<'_>]) -> Vec<String> {
     let kinds = [
-        (Condition::Offline, "No leader", "Nobody can write or read there; see docs/cluster.md."),
+        (
+            Condition::Offline,
+            "No leader",
+            "Nobody can write or read; see docs/cluster-operations.md.",
+        ),
         (
             Condition::UnderMinIsr,
             "Below min.insync.replicas",

@@ -121,9 +121,12 @@ impl PartitionLog {
 
     fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
         let (base_offset, last_offset) = offsets_of(batch.header()).expect("it was checked");
-        if self.epochs.assign(batch.header().leader_epoch, base_offset) {
-            self.housekeeping.has_new_epochs = true;
+        let epoch = batch.header().leader_epoch;
+        // A leadership without records leaves its epoch at the end. The one before it goes on.
+        if Some(epoch) < self.last_epoch() {
+            self.housekeeping.has_new_epochs |= self.epochs.truncate_from_end(self.cursors.next);
         }
+        self.housekeeping.has_new_epochs |= self.epochs.assign(epoch, base_offset);
         // A new segment begins at the log's end even before a gap, because recovery takes offsets
         // between two segments for lost. Only an index that cannot span the gap overrides that.
         if relative(self.cursors.next, last_offset).is_some() {

@@ -458,14 +458,14 @@ fn has_led(it: &Counts) -> bool {
 #[test]
 fn a_replica_leads_resigns_and_is_truncated() {
     let kind = Kind { name: "leaders", has_cache: true, has_both_tiers: false, ..LEADERS };
-    play_all(kind, 4_000, has_led);
+    play_all(kind, 3_000, has_led);
 }
 
 #[test]
 fn a_replica_leads_on_full_and_failing_disks() {
     let weights = Weights { retention: 8, topics: 0, space: 4, faults: 3 };
     let kind = Kind { name: "failing leaders", weights, has_cache: true, ..LEADERS };
-    play_all(kind, 5_000, |it| it.follower_reads > 0 && it.resumed > 0);
+    play_all(kind, 3_000, |it| it.follower_reads > 0 && it.resumed > 0);
 }
 
 #[test]

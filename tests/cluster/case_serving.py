@@ -3,7 +3,6 @@
 Most cases fetch in the name of a broker that they have stopped, so that every request is theirs.
 """
 
-import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 import lib
@@ -171,31 +170,24 @@ def a_waiting_follower_hears_of_records_commits_and_the_next_leader(cluster):
 
 @case(needs=LEADING)
 def a_partition_that_a_request_leaves_to_its_session_counts_as_fetched(cluster):
-    node = cluster.join()
-    topic = cluster.topic([[1, 2, node.id]])
+    topic = cluster.topic([[1, 2, 3]])
     cluster.admin.produce(topic, 0, [b"one"])
-    node.stop()
-    cluster.admin.wait_for_isr(topic, [1, 2])
-    follower = Follower(cluster.node(1), node.id)
-    session = follower.ask({(topic, 0): {"FetchOffset": 1}}, SessionEpoch=0).SessionId
-    # Its broker is unfenced again, but can't reach the leader. So only this session speaks for it.
-    node.settings += ["listener.security.protocol.map=OTHER:PLAINTEXT,CONTROLLER:PLAINTEXT"]
-    node.settings += ["listeners=OTHER://127.0.0.1:{port}", "inter.broker.listener.name=OTHER"]
-    node.flags["listen"] = None
-    node.start()
-    epochs = itertools.count(1)
-
-    def has_joined():
-        assert follower.parts({}, SessionId=session, SessionEpoch=next(epochs)) == []
-        return node.id in cluster.admin.partitions(topic)[0].isr
-
-    lib.wait_until(has_joined, "the follower to join the ISR", pause=0.1)
+    second, third = (Follower(cluster.node(1), it) for it in (2, 3))
+    for it in (2, 3):
+        cluster.node(it).pause()
+    cluster.admin.produce(topic, 0, [b"two"], acks=1)
+    session = second.ask({(topic, 0): {"FetchOffset": 2}}, SessionEpoch=0).SessionId
+    second.at(topic, 1)
+    assert third.at(topic, 2).HighWatermark == 1
+    [part] = second.parts({}, SessionId=session, SessionEpoch=1)
+    assert part.HighWatermark == 2
 
 
 @case(needs=LEADING)
 def the_leaders_throttle_holds_back_only_listed_replicas_outside_the_isr(cluster):
     admin, leader, absent = cluster.admin, cluster.join(), absent_broker(cluster)
-    admin.configure(BROKER, leader.id, {"leader.replication.throttled.rate": 1})
+    own = admin.through(leader.address)
+    own.configure(BROKER, leader.id, {"leader.replication.throttled.rate": 1})
     listed = {"leader.replication.throttled.replicas": f"0:{leader.id}"}
     topic = cluster.topic([[leader.id, 1, absent]] * 2, listed)
     for index in (0, 0, 0, 1):
@@ -207,7 +199,7 @@ def the_leaders_throttle_holds_back_only_listed_replicas_outside_the_isr(cluster
         (0, 1, [0]),
     ]
     admin.wait_for_isr(topic, [leader.id, 1])
-    admin.configure(BROKER, leader.id, {"leader.replication.throttled.rate": None})
+    own.configure(BROKER, leader.id, {"leader.replication.throttled.rate": None})
     lib.wait_until(lambda: bases(follower.at(topic, 0)) == [0, 1, 2], "the throttle to be lifted")
 
 

@@ -6,22 +6,24 @@ Most cases fetch in the name of a broker that they have stopped, so that every r
 from concurrent.futures import ThreadPoolExecutor
 
 import lib
+import raw
 import replicas
 from admin import BROKER, checked, fetch, patiently
 from cases import LEADING, MIXED, NOTHING, case
-from protocol import ask
+from protocol import ask, exchange
 
 OUT_OF_RANGE, NOT_LEADER, DENIED, FENCED_EPOCH, UNKNOWN_EPOCH = 1, 6, 29, 74, 75
-# Longer than `ask` waits, so a case fails unless something else ends the fetch.
+# Longer than a connection waits, so a case fails unless something else ends the fetch.
 FOR_EVER = {"MaxWaitMs": 600_000, "MinBytes": 1}
 
 
 class Follower:
-    """Sends the requests of broker `replica` to `node`."""
+    """Sends the requests of broker `replica` to `node`, on one connection for their session."""
 
     def __init__(self, node, replica):
         self.node = node
         self.replica = replica
+        self.connection = raw.Connection(node.address, 30)
 
     def topic_id(self, topic):
         fields = {"Topics": [{"Name": topic}], "AllowAutoTopicCreation": False}
@@ -41,7 +43,7 @@ class Follower:
         ]
         state = {"ReplicaId": self.replica, "ReplicaEpoch": broker_epoch}
         fields = {"ReplicaState": state, "Topics": topics, **more}
-        return checked(ask(self.node.address, "Fetch", 17, **fields))
+        return checked(exchange(self.connection, "Fetch", 17, **fields))
 
     def parts(self, wanted, **more):
         return [it for topic in self.ask(wanted, **more).Responses for it in topic.Partitions]

@@ -92,6 +92,8 @@ struct State {
     asked: Option<String>,
     /// Whether an answer has ever named more than one broker.
     has_several_brokers: bool,
+    /// Whether a task looks for connections that have gone silent.
+    is_watched: bool,
     /// By address.
     connections: HashMap<String, Connection>,
     /// Addresses of brokers, by their number.
@@ -201,7 +203,13 @@ impl Client {
     /// As [`Client::connect`].
     pub async fn sibling(&self, options: ClientOptions) -> Result<Client, ClientError> {
         let security = self.inner.security.clone();
-        Client::connect_secured(&self.addresses().join(","), options, security).await
+        let sibling =
+            Client::connect_secured(&self.addresses().join(","), options, security).await?;
+        if self.has_several_brokers() {
+            sibling.state().has_several_brokers = true;
+            sibling.watch();
+        }
+        Ok(sibling)
     }
 
     /// A connection that nobody shares, unless the client has only one.
@@ -402,23 +410,31 @@ impl Client {
         }
         let connection = self.open(address).await?;
         self.state().connections.insert(address.to_owned(), connection.clone());
+        // A client that was sent to a coordinator may never ask who the brokers are.
+        if 1 < self.state().connections.len() {
+            self.watch();
+        }
         Ok(connection)
+    }
+
+    fn watch(&self) {
+        if self.inner.given.is_none() && !std::mem::replace(&mut self.state().is_watched, true) {
+            tokio::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
+        }
     }
 
     fn note(&self, cluster: &Cluster) {
         let addresses: HashMap<i32, &String> =
             cluster.brokers.iter().map(|broker| (broker.id, &broker.address)).collect();
+        let mut partitions = cluster.topics.iter().flat_map(|it| &it.partitions);
+        let has_several = 1 < cluster.brokers.len() || partitions.any(|it| 1 < it.replicas.len());
+        if has_several {
+            self.watch();
+        }
         let mut state = self.state();
         let owned = |broker: &Broker| (broker.id, broker.address.clone());
         state.brokers = cluster.brokers.iter().map(owned).collect();
-        let mut partitions = cluster.topics.iter().flat_map(|it| &it.partitions);
-        let has_several = 1 < cluster.brokers.len() || partitions.any(|it| 1 < it.replicas.len());
-        if has_several
-            && !std::mem::replace(&mut state.has_several_brokers, true)
-            && self.inner.given.is_none()
-        {
-            tokio::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
-        }
+        state.has_several_brokers |= has_several;
         for topic in &cluster.topics {
             let leader = |partition: &Partition| {
                 Some((partition.index, (*addresses.get(&partition.leader)?).clone()))

@@ -171,7 +171,7 @@ def a_new_replica_is_named_as_throttled_by_either_side(cluster):
     topic = cluster.topic([[node.id, 1]], {"leader.replication.throttled.replicas": "*"})
     for _ in range(8):
         admin.produce(topic, 0, [b"x" * 500_000])
-    admin.configure(BROKER, node.id, {"leader.replication.throttled.rate": 1000})
+    admin.through(node.address).configure(BROKER, node.id, {"leader.replication.throttled.rate": 1000})
     admin.reassign(topic, [[node.id, 1, 2]])
 
     def is_throttled(it):
@@ -186,7 +186,7 @@ def a_new_replica_is_named_as_throttled_by_either_side(cluster):
     slow = cluster.topic([[1, 2]], {"follower.replication.throttled.replicas": "*"})
     for _ in range(8):
         admin.produce(slow, 0, [b"x" * 500_000])
-    admin.configure(BROKER, follower.id, {"follower.replication.throttled.rate": 1000})
+    admin.through(follower.address).configure(BROKER, follower.id, {"follower.replication.throttled.rate": 1000})
     admin.reassign(slow, [[1, 2, follower.id]])
 
     def is_held_back(it):
@@ -200,6 +200,7 @@ def a_new_replica_is_named_as_throttled_by_either_side(cluster):
 @case(needs=MIXED)
 def a_groups_lag_counts_partitions_at_other_brokers(cluster):
     node = serve_http(cluster.node(3))
+    cluster.restore_internal_topics()
     topic = cluster.topic([[1, 2], [2, 3], [3, 1]])
     for partition in range(3):
         cluster.admin.produce(topic, partition, [b"x"] * 10**partition)

@@ -46,6 +46,7 @@ def with_a_record(cluster, leader):
 @case(needs=MIXED)
 def a_share_consumer_gets_an_error_or_the_operator_a_warning(cluster):
     admin, node = cluster.admin, serve_http(cluster.node(3))
+    cluster.restore_internal_topics()
     assert metrics(node)['uringlog_cluster_unserved_groups{kind="share"}'] == 0
     cluster.topics.append(SHARE_STATE)
     admin.create_topic(SHARE_STATE, [[1, 2]])
@@ -73,6 +74,7 @@ def a_share_consumer_gets_an_error_or_the_operator_a_warning(cluster):
 @case(needs=MIXED)
 def a_streams_group_is_named_wherever_its_coordinator_is(cluster):
     admin, node = cluster.admin, serve_http(cluster.node(3))
+    cluster.restore_internal_topics()
     part = {"SubtopologyId": "0", "SourceTopics": [cluster.topic([[3, 1]])]}
     fields = {"GroupId": GROUP_AT[1], "MemberId": "m", "ProcessId": "p", "RebalanceTimeoutMs": 9000}
     fields |= {"Topology": {"Subtopologies": [part]}}

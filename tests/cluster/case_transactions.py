@@ -216,7 +216,7 @@ class Copier:
         producer.init_transactions(30)
         consumer.subscribe([self.source])
         while not self.is_stopped.is_set():
-            records = [it for it in consumer.consume(10, 0.1) if not it.error()]
+            records = [it for it in consumer.consume(60, 0.1) if not it.error()]
             if not records:
                 continue
             producer.begin_transaction()

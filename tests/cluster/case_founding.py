@@ -42,9 +42,7 @@ def refusal(cluster, *arguments):
 
 
 def values(cluster, node, topic):
-    return say(
-        cluster, node, f"consume {topic} --from earliest --isolation read-committed"
-    ).split()
+    return say(cluster, node, f"consume {topic} --from earliest --isolation read-committed").split()
 
 
 def with_logins(node):
@@ -62,19 +60,12 @@ def with_logins(node):
 def as_ada(node, **more):
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512"}
     login |= {"sasl.username": "ada", "sasl.password": PASSWORD}
-    return {
-        "bootstrap.servers": f"127.0.0.1:{node.port + 4}",
-        "log_level": 0,
-        **login,
-        **more,
-    }
+    return {"bootstrap.servers": f"127.0.0.1:{node.port + 4}", "log_level": 0, **login, **more}
 
 
 def make_standalone(node):
     node.flags |= {"join": None, "rack": None}
-    node.settings = [
-        it for it in node.settings if not re.match("broker|initial|replica", it)
-    ]
+    node.settings = [it for it in node.settings if not re.match("broker|initial|replica", it)]
     return node
 
 
@@ -85,11 +76,7 @@ def fill(cluster, node):
     say(cluster, node, "topic create secret --config retention.ms=-1")
     (node.work / "password").write_text(PASSWORD)
     say(cluster, node, f"user add ada --password-file {node.work}/password")
-    say(
-        cluster,
-        node,
-        "acl add --allow-principal User:ada --producer --consumer -t orders -g shop",
-    )
+    say(cluster, node, "acl add --allow-principal User:ada --producer --consumer -t orders -g shop")
     entry = {"Entity": [{"EntityType": "user", "EntityName": "ada"}], "Ops": [QUOTA]}
     checked(admin.ask("AlterClientQuotas", 1, Entries=[entry]).Entries[0])
     admin.produce("orders", 0, [b"one", b"two", b"three"])
@@ -111,9 +98,7 @@ def check_what_was_there(cluster, node, wanted, old_producer):
     quotas = admin.ask("DescribeClientQuotas", 1, Components=[]).Entries
     assert [(it.Key, it.Value) for it in quotas[0].Values] == [tuple(QUOTA.values())]
     consumer = Consumer(as_ada(node, **{"group.id": "shop"}))
-    assert (
-        consumer.committed([TopicPartition("orders", 0)], lib.DEADLINE_S)[0].offset == 2
-    )
+    assert consumer.committed([TopicPartition("orders", 0)], lib.DEADLINE_S)[0].offset == 2
     refused = consumer.list_topics("secret", lib.DEADLINE_S).topics["secret"].error
     assert refused.code() == TOPIC_AUTHORIZATION_FAILED
     consumer.close()
@@ -148,9 +133,7 @@ class Trickle(threading.Thread):
         try:
             while not self.is_over.wait(0.05):
                 value = f"value-{len(self.values)}"
-                self.producer.produce(
-                    "orders", value, partition=2, on_delivery=self.delivered
-                )
+                self.producer.produce("orders", value, partition=2, on_delivery=self.delivered)
                 self.producer.flush(lib.DEADLINE_S)
         except KafkaException as error:
             self.errors.append(error)
@@ -199,10 +182,7 @@ def grow(cluster, first):
         assert len({it.leader for it in partitions}) == len(partitions), topic
         described = say(cluster, first, f"config describe topic/{topic} --all")
         assert re.search(r"min\.insync\.replicas +2 ", described), described
-    assert (
-        json.loads(cluster.command(*arguments, "--dry-run", "--json"))["partitions"]
-        == []
-    )
+    assert json.loads(cluster.command(*arguments, "--dry-run", "--json"))["partitions"] == []
     return trickle.values
 
 
@@ -213,9 +193,7 @@ def replace_the_first(cluster):
     lib.wait_until(lambda: not cluster.admin.is_unfenced(1), "broker 1 to be fenced")
     add_brokers(cluster, 4)
     second = cluster.node(2)
-    assert "broker 1 is down" in refusal(
-        cluster, "cluster", "reassign", "-b", second.address
-    )
+    assert "broker 1 is down" in refusal(cluster, "cluster", "reassign", "-b", second.address)
     say(cluster, second, "cluster reassign --without 1")
     assert all(sorted(it.isr) == [2, 3, 4] for it in cluster.admin.partitions("orders"))
 
@@ -246,9 +224,7 @@ def a_standalone_server_grows_to_three_brokers_and_goes_back(cluster):
         writer.end_transaction(commits=True)
         wanted.append("pending")
         last = other.node(4)
-        lib.wait_until(
-            lambda: "pending" in values(other, last, "orders"), "the commit's marker"
-        )
+        lib.wait_until(lambda: "pending" in values(other, last, "orders"), "the commit's marker")
         producer = check_what_was_there(other, last, wanted, producer)
 
         assert last.stop() == 0
@@ -268,9 +244,7 @@ def a_standalone_server_grows_to_three_brokers_and_goes_back(cluster):
 @case(needs=NOTHING)
 def three_controllers_of_kafka_4_4_begin_with_more_records_than_a_batch_takes(cluster):
     environment = {"KAFKA_VERSION": "4.4.0"}
-    with cluster.another(
-        "newer", controllers=3, brokers=0, environment=environment
-    ) as other:
+    with cluster.another("newer", controllers=3, brokers=0, environment=environment) as other:
         first = make_standalone(other.uringlog_broker(1))
         other.added.append(first)
         admin = Admin(lambda: [first.address])
@@ -278,30 +252,21 @@ def three_controllers_of_kafka_4_4_begin_with_more_records_than_a_batch_takes(cl
         admin.create_topic("orders", [[1]])
         admin.produce("orders", 0, [b"one"])
         for part in range(4):
-            users = [
-                {"EntityType": "user", "EntityName": f"{part}-{it}"}
-                for it in range(1500)
-            ]
+            users = [{"EntityType": "user", "EntityName": f"{part}-{it}"} for it in range(1500)]
             both = [QUOTA, QUOTA | {"Key": "consumer_byte_rate"}]
             entries = [{"Entity": [it], "Ops": both} for it in users]
             checked(admin.ask("AlterClientQuotas", 1, Entries=entries).Entries[-1])
         assert first.stop() == 0
         other.format()
         options = [f"--controller={it.data}" for it in other.controllers]
-        options += [
-            "--node-id=7",
-            f"--cluster-id={cluster_id_of(other.controllers[0])}",
-        ]
+        options += ["--node-id=7", f"--cluster-id={cluster_id_of(other.controllers[0])}"]
         assert "12000 quotas" in other.command("cluster", "found", first.data, *options)
         seventh = other.uringlog_broker(7)
         seventh.data = first.data
         other.brokers.append(seventh)
         other.restore()
         assert values(other, seventh, "orders") == ["one"]
-        assert (
-            len(other.admin.ask("DescribeClientQuotas", 1, Components=[]).Entries)
-            == 6000
-        )
+        assert len(other.admin.ask("DescribeClientQuotas", 1, Components=[]).Entries) == 6000
 
 
 @case(quick=True, needs=LEADING)
@@ -313,9 +278,7 @@ def the_backup_of_a_running_broker_has_what_is_committed_there(cluster):
     copy = cluster.work / f"backup-of-{here}"
 
     def has_both():
-        assert "no backup of the cluster" in cluster.command(
-            "backup", "--quiet", node.data, copy
-        )
+        assert "no backup of the cluster" in cluster.command("backup", "--quiet", node.data, copy)
         return all(replicas.batches(copy / f"{here}-{it}") for it in (0, 1))
 
     follower.pause()
@@ -326,9 +289,7 @@ def the_backup_of_a_running_broker_has_what_is_committed_there(cluster):
     assert "of broker 1" in refusal(cluster, "backup", follower.data, copy)
     cluster.command("verify", copy)
     assert "--accept-loss" in refusal(cluster, "cluster", "leave", copy)
-    assert f"left out: {elsewhere}" in cluster.command(
-        "cluster", "leave", copy, "--accept-loss"
-    )
+    assert f"left out: {elsewhere}" in cluster.command("cluster", "leave", copy, "--accept-loss")
     restored = make_standalone(cluster.uringlog_broker(1))
     restored.log, restored.data = cluster.work / f"{here}.log", copy
     try:
@@ -344,9 +305,7 @@ def manual_block(first_line):
 
 def on_this_host(text, ports, work):
     """The manual's hosts become ports of this one, and its paths lie below `work`."""
-    text = re.sub(
-        r"k([123]):(\d+)", lambda it: f"127.0.0.1:{ports[it[1]] + int(it[2]) % 4}", text
-    )
+    text = re.sub(r"k([123]):(\d+)", lambda it: f"127.0.0.1:{ports[it[1]] + int(it[2]) % 4}", text)
     text = text.replace("/opt/kafka/bin/kafka-storage.sh", f"{lib.KAFKA} storage")
     text = text.replace("/etc/kafka/controller.properties", f"{work}/server.properties")
     return text.replace("sudo -u kafka ", "").replace("/var/lib", str(work))
@@ -377,15 +336,9 @@ def the_files_of_the_manual_make_a_cluster_that_survives_a_host(cluster):
         (work / "uringlog.toml").write_text(own("# /etc/uringlog/uringlog.toml"))
         shell(ids + own("# on each host").split("systemctl")[0])
         cluster.controllers.append(Apache(work))
-        broker = Node(work / "broker", int(host), ports[host])
+        broker = Node(work / "broker", int(host), f"127.0.0.1:{ports[host]}")
         broker.READY = "ready:"
-        broker.command = [
-            cluster.binary,
-            "serve",
-            "--config",
-            work / "uringlog.toml",
-            "--shards=1",
-        ]
+        broker.command = [cluster.binary, "serve", "--config", work / "uringlog.toml", "--shards=1"]
         cluster.brokers.append(broker)
     cluster.restore()
     first, second = cluster.brokers[:2]
@@ -402,31 +355,15 @@ def the_files_of_the_manual_make_a_cluster_that_survives_a_host(cluster):
 def the_script_runs_a_cluster_and_keeps_its_data(cluster):
     port = lib.free_port(8)
     script = [lib.ROOT / "scripts" / "cluster", "--dir", cluster.work / "try out"]
-    options = [
-        "--binary",
-        cluster.binary,
-        "--port",
-        str(port),
-        "--http-port",
-        str(port + 4),
-    ]
-    options += [
-        "--set",
-        "num.partitions=2",
-        "--set",
-        "broker.heartbeat.interval.ms=500",
-    ]
-    runner, second = (
-        Node(cluster.work / "runner", 0, port),
-        Node(cluster.work, 2, port + 1),
-    )
+    options = ["--binary", cluster.binary, "--port", str(port), "--http-port", str(port + 4)]
+    options += ["--set", "num.partitions=2"]
+    runner = Node(cluster.work / "runner", 0, f"127.0.0.1:{port}")
+    second = Node(cluster.work, 2, f"127.0.0.1:{port + 1}")
     runner.READY, runner.command = "Ctrl-C stops everything", script + options
     admin = Admin(lambda: [second.address])
 
     def on(*words):
-        return subprocess.run(
-            [*script, *words], check=True, capture_output=True, text=True
-        ).stdout
+        return subprocess.run([*script, *words], check=True, capture_output=True, text=True).stdout
 
     def press_ctrl_c():
         os.killpg(runner.process.pid, signal.SIGINT)

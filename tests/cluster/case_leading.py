@@ -305,6 +305,7 @@ def a_replica_that_may_have_lost_records_is_not_elected_from_the_elr(cluster):
     assert claims(second.start()) == [True, False]
     state = registration(cluster, topic)
     assert (state["leader"], state["elr"]) == (None, [first.id])
+    second.wait_to_say(f"{topic}-0 is online again")
     assert second.stop() == 0
     cluster.command("recover", second.data)
     assert claims(second.start()) == [False]

@@ -1,6 +1,7 @@
 """A cluster with TLS, SASL and an authorizer on every listener."""
 
 import contextlib
+import re
 
 import lib
 import locked
@@ -120,7 +121,7 @@ def check_a_broker_without_the_right(cluster):
     admin.create_topic(TRANSACTIONS, [[weak.id], [other.id], [1]], {"min.insync.replicas": 1})
 
     def complaints():
-        return [it for it in weak.said().splitlines() if "CLUSTER_ACTION" in it]
+        return re.findall(".*(?:CLUSTER_ACTION|ClusterAction).*", weak.said())
 
     def wait_for_complaint(number, about):
         lib.wait_until(lambda: len(complaints()) >= number, f"a complaint about {about}")

@@ -140,9 +140,15 @@ pub enum AnswerError {
 /// [`AnswerError`]: the frame is cut, the connection has to be closed.
 pub async fn send(
     transport: &Transport,
-    parts: AnswerParts,
+    mut parts: AnswerParts,
     progress: impl Fn(),
 ) -> Result<(), AnswerError> {
+    // A follower that keeps up gets all that is produced, and all of it from the write cache.
+    let is_uncommitted =
+        |it: &AnswerPart| matches!(it, AnswerPart::Slice(it) if !it.is_immutable());
+    if !transport.is_encrypted() && parts.iter().any(is_uncommitted) {
+        cached::send_start(&transport.socket, &mut parts);
+    }
     let mut gathered = AnswerParts::new();
     let mut bytes = 0;
     for part in parts {

@@ -9,12 +9,60 @@ use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use smallvec::SmallVec;
 
+use crate::log::CachedSuffix;
+use crate::net::answer::{AnswerPart, AnswerParts};
 use crate::shard::ReadSlice;
 use crate::shard::runtime::Socket;
 use crate::units::{ByteCount, byte_count};
 
 /// A slice of more chunks takes several calls.
 const PARTS_MAX: usize = 16;
+
+/// The same for a whole answer.
+const ANSWER_PARTS_MAX: usize = 64;
+
+/// Sends as much of an answer as is in memory and fits into the socket, with one call and no copy,
+/// and takes that off. An error is left for whoever sends the rest.
+pub(super) fn send_start(socket: &Socket, parts: &mut AnswerParts) {
+    let mut left = send_in_memory(socket, parts).unwrap_or(0);
+    for part in parts.iter_mut() {
+        let count = left.min(part.length());
+        left -= count;
+        match part {
+            AnswerPart::Bytes(bytes) => drop(bytes.split_to(count)),
+            AnswerPart::Slice(slice) => {
+                slice.core.stats.cache_bytes_out.add(byte_count(count).0);
+                slice.split_to(byte_count(count)).count_sent();
+            }
+        }
+    }
+    parts.retain(|part| part.length() != 0);
+}
+
+fn send_in_memory(socket: &Socket, parts: &[AnswerPart]) -> Result<usize, Errno> {
+    let slices = parts.iter().filter_map(|part| match part {
+        AnswerPart::Bytes(_) => None,
+        AnswerPart::Slice(slice) => Some(slice),
+    });
+    let whole = slices.map_while(|slice| Some(slice.cached()).filter(|it| it.start() == slice.at));
+    let cached: SmallVec<[CachedSuffix; 4]> = whole.take(ANSWER_PARTS_MAX).collect();
+    if cached.is_empty() {
+        return Ok(0);
+    }
+    let (mut suffixes, mut pieces) = (cached.iter(), SmallVec::<[_; ANSWER_PARTS_MAX]>::new());
+    for part in parts {
+        match part {
+            AnswerPart::Bytes(bytes) => pieces.push(IoSlice::new(bytes)),
+            AnswerPart::Slice(_) => match suffixes.next() {
+                Some(suffix) => pieces.extend(suffix.parts().map(IoSlice::new)),
+                None => break,
+            },
+        }
+    }
+    pieces.truncate(ANSWER_PARTS_MAX);
+    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    sendmsg(socket, &pieces, &mut SendAncillaryBuffer::default(), flags)
+}
 
 /// Sends and takes off the start of a slice for as long as that start is cached.
 pub(super) async fn send(

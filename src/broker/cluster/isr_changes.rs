@@ -23,8 +23,8 @@ pub(super) async fn run(agent: &Agent, shards: &[Mailbox<ShardCommand>]) {
         match call(agent, &mut client, &changes).await {
             Ok(rows) => {
                 let rows = rows.into_iter().map(|(id, it)| (id, committed(it)));
-                let answered = membership.isr_changes().answered(rows, agent.now_ms());
-                hand_out(answered.outcomes, shards).await;
+                let outcomes = membership.isr_changes().answered(rows, agent.now_ms());
+                hand_out(outcomes, shards).await;
                 is_failing = false;
             }
             Err(reason) => {

@@ -32,7 +32,7 @@ pub use messages::{
     BROKER_EPOCH_NONE, Change, Committed, Facts, FollowerFetch, IsrMoves, LogView, Outcome, Peer,
     Settings, Verdict, code,
 };
-pub use queue::{Answered, CHANGES_PER_REQUEST_MAX, IsrQueue};
+pub use queue::{CHANGES_PER_REQUEST_MAX, IsrQueue};
 pub use status::{FollowerStatus, OutOfSync};
 
 use super::follower::Key;

@@ -24,15 +24,6 @@ pub struct IsrQueue {
     paused_until_ms: u64,
 }
 
-/// What follows from an answer.
-#[derive(Default, PartialEq, Eq, Debug)]
-pub struct Answered {
-    /// For [`Leadership::settle`](super::Leadership::settle).
-    pub outcomes: Vec<Outcome>,
-    /// Whether the active controller has to be looked for before the next request.
-    pub is_wrong_controller: bool,
-}
-
 impl IsrQueue {
     /// Adds a change. It replaces one of its partition, which a newer image has made void.
     pub fn push(&mut self, change: Change) {
@@ -53,31 +44,31 @@ impl IsrQueue {
         Some(self.in_flight.values().cloned().collect())
     }
 
-    /// Takes the partitions of an answer that has no error as a whole.
+    /// Takes the partitions of an answer that has no error as a whole. Returns what is decided,
+    /// for [`Leadership::settle`](super::Leadership::settle). The rest is sent again.
     pub fn answered(
         &mut self,
         rows: impl IntoIterator<Item = (Key, Result<Committed, i16>)>,
         now_ms: u64,
-    ) -> Answered {
-        let mut answered = Answered::default();
+    ) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
         for (key, result) in rows {
-            answered.is_wrong_controller |= result == Err(code::NOT_CONTROLLER);
             if result.as_ref().is_err_and(|error| !is_decision(*error)) {
                 continue;
             }
             let asked = self.in_flight.remove(&key);
-            answered.outcomes.extend(asked.map(|change| Outcome { change, result }));
+            outcomes.extend(asked.map(|change| Outcome { change, result }));
         }
         if !self.in_flight.is_empty() {
             self.failed(now_ms);
-            return answered;
+            return outcomes;
         }
         self.backoff_ms = 0;
         // A refused follower is proposed again with its very next fetch.
-        if answered.outcomes.iter().any(|it| it.result.is_err()) {
+        if outcomes.iter().any(|it| it.result.is_err()) {
             self.paused_until_ms = now_ms + BACKOFF_MS_MIN;
         }
-        answered
+        outcomes
     }
 
     /// The request got no answer, or an error as a whole. Its changes are sent again.

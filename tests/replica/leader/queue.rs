@@ -1,6 +1,6 @@
 //! The queue of a broker's ISR changes.
 
-use uringlog::replica::leader::{Answered, CHANGES_PER_REQUEST_MAX, Change, IsrQueue, Outcome};
+use uringlog::replica::leader::{CHANGES_PER_REQUEST_MAX, Change, IsrQueue, Outcome};
 use uringlog::units::PartitionId;
 
 use super::{KEY, START, Scene, made};
@@ -27,7 +27,7 @@ fn one_request_is_in_flight_and_the_next_takes_all_that_waits() {
     assert_eq!((queue.due_ms(), queue.request(60_000)), (None, None));
     let result = Ok(made(&first));
     let rows = [(first.key, result.clone()), (first.key, Err(107)), (second.key, Err(107))];
-    assert_eq!(queue.answered(rows, 5).outcomes, [Outcome { change: first, result }]);
+    assert_eq!(queue.answered(rows, 5), [Outcome { change: first, result }]);
     assert_eq!(queue.request(5), Some(vec![second, third]));
 }
 
@@ -36,10 +36,11 @@ fn a_change_is_never_given_up() {
     let change = change(0, 2);
     let (mut queue, mut now_ms, mut pauses) = (in_flight(&change), 0, Vec::new());
     for round in 0..7 {
-        match round % 3 {
+        match round % 4 {
             0 => queue.failed(now_ms),
-            1 => assert_eq!(queue.answered([], now_ms), Answered::default()),
-            _ => assert_eq!(queue.answered([(KEY, Err(-1))], now_ms), Answered::default()),
+            1 => assert_eq!(queue.answered([], now_ms), []),
+            2 => assert_eq!(queue.answered([(KEY, Err(41))], now_ms), []),
+            _ => assert_eq!(queue.answered([(KEY, Err(-1))], now_ms), []),
         }
         let due_ms = queue.due_ms().expect("it waits");
         assert_eq!(queue.request(due_ms - 1), None);
@@ -50,20 +51,11 @@ fn a_change_is_never_given_up() {
 }
 
 #[test]
-fn a_controller_that_knows_less_is_replaced_and_the_change_sent_again() {
-    let change = change(0, 2);
-    let mut queue = in_flight(&change);
-    let answered = queue.answered([(KEY, Err(41))], 0);
-    assert_eq!(answered, Answered { outcomes: Vec::new(), is_wrong_controller: true });
-    assert_eq!(queue.request(50), Some(vec![change]));
-}
-
-#[test]
 fn a_refusal_goes_to_the_leadership() {
     for error in [3, 42, 55, 74, 95, 100, 107, 108] {
         let change = change(0, 2);
         let mut queue = in_flight(&change);
-        let outcomes = queue.answered([(KEY, Err(error))], 0).outcomes;
+        let outcomes = queue.answered([(KEY, Err(error))], 0);
         assert_eq!(outcomes, [Outcome { change: change.clone(), result: Err(error) }]);
         assert_eq!(queue.due_ms(), None);
         queue.push(change);

@@ -52,9 +52,8 @@ impl Node {
             self.deposed = None;
             return self.isr_changes.failed(ms(now));
         };
-        let answered = self.isr_changes.answered(rows, ms(now));
-        self.deposed.take_if(|_| answered.is_wrong_controller);
-        self.outcomes.extend(answered.outcomes);
+        self.deposed.take_if(|_| rows.iter().any(|it| it.1 == Err(code::NOT_CONTROLLER)));
+        self.outcomes.extend(self.isr_changes.answered(rows, ms(now)));
     }
 
     /// The shard takes one answer of the controller.

@@ -106,15 +106,16 @@ def run_checker(cluster, arguments):
         print(f"  SKIPPED: {obstacle}")
         return
     command = [sys.executable, Path(__file__).with_name("main.py"), "--binary", cluster.binary]
-    command += f"--controllers 1 --cores 0 --patience {lib.DEADLINE_S} {arguments}".split()
+    command += f"--history uringlog --controllers 1 --minutes 0.001 {arguments}".split()
+    command += ["--cores", "0", "--patience", str(lib.DEADLINE_S)]
     subprocess.run(["setpriv", "--pdeathsig", "KILL", *command], check=True)
 
 
 @case(quick=True, needs=NOTHING)
 def nothing_is_lost_in_a_short_history(cluster):
-    run_checker(cluster, "--history uringlog --minutes 0.3 --seed 1 --faults isolate,diverge,kill")
+    run_checker(cluster, "--rounds 2 --seed 1 --faults isolate,diverge,kill")
 
 
 @case(needs=NOTHING)
 def the_checker_finds_a_loss_that_is_planted_in_a_cluster(cluster):
-    run_checker(cluster, "--history uringlog --minutes 0.01 --seed 1 --faults elect --plant")
+    run_checker(cluster, "--seed 1 --faults elect --plant")

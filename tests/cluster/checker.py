@@ -56,6 +56,8 @@ def layout_of(given):
     patient = f"initial.broker.registration.timeout.ms={2000 * given.patience}"
     # Brokers have to log in to each other again several times in a lap.
     common = (patient, "log.segment.delete.delay.ms=1000", "connections.max.reauth.ms=90000")
+    # Kafka's default. It is also the time that an answer may take.
+    common += ("broker.heartbeat.interval.ms=2000",)
     quorum = ("controller.quorum.fetch.timeout.ms=4000", "metadata.max.idle.interval.ms=2000")
     layout = Layout(
         controllers=given.controllers,
@@ -108,8 +110,8 @@ class Run:
         self.rounds = faults.rounds(self.cluster.brokers, self.given.seed, self.given.faults)
         print(f"  {self.cluster.brokers} on {self.cluster.disks[self.cluster.brokers[0]].kind}")
         end = time.monotonic() + self.given.minutes * 60
-        while (now := time.monotonic()) < end:
-            self.lap(min(end, now + LAP_S))
+        while self.workload is None or time.monotonic() < end:
+            self.lap(min(end, time.monotonic() + LAP_S))
         self.stop_and_verify()
 
     def lap(self, end):
@@ -120,7 +122,9 @@ class Run:
         self.heal()
         self.workload.start()
         self.wait_for_progress()
-        while time.monotonic() < end:
+        for played in itertools.count():
+            if played >= self.given.rounds and time.monotonic() > end:
+                break
             self.play(next(self.rounds))
             self.rest(end)
         if self.given.plant:

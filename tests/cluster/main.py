@@ -41,6 +41,7 @@ def options():
     add("--history", choices=checker.KINDS, help="run the history checker on such a cluster")
     add("--seed", type=int, default=int(time.time()), help="of its faults (the time)")
     add("--faults", type=faults_of, default=faults.ALL, help=f"some of {','.join(faults.ALL)}")
+    add("--rounds", type=int, default=1, help="of faults, at least, before each check (1)")
     add("--plant", action="store_true", help="lose records at the end; passes if that is found")
     add("--controllers", type=int, default=3, help="of its cluster (3)")
     add("--shards", type=int, default=2, help="of its uringlog brokers (2)")

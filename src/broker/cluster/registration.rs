@@ -124,7 +124,10 @@ impl Sender<'_> {
             offline_directories: Vec::new(),
             cordoned_directories: agent.standing().cordoned.clone(),
         };
-        let limit = Duration::from_millis(agent.config.heartbeat_interval_ms);
+        // A heartbeat that is given up closes its connection. If the next had to fit TLS and SASL
+        // into one interval as well, a controller that was slow once would be too slow for good.
+        let interval = Duration::from_millis(agent.config.heartbeat_interval_ms);
+        let limit = interval + self.client.time_to_connect();
         let answer = self.client.call(&request, limit).await;
         let outcome = match answer {
             Ok(Ok(HeartbeatAnswer { is_fenced, should_shut_down, .. })) => {

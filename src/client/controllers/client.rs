@@ -60,6 +60,14 @@ impl ControllerClient {
         outcome.unwrap_or_else(|_| Err(worst.unwrap_or_else(|| self.silence(limit))))
     }
 
+    /// How long the next call may need before it can send: no time if it has a connection.
+    pub fn time_to_connect(&self) -> Duration {
+        match &self.peer {
+            Some(peer) if !peer.is_closed() => Duration::ZERO,
+            Some(_) | None => self.controllers.request_timeout(),
+        }
+    }
+
     async fn search<C: Call>(
         &mut self,
         call: &C,

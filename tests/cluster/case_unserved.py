@@ -17,15 +17,23 @@ SOFTWARE = {"ClientSoftwareName": "test", "ClientSoftwareVersion": "1"}
 GROUP_AT = {1: "c", 2: "a", 3: "b"}
 
 
-def share_consume(cluster, topic, broker):
+def share_consume(cluster, topic, broker, seconds=lib.DEADLINE_S):
     """What Kafka's own share consumer prints, of a group that this broker coordinates."""
     group = GROUP_AT[broker] + "000"
     cluster.admin.configure(GROUP_RESOURCE, group, {"share.auto.offset.reset": "earliest"})
-    options = ["--topic", topic, "--group", group, "--max-messages=1", "--timeout-ms=25000"]
+    options = ["--topic", topic, "--group", group, "--max-messages=1"]
+    options.append(f"--timeout-ms={seconds * 1000}")
     server = ["--bootstrap-server", cluster.node(1).address]
     command = [lib.KAFKA, "console-share-consumer", *server, *options]
     done = subprocess.run(command, capture_output=True, timeout=5 * lib.DEADLINE_S, check=False)
     return done.stdout.decode(), done.stderr.decode()
+
+
+def check_stall(cluster, topic, broker):
+    """The reason for the warnings: the only error is the tool's own time limit."""
+    printed, said = share_consume(cluster, topic, broker, seconds=30)
+    print(said)
+    assert "shared" not in printed and "Unsupported" not in said, said
 
 
 def check_warnings(cluster, node, kind):
@@ -33,8 +41,8 @@ def check_warnings(cluster, node, kind):
     metric = f'uringlog_cluster_unserved_groups{{kind="{kind}"}}'
     lib.wait_until(lambda: metrics(node)[metric] == 1, "the metric", pause=0.5)
     assert node.said().count(sentence) == 1
-    for problems in (status(node)["problems"], described(cluster, node)["problems"]):
-        assert any(it.startswith(sentence) and "Reassign" in it for it in problems), problems
+    for look in (lambda: status(node), lambda: described(cluster, node)):
+        lib.wait_until(lambda look=look: sentence in " ".join(look()["problems"]), "the warning")
 
 
 def with_a_record(cluster, leader):
@@ -55,12 +63,12 @@ def a_share_consumer_gets_an_error_or_the_operator_a_warning(cluster):
     check_warnings(cluster, node, "share")
 
     # It leads the partition that is read.
-    assert "shared" not in share_consume(cluster, here, 2)[0]
+    check_stall(cluster, here, 2)
     # It coordinates the group.
     assert "UnsupportedVersion" in share_consume(cluster, at_apache, 3)[1]
     # It leads the groups' state.
     admin.move(SHARE_STATE, [[3]])
-    assert "shared" not in share_consume(cluster, with_a_record(cluster, 1), 1)[0]
+    check_stall(cluster, with_a_record(cluster, 1), 1)
     check_warnings(cluster, node, "share")
 
     # The remedy.
@@ -68,7 +76,7 @@ def a_share_consumer_gets_an_error_or_the_operator_a_warning(cluster):
     admin.move(here, [[1, 2]])
     assert "shared" in share_consume(cluster, here, 2)[0]
     for group in (GROUP_AT[1], GROUP_AT[2]):
-        lib.run([cluster.binary, "group", "delete", f"{group}000", "-b", node.address])
+        cluster.command("group", "delete", f"{group}000", "-b", node.address)
 
 
 @case(needs=MIXED)

@@ -27,6 +27,7 @@ BROKER_SETTINGS = (
     "replica.fetch.backoff.ms=200",
     "offsets.topic.replication.factor=2",
     "offsets.topic.num.partitions=3",
+    "share.coordinator.state.topic.num.partitions=1",
     "transaction.state.log.replication.factor=2",
     "transaction.state.log.num.partitions=3",
     "log.cleaner.dedupe.buffer.size=8000000",

@@ -99,14 +99,17 @@ impl Look {
     }
 
     /// The warnings about share groups and streams groups, if a broker does not serve them.
-    pub async fn unserved(&self, client: &Client) -> Vec<String> {
+    pub async fn unserved(&mut self, client: &Client) -> Vec<String> {
         let (mut lacking, mut unserved) = (Vec::new(), Unserved::default());
         for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
             let Ok(connection) = client.broker(*id).await else { continue };
             if !connection.spoken().iter().any(|(key, ..)| *key == SHARE_FETCH) {
                 lacking.push(id.to_string());
+                continue;
             }
-            let groups = within("groups", client.groups_at(*id)).await.unwrap_or_default();
+            let groups = within("groups", client.groups_at(*id)).await;
+            let what = format!("the share groups and streams groups of broker {id} are unknown");
+            let groups = or_note(groups, &what, &mut self.failures);
             groups.iter().for_each(|it| unserved.add(&it.id, &it.kind));
         }
         unserved.has_share_state =

@@ -19,10 +19,11 @@ pub async fn run(
     shows_all: bool,
     (output, out): (&Output, &mut impl Write),
 ) -> Result<(), CommandError> {
-    let look = Look::take(client).await?;
+    let mut look = Look::take(client).await?;
+    let unserved = look.unserved(client).await;
     let all = look.placements();
     let mut summary = placement::summary(&look.nodes(), &all);
-    let problems = [placement::problems(&all), look.unserved(client).await].concat();
+    let problems = [placement::problems(&all), unserved].concat();
     look.failures.iter().for_each(|it| output::say(&format!("warning: {it}")));
     if output.json {
         summary["cluster_id"] = look.cluster.id.clone().into();

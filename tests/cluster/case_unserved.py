@@ -32,7 +32,6 @@ def share_consume(cluster, topic, broker, seconds=lib.DEADLINE_S):
 def check_stall(cluster, topic, broker):
     """The reason for the warnings: the only error is the tool's own time limit."""
     printed, said = share_consume(cluster, topic, broker, seconds=30)
-    print(said)
     assert "shared" not in printed and "Unsupported" not in said, said
 
 
@@ -96,7 +95,8 @@ def a_streams_group_is_named_wherever_its_coordinator_is(cluster):
     admin.wait_for(OFFSETS, lambda it: it.leader == 3, "uringlog to coordinate all groups")
     # A client fails with UnsupportedVersionException when its coordinator lacks the API.
     assert 88 not in [it.ApiKey for it in ask(node.address, "ApiVersions", 3, **SOFTWARE).ApiKeys]
-    check_warnings(cluster, node, "streams")
+    # The node now finds the group in its own log; ListGroups no longer shows it to the command.
+    lib.wait_until(lambda: "Streams groups" in " ".join(status(node)["problems"]), "the warning")
     cluster.restore_internal_topics()
     leave = {"GroupId": GROUP_AT[1], "MemberId": "m", "MemberEpoch": -1}
     patiently(lambda: checked(ask(first, "StreamsGroupHeartbeat", 0, **leave), allowed=[25]))

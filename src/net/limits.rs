@@ -15,8 +15,10 @@ const HELD_PAUSE: Duration = Duration::from_millis(5);
 /// Those who are counted together.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Scope {
-    /// All.
+    /// All, but for those of [`LimitRules::inter_broker`].
     Broker,
+    /// Those instead.
+    InterBroker,
     /// By its number.
     Listener(usize),
     /// In its canonical form; `None` stands for each address without a limit of its own.
@@ -30,6 +32,9 @@ pub struct LimitRules {
     pub open_max: HashMap<Scope, u32>,
     /// New ones a second.
     pub rates: HashMap<Scope, u32>,
+    /// The listener of other brokers. It is counted apart, so that clients of the other listeners
+    /// can't keep followers out.
+    pub inter_broker: Option<usize>,
 }
 
 /// The rules and the counts; cheap to clone. Locked only when a connection begins or ends.
@@ -91,7 +96,7 @@ impl ConnectionLimits {
         if ledger.is_held {
             return HELD_PAUSE;
         }
-        ledger.wait(Scope::Broker, now).max(ledger.wait(Scope::Listener(listener), now))
+        ledger.wait(ledger.widest(listener), now).max(ledger.wait(Scope::Listener(listener), now))
     }
 
     pub(super) fn admit(
@@ -101,7 +106,7 @@ impl ConnectionLimits {
         now: Instant,
     ) -> Result<Permit, Excess> {
         let (mut ledger, address) = (self.ledger(), Scope::Address(Some(peer.to_canonical())));
-        let scopes = [Scope::Broker, Scope::Listener(listener), address];
+        let scopes = [ledger.widest(listener), Scope::Listener(listener), address];
         let names = ["max.connections", "the listener's max.connections", "max.connections.per.ip"];
         for (scope, name) in scopes.into_iter().zip(names) {
             let open = ledger.open.get(&scope).copied().unwrap_or(0);
@@ -124,11 +129,20 @@ impl ConnectionLimits {
 }
 
 fn rule(rules: &HashMap<Scope, u32>, scope: Scope) -> Option<u32> {
-    let default = if let Scope::Address(_) = scope { Scope::Address(None) } else { scope };
+    let default = match scope {
+        Scope::Address(_) => Scope::Address(None),
+        Scope::InterBroker => Scope::Broker,
+        Scope::Broker | Scope::Listener(_) => scope,
+    };
     rules.get(&scope).or(rules.get(&default)).copied()
 }
 
 impl Ledger {
+    /// Where the broker's own limits count a connection of this listener.
+    fn widest(&self, listener: usize) -> Scope {
+        if self.rules.inter_broker == Some(listener) { Scope::InterBroker } else { Scope::Broker }
+    }
+
     /// When one more would have been paid for.
     fn next(&self, scope: Scope, now: Instant) -> Option<Instant> {
         let cost = Duration::from_secs(1) / rule(&self.rules.rates, scope)?.max(1);
@@ -179,5 +193,19 @@ mod tests {
         assert_eq!(refusal("::1", now + BURST * 2), None);
         let ledger = limits.ledger();
         assert_eq!((ledger.open.len(), ledger.paid_at.len()), (0, 2));
+    }
+
+    #[test]
+    fn clients_do_not_use_up_the_limits_of_other_brokers() {
+        let (limits, now) = (ConnectionLimits::default(), Instant::now());
+        let one = || HashMap::from([(Scope::Broker, 1)]);
+        limits.enforce(LimitRules { open_max: one(), rates: one(), inter_broker: Some(1) });
+        let admit = |listener| limits.admit(listener, IpAddr::from([127, 0, 0, 1]), now);
+        let _client = admit(0).expect("it is the first");
+        assert_eq!([0, 1].map(|it| limits.pause(it, now)), [BURST, Duration::ZERO]);
+        let _follower = admit(1).expect("it is counted apart");
+        for listener in 0..3 {
+            assert_eq!(admit(listener).err(), Some(Excess::Count("max.connections", 1)));
+        }
     }
 }

@@ -11,7 +11,7 @@ const PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 pub(super) fn rules(config: &ServerConfig, settings: &Settings) -> Result<LimitRules, ConfigFault> {
-    let LimitRules { mut open_max, mut rates } = LimitRules::default();
+    let LimitRules { mut open_max, mut rates, .. } = LimitRules::default();
     let rule = |scope, text: Option<&str>| Some((scope, text?.parse::<u32>().ok()?));
     let both = [("max.connections", &mut open_max), ("max.connection.creation.rate", &mut rates)];
     for (name, rules) in both {
@@ -36,7 +36,13 @@ pub(super) fn rules(config: &ServerConfig, settings: &Settings) -> Result<LimitR
         let address = entity.get(part::IP)?.as_deref().map(str::parse).transpose().ok()?;
         rule(scope(address), Some(&quotas.get("connection_creation_rate")?.round().to_string()))
     }));
-    Ok(LimitRules { open_max, rates })
+    Ok(LimitRules { open_max, rates, inter_broker: inter_broker(config) })
+}
+
+/// The number of the inter-broker listener, unless all clients have to share it.
+fn inter_broker(config: &ServerConfig) -> Option<usize> {
+    let cluster = config.cluster.as_ref().filter(|_| 1 < config.listeners.len())?;
+    config.listeners.iter().position(|it| it.name == cluster.inter_broker_listener)
 }
 
 fn of_host(entry: &str) -> Result<Vec<(Scope, u32)>, String> {

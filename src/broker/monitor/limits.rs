@@ -225,6 +225,10 @@ impl Usages {
             let counts = (used.into(), max.into());
             match scope {
                 Scope::Broker => self.add(CONNECTIONS, counts, || Place::Broker),
+                Scope::InterBroker => {
+                    let place = || Place::Named("the inter-broker listener".to_owned());
+                    self.add(CONNECTIONS, counts, place);
+                }
                 Scope::Listener(number) => {
                     let place = || Place::Named(format!("listener {}", listener(number)));
                     self.add(CONNECTIONS, counts, place);

@@ -195,6 +195,8 @@ class Copier:
 
     def __init__(self, cluster, source, target):
         self.settings = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+        # After a coordinator's death librdkafka can wait until any of its connections closes.
+        self.settings["connections.max.idle.ms"] = 10_000
         self.source, self.target, self.id = source, target, new_key()
         self.copied = set()
         self.is_stopped = threading.Event()

@@ -191,6 +191,7 @@ class Run:
     def rest(self, end):
         end = min(end, time.monotonic() + REST_S_MAX)
         while self.given.cores and self.cores() > self.given.cores and time.monotonic() < end:
+            self.workload.rest()
             time.sleep(2)
 
     def scan_logs(self):

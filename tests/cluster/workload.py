@@ -18,6 +18,8 @@ from history import FETCHED, History
 Known = namedtuple("Known", "leader epoch replicas")
 # What a client's pauses shrink to while a fault begins, so that the fault meets requests in flight.
 HURRIED = 0.04
+# What they grow to while the run saves CPU time.
+RESTING = 5
 LARGE_ONE_IN = 500
 
 
@@ -32,7 +34,7 @@ class Workload:
         self.known = [Known(it.replicas[0], it.epoch, it.replicas) for it in partitions]
         self.indexes = range(len(partitions))
         self.large_one_in = LARGE_ONE_IN
-        self.hurries_until = 0
+        self.hurries_until, self.scale = 0, 1
         self.is_over = False
         self.changed = threading.Condition()
         self.failures = []
@@ -56,16 +58,19 @@ class Workload:
                 began = time.monotonic()
                 client.step()
                 client.done_at = began
-                scale = HURRIED if time.monotonic() < self.hurries_until else 1
+                scale = HURRIED if time.monotonic() < self.hurries_until else self.scale
                 with self.changed:
                     if not self.is_over:
                         self.changed.wait(client.chance.uniform(0, 2) * client.PAUSE_S * scale)
         except Exception:  # noqa: BLE001 - the main thread reports it
             self.failures.append(f"{client.name}, {client.last_request}: {traceback.format_exc()}")
 
+    def rest(self):
+        self.scale = RESTING
+
     def hurry(self, seconds):
         with self.changed:
-            self.hurries_until = time.monotonic() + seconds
+            self.hurries_until, self.scale = time.monotonic() + seconds, 1
             self.changed.notify_all()
 
     def end(self):

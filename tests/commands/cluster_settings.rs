@@ -128,6 +128,17 @@ fn plain_text_is_never_assumed_beside_a_word_of_security() {
 }
 
 #[test]
+fn logins_that_come_over_https_are_not_passed_on_unencrypted() {
+    let lines = "listeners=A://localhost:1,B://localhost:2\ninter.broker.listener.name=B\n\
+                 listener.security.protocol.map=A:SASL_PLAINTEXT,B:SSL,CONTROLLER:PLAINTEXT\n\
+                 sasl.enabled.mechanisms=SCRAM-SHA-256\nuringlog.rest=localhost:3\n";
+    let error = member(lines).expect_err("refused");
+    assert!(error.contains("unencrypted to listener A"), "{error}");
+    let named = member(&format!("{lines}uringlog.rest.listener=A")).err().unwrap_or_default();
+    assert!(!named.contains("REST port"), "{named}");
+}
+
+#[test]
 fn the_login_to_controllers_comes_from_where_the_images_keep_it() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let section = format!("KafkaServer {{ {PLAIN} required username=\"k\" password=\"p\"; }};");

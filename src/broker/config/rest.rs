@@ -173,12 +173,8 @@ impl ServerConfig {
             let why = format!("there is no such listener; choose of {}", names.join(", "));
             faults.push(self.fault(LISTENER, &why));
         }
-        if self.cluster.is_some() && self.rest.address.is_some() && self.rest_takes_certificates() {
-            let why = format!(
-                "the REST port would know its callers by their certificates, which it can't show \
-                 to other brokers in their name; name a listener with SASL in {LISTENER}"
-            );
-            faults.push(self.fault(ADDRESS, &why));
+        if self.cluster.is_some() && self.rest.address.is_some() {
+            faults.extend(self.rest_fault_in_cluster().map(|why| self.fault(ADDRESS, &why)));
         }
         for wrong in list(ORIGINS).filter(|it| origin(it).is_none()) {
             let why = format!("{wrong:?} is no origin; write https://HOST[:PORT], or *");
@@ -188,6 +184,25 @@ impl ServerConfig {
             faults.push(self.fault(HOSTS, &format!("{wrong:?} is no name of a host, nor *")));
         }
         faults
+    }
+
+    /// Why the port can't act for its callers at other brokers.
+    fn rest_fault_in_cluster(&self) -> Option<String> {
+        if self.rest_takes_certificates() {
+            return Some(format!(
+                "the REST port would know its callers by their certificates, which it can't show \
+                 to other brokers in their name; name a listener with SASL in {LISTENER}"
+            ));
+        }
+        let (number, encrypts_as) = self.rest_listeners();
+        let ListenerConfig { name, protocol, .. } = self.listeners.get(number)?;
+        (encrypts_as.is_some() && !protocol.has_tls).then(|| {
+            format!(
+                "the REST port would take logins over HTTPS and pass them on unencrypted to \
+                 listener {name} of other brokers; name a listener with SASL_SSL in {LISTENER}, \
+                 or {name} for a port without TLS"
+            )
+        })
     }
 
     /// Whether every caller of the port is the subject of a client certificate.

@@ -41,7 +41,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
         Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
         Command::Acl(own) => run_client(acl::run(&own, &mut out())),
-        Command::Cluster(own) => match own.action() {
+        Command::Cluster(own) => match own.action().unwrap_or_else(|it| it.exit()) {
             Cluster::Live(own) => run_client(cluster::run(&own, &mut out())),
             Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
             Cluster::Reassign(own) => run_client(super::cluster_reassign::run(&own, &mut out())),

@@ -38,6 +38,10 @@ const FOREIGN: &[&str] = &[
     "systemctl",
     "install",
     "docker",
+    "sudo",
+    "useradd",
+    "until",
+    "uuid()",
 ];
 
 /// The text before, between and after the marks.

@@ -13,7 +13,6 @@ use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::broker::transactions;
 use crate::coordinator::transactions::{Answer, End, Producer, Request, TransactionVersion};
-use crate::wire::error::ErrorCode;
 
 /// First version that speaks transaction version 2.
 const RAISES_FROM: i16 = 5;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::clients::{Server, parse_partition, parse_topic};
+use super::clients::{Server, parse_bootstrap, parse_partition, parse_topic};
 use super::{Overrides, parse_pair};
 use crate::cli::config::Target;
 use crate::cli::output::{ColourChoice, Output};
@@ -124,6 +124,8 @@ pub enum LiveConfig {
 /// `uringlog cluster`.
 #[derive(Clone, PartialEq, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
+// clap reads the variable even before a subcommand, which may not need it. So it is checked later.
+#[command(mut_arg("bootstrap", |it| it.value_parser(clap::value_parser!(String))))]
 pub struct ClusterCommand {
     /// `None` stands for `status`.
     #[command(subcommand)]
@@ -135,8 +137,19 @@ pub struct ClusterCommand {
 
 impl ClusterCommand {
     /// What it is to do.
-    pub fn action(self) -> Cluster {
-        self.action.unwrap_or(Cluster::Live(LiveCluster::Status(self.status)))
+    ///
+    /// # Errors
+    /// An address that is none.
+    pub fn action(mut self) -> Result<Cluster, clap::Error> {
+        if let Some(action) = self.action {
+            return Ok(action);
+        }
+        let given = &mut self.status.server.server.bootstrap;
+        *given = parse_bootstrap(given).map_err(|why| {
+            let message = format!("invalid value {given:?} for '--bootstrap': {why}\n");
+            clap::Error::raw(clap::error::ErrorKind::ValueValidation, message)
+        })?;
+        Ok(Cluster::Live(LiveCluster::Status(self.status)))
     }
 }
 

@@ -503,7 +503,7 @@ pub enum With {
     All,
 }
 
-fn parse_bootstrap(text: &str) -> Result<String, String> {
+pub(super) fn parse_bootstrap(text: &str) -> Result<String, String> {
     let default: HostPort = ADDRESS_DEFAULT.parse()?;
     let address = |text: &str| {
         let text = match text.trim().split_once("://") {

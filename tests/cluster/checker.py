@@ -104,9 +104,11 @@ class Run:
         lib.wait_until(holds, what, pause=POLL_S)
 
     def go(self):
-        self.cluster.start().place_internal_topics()
+        self.cluster.start()
+        # Before the topics, so that a broker that knows those has the ACLs too.
         if self.given.history == "secured":
             secured.allow_guest_as_client(self.admin)
+        self.cluster.place_internal_topics()
         self.rounds = faults.rounds(self.cluster.brokers, self.given.seed, self.given.faults)
         print(f"  {self.cluster.brokers} on {self.cluster.disks[self.cluster.brokers[0]].kind}")
         end = time.monotonic() + self.given.minutes * 60

@@ -187,8 +187,9 @@ fn convert(
     root::rename(&prepared, &root.metadata_log())?;
     root.withdraw_epoch()?;
     root.remove(founding::FILE_NAME)?;
-    root.remove(member::FILE_NAME)?;
-    strays.iter().try_for_each(|key| root.put_aside(key).map(drop))
+    strays.iter().try_for_each(|key| root.put_aside(key).map(drop))?;
+    // Last, since a second run is refused without it.
+    root.remove(member::FILE_NAME)
 }
 
 /// A snapshot, and the empty segment that follows it. Each file replaces that of an earlier run.

@@ -77,6 +77,8 @@ fn is_done(
 ) -> bool {
     match outcome {
         Ok(()) => true,
+        // A later coordinator's marker may not be replicated yet. This one is about to be unloaded.
+        Err(ErrorCode::TransactionCoordinatorFenced) if broker.is_member() => false,
         // The partition knows of a later epoch: this transaction is over there. Kafka gives the
         // whole transaction up until the coordinator is loaded again.
         Err(code @ (ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced)) => {

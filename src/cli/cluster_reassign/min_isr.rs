@@ -72,7 +72,8 @@ pub async fn lower(client: &Client, all: &[MinIsr]) -> Result<(), CommandError> 
         if let Some(lower) = meanwhile {
             set(client, Resource::Topic(topic.clone()), *lower).await?;
             output::say(&format!(
-                "{topic}: {NAME}={lower} in place of {value}, until this is done"
+                "{topic}: {NAME}={lower} in place of {value} until this is done; if it is \
+                 interrupted, run it again with --min-isr {value} or more"
             ));
         }
     }
@@ -85,7 +86,8 @@ pub async fn raise(
     all: &[MinIsr],
     (wanted, is_for_cluster): (usize, bool),
 ) -> Result<(), CommandError> {
-    if is_for_cluster && all.iter().all(|it| it.is_own || it.value <= wanted) {
+    let inherited = all.iter().filter(|it| !it.is_own).map(|it| it.value).max();
+    if is_for_cluster && inherited.max(of_cluster(client).await?) <= Some(wanted) {
         set(client, Resource::Broker(None), wanted).await?;
     }
     for MinIsr { topic, value, is_own, meanwhile } in all {
@@ -98,6 +100,11 @@ pub async fn raise(
         }
     }
     Ok(())
+}
+
+async fn of_cluster(client: &Client) -> Result<Option<usize>, CommandError> {
+    let settings = client.settings(&Resource::Broker(None)).await?;
+    Ok(settings.iter().find(|it| it.name == NAME).and_then(|it| it.value.as_ref()?.parse().ok()))
 }
 
 async fn set(client: &Client, resource: Resource, value: usize) -> Result<(), CommandError> {

@@ -42,6 +42,12 @@ class Broker:
 
     def send(self, topic, *values, partitions=2):
         producer, failed = self.producer(), []
+
+        def known():
+            return len(producer.list_topics(topic, 30).topics[topic].partitions)
+
+        # In a cluster the controller answers before the brokers have heard of a change.
+        lib.wait_until(lambda: known() >= partitions, f"the partitions of {topic}")
         for number, value in enumerate(values):
             producer.produce(topic, value, partition=number % partitions,
                              on_delivery=lambda error, _: error and failed.append(str(error)))

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, value_parser};
 
 /// The commands that convert a stopped directory.
@@ -23,8 +22,7 @@ pub enum Convert {
         #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..))]
         node_id: Option<i32>,
         /// The cluster's id [default: the one that the server has].
-        #[arg(long, value_name = "ID", allow_hyphen_values = true,
-              value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_name = "ID", allow_hyphen_values = true, value_parser = parse_cluster_id)]
         cluster_id: Option<String>,
         /// Check everything, and change nothing.
         #[arg(long)]
@@ -56,4 +54,11 @@ pub enum Convert {
         #[arg(long)]
         dry_run: bool,
     },
+}
+
+/// The id goes into `meta.properties`, and into a command that is printed for a shell.
+fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
+    let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+    let is_id = !text.is_empty() && text.chars().all(is_legal);
+    is_id.then(|| text.to_owned()).ok_or("an id has letters, digits, '-', '_' and '.'")
 }

@@ -111,7 +111,7 @@ fn check(layout: &Layout, racks: &Racks, options: &Reassign) -> Result<(), Comma
     } else if options.min_isr.is_some_and(|it| *factor < usize::from(it)) {
         format!("{topic}-{index} is to have fewer replicas than --min-isr; raise --replicas")
     } else if layout.in_sync.is_empty() {
-        format!("{topic}-{index} has no replica in sync to copy from; start its brokers first")
+        format!("{topic}-{index} has no replica in sync to copy from; `uringlog cluster` says why")
     } else {
         return Ok(());
     };

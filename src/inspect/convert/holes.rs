@@ -19,7 +19,8 @@ use crate::units::Offset;
 
 type Lines = std::collections::HashMap<PartitionKey, Offset>;
 
-/// A line for each such partition, with its remedy. Only logs that have reported a loss are read.
+/// A line for each such partition, with its remedy. Clients wait meanwhile, so of a log that has
+/// reported no loss only the newest segment is read.
 pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
     let (starts, points) = (lines(root, LOG_STARTS), lines(root, RECOVERY_POINTS));
     let of = |lines: &Lines, key: &PartitionKey| lines.get(key).copied().unwrap_or_default();
@@ -58,9 +59,7 @@ fn stranger(folder: &Path, reached: Offset) -> Option<String> {
 }
 
 fn hole(folder: &Path, (topic, key): (&Topic, &PartitionKey), start: Offset) -> Option<String> {
-    if !folder.join(loss_report::FILE_NAME).exists() {
-        return None;
-    }
+    let start = if folder.join(loss_report::FILE_NAME).exists() { start } else { Offset::MAX };
     let is_compacted =
         topic.overrides.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
     match last_gap_end(folder, start) {

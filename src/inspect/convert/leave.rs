@@ -104,7 +104,8 @@ fn read(root: &Root) -> Result<(Image, i64), ConvertError> {
     let Some(clean_epoch) = root.clean_epoch() else {
         return refuse(
             "the last stop was not in order; start the broker in its cluster and stop it with \
-             SIGTERM. If the cluster is gone, run `uringlog repair --to` and serve the copy",
+             SIGTERM. If the cluster is gone or a replica can't heal, run `uringlog repair --to` \
+             and serve the copy",
         );
     };
     if let Some(founding) = Founding::of_directory(&root.path)? {

@@ -60,7 +60,7 @@ pub fn advice(error: &CommandError) -> Option<String> {
     const DENIED: &str = "the broker's log names the missing right; grant it: uringlog acl add";
     const KNOWN: &[(i16, &str)] = &[
         (3, "list topics with: uringlog topic list"),
-        (15, "the broker has no coordinator for groups; does it serve consumer groups?"),
+        (15, "in a cluster, too few brokers may be up; see: uringlog cluster"),
         (23, "its members share out partitions in another way; choose theirs with --assignor"),
         (25, "the group has members; stop them first: uringlog group members GROUP"),
         (29, DENIED),

@@ -136,7 +136,7 @@ fn reasons(listed: &[&Placement<'_>]) -> Vec<String> {
     }
     let line = |((broker, why), names): ((i32, String), Vec<String>)| match names.len() - 1 {
         0 => format!("{} on broker {broker}: {why}", names[0]),
-        more => format!("{} and {more} more on broker {broker}: {why}", names[0]),
+        more => format!("{} and {more} more of these on broker {broker}: {why}", names[0]),
     };
     all.into_iter().map(line).collect()
 }

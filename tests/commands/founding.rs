@@ -244,17 +244,10 @@ fn only_logs_without_holes_are_founded_on() {
     fs::rename(place.path("away"), place.path("data/keep-1")).expect("there");
 
     let is_log = |it: &PathBuf| it.extension().is_some_and(|it| it == "log");
-    let newest = files(&place.path("data/keep-0")).into_keys().filter(is_log).max().expect("one");
-    let sound = fs::read(&newest).expect("there");
-    fs::write(&newest, &sound[..sound.len() - 40]).expect("room");
-    place.refuses("cluster found data", "keep-0 is damaged");
-    fs::write(&newest, sound).expect("room");
-    assert_eq!(place.say("cluster found data --cluster-id a;b").code, Some(2));
-
     let first = files(&place.path("data/keep-0")).into_keys().find(is_log).expect("a segment");
     let segment = fs::File::options().write(true).open(first).expect("there");
     segment.write_all_at(&[0xa5; 40], 70).expect("room");
-    fs::write(place.path("data/keep-0/lost.jsonl"), "").expect("room");
+    assert_eq!(place.say("cluster found data --cluster-id a;b").code, Some(2));
     place.refuses("cluster found data", "keep-0 is damaged");
     assert_eq!(place.say("repair data --in-place").code, Some(1), "records are lost");
     place.say("recover data").fine();

@@ -19,8 +19,7 @@ use crate::units::Offset;
 
 type Lines = std::collections::HashMap<PartitionKey, Offset>;
 
-/// A line for each such partition, with its remedy. Clients wait meanwhile, so of a log that has
-/// reported no loss only the newest segment is read.
+/// A line for each such partition, with its remedy. It reads every batch.
 pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
     let (starts, points) = (lines(root, LOG_STARTS), lines(root, RECOVERY_POINTS));
     let of = |lines: &Lines, key: &PartitionKey| lines.get(key).copied().unwrap_or_default();
@@ -59,12 +58,13 @@ fn stranger(folder: &Path, reached: Offset) -> Option<String> {
 }
 
 fn hole(folder: &Path, (topic, key): (&Topic, &PartitionKey), start: Offset) -> Option<String> {
-    let start = if folder.join(loss_report::FILE_NAME).exists() { start } else { Offset::MAX };
+    // Without a reported loss, a gap is that of a time when the topic was compacted.
+    let has_loss = folder.join(loss_report::FILE_NAME).exists();
     let is_compacted =
         topic.overrides.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
     match last_gap_end(folder, start) {
         Err(error) => Some(format!("is damaged ({error}); run `uringlog repair`")),
-        Ok(Some(end)) if start < end && !is_compacted => Some(format!(
+        Ok(Some(end)) if start < end && has_loss && !is_compacted => Some(format!(
             "lacks records before offset {end}; serve it standalone, copy what you need of the \
              earlier ones, and run `uringlog topic trim {} --partition {} --before {end}`",
             key.0, key.1

@@ -458,7 +458,8 @@ def check_cluster(cli, report, bootstrap):
     addresses = [it["address"] for it in cluster["brokers"]]
     report.check("the bootstrap address is a broker's", bootstrap in addresses, addresses)
     ids = [it["id"] for it in cluster["brokers"]]
-    report.check("the controller is one of them", cluster["controller"] in ids, cluster)
+    is_broker = cluster["controller"] in ids
+    report.equal("the controller is one of them, unless in a cluster", is_broker, lib.REPLICAS == 1)
     for feature in cli.json("cluster features"):
         report.check(
             f"feature {feature['feature']} is at a level that there is",

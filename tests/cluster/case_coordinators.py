@@ -132,6 +132,14 @@ def share_groups_and_streams_groups_outlast_a_time_at_uringlog(cluster):
 
 
 @case(quick=True, needs=LEADING)
+def an_offset_is_deleted_although_the_coordinator_lacks_its_partition(cluster):
+    group = Group(cluster, cluster.topic([[2, 3]]))
+    group.commit(5)
+    ask_coordinator(cluster, OFFSETS, first_partition, "OffsetDelete", 0, **group.partition())
+    assert group.committed() == -1
+
+
+@case(quick=True, needs=LEADING)
 def a_group_moves_with_its_offsets_and_who_waits_is_sent_on(cluster):
     group, old, new = Group(cluster, cluster.topic([[1, 2, 3]])), cluster.node(1), cluster.node(2)
     group.commit(5)

@@ -54,6 +54,10 @@ class Group:
         partitions = [{"PartitionIndex": 0, "CommittedOffset": offset}]
         return {"GroupId": self.id, "Topics": [{"Name": self.topic, "Partitions": partitions}]}
 
+    def partition(self):
+        topics = [{"Name": self.topic, "Partitions": [{"PartitionIndex": 0}]}]
+        return {"GroupId": self.id, "Topics": topics}
+
     def commit(self, offset):
         fields = self.offsets(offset)
         ask_coordinator(self.cluster, OFFSETS, first_partition, "OffsetCommit", 9, **fields)

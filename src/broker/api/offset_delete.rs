@@ -11,6 +11,7 @@ use kafka_protocol::messages::offset_delete_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask_named, code, wire};
 use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::existing;
 use crate::coordinator::group::request::DeleteOffsets;
 use crate::coordinator::group::{Answer, Request};
 use crate::format::acl::Operation;
@@ -31,7 +32,7 @@ pub async fn answer(
     for (topic, found) in request.topics.iter().zip(&found) {
         let name = topic.name.as_str();
         let numbers = topic.partitions.iter().map(|it| it.partition_index);
-        let there = numbers.filter(|number| broker.location(found.as_deref(), *number).is_ok());
+        let there = numbers.filter(|number| existing(found.as_deref(), *number).is_ok());
         partitions.extend(there.map(|number| (name.to_owned(), number)));
     }
     let delete = DeleteOffsets { group: group.clone(), partitions };
@@ -45,7 +46,7 @@ pub async fn answer(
     let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let error = match broker.location(found.as_deref(), index) {
+            let error = match existing(found.as_deref(), index) {
                 Ok(_) => wire(outcomes.next().expect("every offset has its outcome")),
                 Err(code) => code.to_wire(),
             };

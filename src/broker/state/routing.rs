@@ -32,6 +32,19 @@ impl Location {
     }
 }
 
+/// A partition by its number on the wire, whichever brokers have it.
+///
+/// # Errors
+/// The topic's, UNKNOWN_TOPIC_OR_PARTITION when it has no such partition.
+pub fn existing<'a>(
+    topic: Result<&'a Topic, &ErrorCode>,
+    number: i32,
+) -> Result<(&'a Topic, PartitionId), ErrorCode> {
+    let topic = topic.map_err(|code| *code)?;
+    let number = u32::try_from(number).ok().filter(|_| topic.has(number));
+    Ok((topic, PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?)))
+}
+
 impl BrokerShard {
     /// Where a partition lives that this broker leads, from what [`BrokerShard::topic`] said and
     /// its number on the wire.
@@ -65,9 +78,7 @@ impl BrokerShard {
         number: i32,
         is_wanted: impl Fn(Role) -> bool,
     ) -> Result<Location, ErrorCode> {
-        let topic = topic.map_err(|code| *code)?;
-        let number = u32::try_from(number).ok().filter(|_| topic.has(number));
-        let partition = PartitionId(number.ok_or(ErrorCode::UnknownTopicOrPartition)?);
+        let (topic, partition) = existing(topic, number)?;
         match is_wanted(self.role(topic, partition)) {
             true => Ok(self.location_of(topic.id, partition)),
             false => Err(ErrorCode::NotLeaderOrFollower),

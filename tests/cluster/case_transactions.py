@@ -106,6 +106,24 @@ def markers_wait_for_a_leader_through_moves_and_end_with_their_topic(cluster):
     assert committed_values(cluster, lone) == [b"first"]
 
 
+@case(quick=True, needs=LEADING)
+def two_tries_of_a_commit_that_are_verified_together_both_succeed(cluster):
+    make_leader(cluster, TRANSACTIONS, 2)
+    group, producer = Group(cluster, cluster.topic([[1, 2, 3]])), Transactor(cluster, False)
+    group.commit(1)
+    producer.ask("AddOffsetsToTxn", 4, GroupId=group.id, **producer.producer)
+    cluster.node(2).pause()
+    with ThreadPoolExecutor(2) as pool:
+        tries = [pool.submit(producer.commit_offset, group, 2, adds=False) for _ in range(2)]
+        # Nothing tells that both are waiting for the coordinator; if not, the case shows less.
+        time.sleep(0.5)
+        cluster.node(2).resume()
+    for it in tries:
+        it.result()
+    producer.end(True)
+    assert group.committed() == 2
+
+
 @case(needs=LEADING)
 def a_marker_goes_to_the_next_leader_when_the_first_hangs(cluster):
     topic, producer = cluster.topic([[3, 2, 1]]), Transactor(cluster)

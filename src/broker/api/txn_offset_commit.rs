@@ -29,6 +29,7 @@ use crate::coordinator::group::{Answer, Request};
 use crate::coordinator::partition_for;
 use crate::coordinator::transactions::{TopicPartition, TransactionalId};
 use crate::format::acl::Operation;
+use crate::log::producers::ProducerState;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 
@@ -175,8 +176,11 @@ async fn join(
         let log = groups.leadership(number).and_then(|it| broker.open_partition(it.topic, number));
         log.map(|it| it.producer_state(producer.id)).ok_or(ErrorCode::NotCoordinator)
     };
+    let is_open = |state: Option<ProducerState>| {
+        state.is_some_and(|it| it.is_open && it.epoch == producer.epoch)
+    };
     let before = producer_state().await?;
-    if before.is_some_and(|it| it.is_open && it.epoch == producer.epoch) {
+    if is_open(before) {
         return Ok(());
     }
     let id: TransactionalId = request.transactional_id.0.as_str().into();
@@ -190,7 +194,9 @@ async fn join(
         return Err(ErrorCode::TransactionAbortable);
     }
     // The transaction may have been ended meanwhile, and the coordinator's word counts no longer.
-    match VerificationGuard::of(joining, before).holds(producer_state().await?) {
+    // Or an earlier try of this commit has opened it here.
+    let after = producer_state().await?;
+    match is_open(after) || VerificationGuard::of(joining, before).holds(after) {
         true => Ok(()),
         false => Err(ErrorCode::InvalidTxnState),
     }

@@ -156,6 +156,18 @@ class Admin:
 
         patiently(call)
 
+    def has_reassignments(self):
+        """Cancels those that can never end: when a second reassignment drops a broker that the
+        first is still adding, the controller lists it as both being added and being removed."""
+        topics = patiently(lambda: checked(self.ask("ListPartitionReassignments", 0))).Topics
+        for topic in topics:
+            for it in topic.Partitions:
+                if set(it.AddingReplicas) & set(it.RemovingReplicas):
+                    cancelled = [{"PartitionIndex": it.PartitionIndex, "Replicas": None}]
+                    asked = [{"Name": topic.Name, "Partitions": cancelled}]
+                    self.ask("AlterPartitionReassignments", 0, Topics=asked)
+        return bool(topics)
+
     def move(self, topic, assignment):
         """Reassigns, and waits until that is complete."""
         self.reassign(topic, assignment)

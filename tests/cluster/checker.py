@@ -177,9 +177,7 @@ class Run:
             for it in itertools.chain.from_iterable(map(view.partitions, self.topics)):
                 if it.leader < 0 or it.offline or set(it.isr) != set(it.replicas):
                     return False
-        return not patiently(
-            lambda: checked(self.admin.ask("ListPartitionReassignments", 0))
-        ).Topics
+        return not self.admin.has_reassignments()
 
     def cores(self):
         """The average so far, of this process and all that it has started."""

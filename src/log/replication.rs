@@ -7,7 +7,7 @@
 //!
 //! Reads end at a file position, and a plan knows only the one where it ends. So the log remembers
 //! where each batch ends until it is committed. A follower hears from its leader what is committed,
-//! and a [leader](super::leading) takes it from its ISR.
+//! and a leader takes it from its ISR.
 
 use std::collections::VecDeque;
 

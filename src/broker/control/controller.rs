@@ -129,13 +129,18 @@ impl Controller {
 
     /// Carries out orders until the senders are gone.
     pub async fn run(mut self) {
+        let mut unanswered = Vec::new();
         while let Some(order) = self.next_order().await {
             match order {
-                // Shards are about to close, and could not follow. No answer is a refusal.
+                // Shards are about to close, and could not follow. Clients try again when their
+                // connections close, which they would not after a refusal.
                 ControllerCommand::CreateTopics { .. }
                 | ControllerCommand::DeleteTopics { .. }
                 | ControllerCommand::Change { .. }
-                    if self.broker.shared.is_stopping.load(Ordering::Relaxed) => {}
+                    if self.broker.shared.is_stopping.load(Ordering::Relaxed) =>
+                {
+                    unanswered.push(order);
+                }
                 ControllerCommand::Drain { answer } => drop(answer),
                 // Whoever asked may have given up waiting; what was done stays done.
                 ControllerCommand::CreateTopics { topics, answer } => {

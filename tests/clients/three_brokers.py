@@ -9,8 +9,9 @@ import lib
 import server
 
 CONTROLLER_ID = 100
-# A killed broker registers again only when its session is over.
-CONTROLLER_SETTINGS = ("broker.session.timeout.ms=5000", "leader.imbalance.check.interval.seconds=2")
+# A killed broker registers again only when its session is over. Leaders move only with a kill,
+# because kafka-python's `end_offsets` asks a former leader again and again.
+CONTROLLER_SETTINGS = ("broker.session.timeout.ms=5000", "auto.leader.rebalance.enable=false")
 SETTINGS = (
     "broker.heartbeat.interval.ms=500",
     "initial.broker.registration.timeout.ms=300000",

@@ -61,10 +61,7 @@ impl Cluster {
                 formatted.push((top.join(id), port));
                 continue;
             }
-            let own = [
-                ("node.id", id),
-                ("controller.quorum.bootstrap.servers", controller.address.as_str()),
-            ];
+            let own = [("node.id", id), ("uringlog.join", controller.address.as_str())];
             let (name, address) = (format!("{engine}-{id}"), format!("127.0.0.1:{port}"));
             let (how, settings) = ((engine, &Confinement::default()), [own, SETTINGS].concat());
             brokers.push(Server::launch(context, how, (&name, &address), &settings)?);

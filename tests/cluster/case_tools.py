@@ -55,11 +55,14 @@ def kafkas_tools_show_it_like_any_broker(cluster):
         return cluster.script("cluster", "list-endpoints", "--include-fenced-brokers", *server)
 
     def features(through):
-        return re.sub(r"Epoch: \d+", "", tool(cluster, through, "features", "describe"))
+        """The supported ranges differ, since uringlog also joins clusters of Kafka 4.4."""
+        said = tool(cluster, through, "features", "describe")
+        return re.findall(r"Feature: (\S+) .* FinalizedVersionLevel: (\S+)", said)
 
     row = rf"(?m)^{node.id} +127.0.0.1 +{node.port} +{node.rack} +"
     assert re.search(row + "unfenced", endpoints(node))
-    assert features(node) == features(cluster.brokers[0])
+    levels = features(node)
+    assert levels and levels == features(cluster.brokers[0])
     quorum = tool(cluster, node, "metadata-quorum", "describe --replication")
     assert re.search(rf"(?m)^{node.id}\s.*Observer", quorum), quorum
     assert f"{node.address} (id: {node.id} rack: {node.rack}" in tool(

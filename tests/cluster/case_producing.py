@@ -228,6 +228,43 @@ def sequences_and_transactions_go_on_at_a_new_leader(cluster):
     assert values_at(new, topic, retried + 3, is_committed=True) == [b"open", b"retried", b"next"]
 
 
+@case(quick=True, needs=LEADING)
+def no_batch_overtakes_a_first_one_that_was_refused(cluster):
+    """A log takes any sequence from a producer that it does not know."""
+    admin, (leader, _, absent) = cluster.admin, cluster.brokers
+    batches = [replicas.batch_of([b"%d" % it], producer=(7, 0, it)) for it in range(3)]
+    send = Connections().ask
+
+    def refuse_first(topic, code):
+        def is_refused():
+            return produce(leader, topic, b"no batch" * 10, send=send).ErrorCode == code
+
+        lib.wait_until(is_refused, f"error {code}")
+        assert produce(leader, topic, batches[0], send=send).ErrorCode == code
+        return topic
+
+    # Enough topics that some are on another shard than the connection.
+    followed, too_few = cluster.topic([[2, 1]]), [cluster.topic([[1]]) for _ in range(4)]
+    unknown = refuse_first(lib.topic_name("unknown"), lib.UNKNOWN_TOPIC_OR_PARTITION)
+    cluster.topics.append(unknown)
+    admin.create_topic(unknown, [[1, 2]], {})
+    admin.move(refuse_first(followed, NOT_LEADER_OR_FOLLOWER), [[1, 2]])
+    admin.elect(followed)
+    absent.pause()
+    for topic in too_few:
+        admin.reassign(topic, [[leader.id, absent.id]])
+        refuse_first(topic, NOT_ENOUGH_REPLICAS)
+    absent.resume()
+    for topic in (unknown, followed, *too_few):
+        admin.wait_for(topic, lambda it: it.leader == 1 and len(it.isr) == 2, "two in sync")
+        admin.produce(topic, 0, [b"ready"])
+        later = [produce(leader, topic, it, send=send).ErrorCode for it in batches[1:]]
+        assert later == [REQUEST_TIMED_OUT] * 2
+        for batch in batches:
+            assert produce(leader, topic, batch, send=send).ErrorCode == 0
+        assert values_at(leader, topic, 4) == [b"ready", b"0", b"1", b"2"]
+
+
 @case(needs=LEADING)
 def deleting_records_waits_for_the_replicas_that_are_online(cluster):
     admin, (leader, _, absent) = cluster.admin, cluster.brokers

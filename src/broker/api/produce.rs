@@ -34,10 +34,10 @@ use tokio::time::{Instant, timeout_at};
 
 use self::acks::Acks;
 use self::append::{PartitionAppend, Pending};
-use self::gaps::Sequenced;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
+use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -135,17 +135,21 @@ impl Request {
                 other => other,
             };
             for sent in partitions.by_ref().take(group.partitions) {
-                pendings.push(match (&topic, broker.location(topic.as_deref(), sent.index)) {
+                let header = BatchHeader::decode(&sent.batch).ok();
+                let sequenced = header.and_then(|it| Sequenced::of(&group.key, sent.index, &it));
+                let location = broker.location(topic.as_deref(), sent.index);
+                let deliver = |follows_gap| match (&topic, location) {
                     (Ok(topic), Ok(location)) => {
                         if !shards.contains(&location.shard) {
                             shards.push(location.shard);
                         }
-                        self.deliver_one(sent, (topic, location), verified, connection)
+                        self.deliver_one(sent, (topic, location), verified, follows_gap)
                     }
                     (&Err(code), _) | (_, Err(code)) => {
                         PartitionAnswer::refused(sent.index, code).into()
                     }
-                });
+                };
+                pendings.push(gaps::in_order(|| connection.notes(), sequenced, deliver));
             }
         }
         connection.wants(shards.iter().copied());
@@ -168,7 +172,7 @@ impl Request {
         ProducePartition { index, batch }: ProducePartition,
         (topic, location): (&Topic, Location),
         verified: Option<&Verified>,
-        connection: &ConnectionInfo,
+        follows_gap: bool,
     ) -> Pending {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
@@ -180,8 +184,7 @@ impl Request {
         } else {
             Ok(None)
         };
-        let sequenced = header.ok().and_then(|it| Sequenced::of(location, it));
-        gaps::in_order(connection, sequenced, |follows_gap| match guard {
+        match guard {
             Ok(guard) => {
                 let acks = Acks::of(&self.broker, self.acks, self.deadline);
                 PartitionAppend { index, location, batch, guard, follows_gap, acks }
@@ -195,7 +198,7 @@ impl Request {
                 let answer = PartitionAnswer::refused(index, refusal.code);
                 PartitionAnswer { message: Some(refusal.message), ..answer }.into()
             }
-        })
+        }
     }
 
     /// Waits until every batch is due, or the client's patience ends. The frame counts against the

@@ -1,7 +1,10 @@
-//! What is kept for clients: byte rates, fetch sessions, records that they have not taken yet.
+//! What is kept for clients: byte rates, fetch sessions, refused batches, records that they have
+//! not taken yet.
 
 pub mod quota;
 
 pub mod sessions;
+
+pub mod sequence_gaps;
 
 pub mod copies;

@@ -14,6 +14,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 use crate::broker::authorization::audit::Denials;
 use crate::broker::authorization::cache::Cache;
 use crate::broker::clients::quota::Limits;
+use crate::broker::clients::sequence_gaps::SequenceGaps;
 use crate::broker::clients::sessions::Sessions;
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::coordinators::Coordinators;
@@ -99,6 +100,8 @@ pub struct BrokerShard {
     pub(crate) denials: RefCell<Denials>,
     /// What clients fetch.
     pub(crate) sessions: RefCell<Sessions>,
+    /// The batches that its partitions have refused.
+    pub(crate) sequence_gaps: RefCell<SequenceGaps>,
     /// Memory for the next answers to Produce.
     pub(crate) spare: RefCell<BytesMut>,
     /// The turn of large requests.
@@ -149,6 +152,7 @@ impl BrokerShard {
             decisions: RefCell::new(Cache::new(&TopicId::random().0)),
             denials: RefCell::default(),
             sessions: RefCell::new(Sessions::new(slots)),
+            sequence_gaps: RefCell::default(),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
             openings: Openings::new(),

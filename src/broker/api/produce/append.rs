@@ -6,11 +6,12 @@ use std::task::{Context, Poll, ready};
 
 use super::acks::{self, Acks};
 use super::answers::{accepted, failed, timed_out, with_log_start};
-use super::gaps::may_begin_anywhere;
+use super::gaps;
 use crate::broker::api::transactions::VerificationGuard;
+use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::{Asked, Unresponsive};
-use crate::broker::state::routing::{Location, UNRESPONSIVE};
+use crate::broker::state::routing::Location;
 use crate::format::batch::RecordBatch;
 use crate::log::{AppendError, AppendOrigin};
 use crate::shard::StoredWait;
@@ -25,7 +26,7 @@ pub struct PartitionAppend {
     pub batch: Result<RecordBatch, AppendError>,
     /// If the transaction's coordinator has verified it.
     pub guard: Option<VerificationGuard>,
-    /// Whether an earlier batch of its producer was refused, and has yet to come again.
+    /// Whether its connection has refused the batch before it.
     pub follows_gap: bool,
     pub acks: Acks,
 }
@@ -65,6 +66,16 @@ impl PartitionAppend {
     }
 
     fn append_now(self, broker: &Rc<BrokerShard>) -> Pending {
+        let header = self.batch.as_ref().ok().map(RecordBatch::header);
+        let sequenced = header.and_then(|it| Sequenced::of(self.location.topic, self.index, it));
+        let noted = || broker.sequence_gaps.borrow_mut();
+        gaps::in_order(noted, sequenced, |follows_gap| {
+            let follows_gap = follows_gap || self.follows_gap;
+            PartitionAppend { follows_gap, ..self }.append_or_refuse(broker)
+        })
+    }
+
+    fn append_or_refuse(self, broker: &Rc<BrokerShard>) -> Pending {
         let PartitionAppend { index, location, batch, guard, follows_gap, acks } = self;
         let partition = match broker.partition(location) {
             Ok(partition) => partition,
@@ -73,8 +84,8 @@ impl PartitionAppend {
         if let Err(code) = acks.check(broker, location) {
             return with_log_start(&partition, acks::refusal(broker, location, code)).into();
         }
-        if follows_gap && batch.as_ref().is_ok_and(|it| may_begin_anywhere(&partition, it.header()))
-        {
+        let is_unknown = |it: &RecordBatch| gaps::may_begin_anywhere(&partition, it.header());
+        if follows_gap && batch.as_ref().is_ok_and(is_unknown) {
             return timed_out(index).into();
         }
         let appended = batch.and_then(|batch| {
@@ -117,11 +128,19 @@ impl Pending {
         self.due.is_none()
     }
 
-    /// Whether the batch was refused in the place of a shard that is unresponsive.
-    pub fn is_unsent(&self) -> bool {
+    /// Whether the batch is refused already, with an error after which clients try again.
+    pub fn will_be_sent_again(&self) -> bool {
         match &self.due {
             Some(due) => matches!(due, Due::There(Asked::Unsent)),
-            None => matches!(self.answer.error, UNRESPONSIVE | ErrorCode::NotEnoughReplicas),
+            None => matches!(
+                self.answer.error,
+                ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::UnknownTopicId
+                    | ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::RequestTimedOut
+                    | ErrorCode::NotEnoughReplicas
+                    | ErrorCode::KafkaStorageError
+            ),
         }
     }
 }

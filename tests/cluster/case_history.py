@@ -108,7 +108,8 @@ def run_checker(cluster, arguments):
     command = [sys.executable, Path(__file__).with_name("main.py"), "--binary", cluster.binary]
     command += f"--history uringlog --controllers 1 --minutes 0.001 {arguments}".split()
     command += ["--cores", "0", "--patience", str(lib.DEADLINE_S)]
-    subprocess.run(["setpriv", "--pdeathsig", "KILL", *command], check=True)
+    command = ["setpriv", "--pdeathsig", "KILL", *command]
+    subprocess.run(command, check=True, timeout=5 * lib.DEADLINE_S)
 
 
 @case(quick=True, needs=NOTHING)

@@ -307,7 +307,8 @@ def passes(given, work):
     with contextlib.ExitStack() as stack:
         if given.history == "secured":
             stack.enter_context(secured.certificates(work / "lock", list(map(host_of, ids))))
-        cluster, is_passed = HostedCluster(work, given.binary, layout_of(given)), False
+        cluster = HostedCluster(work, given.binary, layout_of(given), "full_disk" in given.faults)
+        is_passed = False
         stack.callback(lambda: cluster.release(is_kept=given.keep or not is_passed))
         run = Run(stack.enter_context(cluster), given)
         try:

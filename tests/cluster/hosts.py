@@ -1,4 +1,4 @@
-"""A cluster whose nodes each have a network namespace, and whose brokers each have a file system.
+"""A cluster whose nodes each have a network namespace, and whose brokers may have a file system.
 
 This process is in a network and a mount namespace of its own, with the bridge and the clients. So
 the host sees no link, rule or mount, and the kernel takes all away with the last process.
@@ -22,6 +22,7 @@ UNSHARE = ["unshare", "--net", "--mount", *([] if os.geteuid() == 0 else ["--map
 PORT, CLIENTS = 9092, 254
 DISK_BYTES = 400 << 20
 ADMIN_TIMEOUT_S = 10
+COMMAND_TIMEOUT_S = 120
 
 
 def host_of(node_id):
@@ -31,8 +32,14 @@ def host_of(node_id):
 
 def run(*command, stdin=None):
     command = [*map(str, command)]
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{command}: {done.stderr}"
+    # Unlike `subprocess.run`, this does not wait for a process that is stuck in the kernel.
+    pipe = subprocess.PIPE
+    process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+    try:
+        said = process.communicate(stdin, COMMAND_TIMEOUT_S)[1]
+    finally:
+        process.kill()
+    assert process.returncode == 0, f"{command}: {said}"
 
 
 def obstacle():
@@ -97,13 +104,26 @@ class Network:
             yield
 
 
-class Disk:
-    """ext4 in memory, so that a sync waits for nobody else's. Without the right to a loop device
-    it is a tmpfs."""
+class Folder:
+    kind = "plain folders"
 
-    def __init__(self, image, folder):
+    def __init__(self, folder):
         self.folder = folder
         folder.mkdir(parents=True)
+
+    def wipe(self):
+        for path in self.folder.iterdir():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+    def release(self, is_kept):
+        pass
+
+
+class Disk(Folder):
+    """ext4 in memory, which can be filled. Without the right to a loop device it is a tmpfs."""
+
+    def __init__(self, image, folder):
+        super().__init__(folder)
         try:
             run("mkfs.ext4", "-q", "-m0", "-b4096", "-Ohas_journal", image, f"{DISK_BYTES >> 10}k")
             run("mount", "-o", "loop", image, folder)
@@ -112,10 +132,6 @@ class Disk:
             run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", folder)
             self.kind = "tmpfs"
         self.wipe()
-
-    def wipe(self):
-        for path in self.folder.iterdir():
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
 
     @contextlib.contextmanager
     def full(self):
@@ -142,8 +158,12 @@ class Disk:
 
 
 class HostedCluster(Cluster):
-    def __init__(self, work, binary, layout):
+    """Loop devices are the host's, and `mount` waits for every one that hangs. So only a run that
+    `fills_disks` has any."""
+
+    def __init__(self, work, binary, layout, fills_disks):
         super().__init__(work, binary, layout)
+        self.fills_disks = fills_disks
         self.memory = self.work / "memory"
         self.memory.mkdir(parents=True)
         run("mount", "-t", "tmpfs", "tmpfs", self.memory)
@@ -172,7 +192,8 @@ class HostedCluster(Cluster):
             node.wrapper = self.network.inside(node.id)
         for node in self.brokers:
             shutil.rmtree(node.data, ignore_errors=True)
-            self.disks[node] = Disk(self.memory / f"disk-{node.id}", node.data)
+            image = self.memory / f"disk-{node.id}"
+            self.disks[node] = Disk(image, node.data) if self.fills_disks else Folder(node.data)
             self.wipe(node)
 
     def wipe(self, node):

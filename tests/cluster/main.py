@@ -144,6 +144,7 @@ def run_sample(_, work):
 
 def main():
     given = options()
+    sys.stdout.reconfigure(line_buffering=True)
     if given.list:
         print("\n".join(it.name for it in chosen(given)))
         return 0

@@ -417,7 +417,7 @@ def dead_clients(steps):
     name = steps.group("dead")
     one = steps.transactions(name)
     for timeout in (0, -1, 900_001):
-        code, *_ = raw.init_producer(one, steps.group("times"), timeout)
+        code, *_ = raw.init_producer(one, name, timeout)
         steps.note(f"a transaction's time of {timeout} ms", code)
     _, producer, epoch = raw.init_producer(one, name, 1_000)
     steps.note("a partition joins", raw.add_partition(one, name, producer, epoch, "plain", 0))
@@ -437,6 +437,8 @@ def dead_clients(steps):
 
 # What Kafka 4.3.1 answers, as --beside shows; but for giant metadata, where limits are our own, and
 # for more partitions of internal topics, with which Kafka looks for groups elsewhere after a restart.
+# In a cluster Kafka's controller decides about those.
+MORE_INTERNAL = lib.INVALID_PARTITIONS if lib.REPLICAS == 1 else 0
 EXPECTED = {
     "strangers": {
         "a commit of its own": 0,
@@ -511,12 +513,12 @@ EXPECTED = {
         "a damaged one of an admin client for __consumer_offsets": 2,
         "deletion of records of __consumer_offsets": 17,
         "creation of __consumer_offsets": [36],
-        "more partitions of __consumer_offsets, only looked at": 37,
+        "more partitions of __consumer_offsets, only looked at": MORE_INTERNAL,
         "a batch for __transaction_state": 17,
         "a damaged one of an admin client for __transaction_state": 2,
         "deletion of records of __transaction_state": 17,
         "creation of __transaction_state": [36],
-        "more partitions of __transaction_state, only looked at": 37,
+        "more partitions of __transaction_state, only looked at": MORE_INTERNAL,
         "an internal partition joins a transaction": 29,
         "creation of __cluster_metadata": [42],
         "a batch for __cluster_metadata": 3,

@@ -28,7 +28,8 @@ from lib import Refused
 from java import Tools
 
 PARTITIONS = 6
-SESSION_MS = 6000
+# In a cluster a member has to outlast the session of a killed coordinator.
+SESSION_MS = 6000 if lib.REPLICAS == 1 else 15000
 PARTS = ("sharing", "static", "change", "regex", "grown", "python", "java")
 # What ways there are: label, the members' settings.
 WAYS = {

@@ -51,7 +51,7 @@ class Client:
         topic = lib.topic_name(label)
         admin = AIOKafkaAdminClient(bootstrap_servers=self.bootstrap)
         await admin.start()
-        await admin.create_topics([NewTopic(topic, PARTITIONS, 1)])
+        await admin.create_topics([NewTopic(topic, PARTITIONS, lib.REPLICAS)])
         await admin.close()
         return topic
 

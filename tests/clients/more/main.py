@@ -6,9 +6,9 @@ side.
   scripts/more-clients --only uringlog  one column; the others' results are kept
   scripts/more-clients --table          only writes the table, from the results that are there
 
-Each client has a new server of its own (uringlog with 1, 2 and 4 shards) and leaves
-results/more-clients/CLIENT.json. The exit status is 1 when something passes against Kafka and not
-against uringlog.
+Each client has a new server of its own (uringlog with 1, 2 and 4 shards, or three brokers) and
+leaves results/more-clients/CLIENT.json. The exit status is 1 when something passes against Kafka
+and not against uringlog.
 """
 
 import argparse
@@ -28,12 +28,15 @@ sys.path.insert(0, str(HERE.parent))
 
 import lib  # noqa: E402
 import server  # noqa: E402
+import three_brokers  # noqa: E402
 import tools  # noqa: E402
 
 RESULTS = lib.ROOT / "results" / "more-clients"
 SHARDS = {"uringlog": 1, "uringlog-2": 2, "uringlog-4": 4}
-BROKERS = ("kafka", *SHARDS)
-TITLES = "Kafka | uringlog | 2 shards | 4 shards"
+CLUSTER = "cluster"
+OURS = (*SHARDS, CLUSTER)
+BROKERS = ("kafka", *OURS)
+TITLES = "Kafka | uringlog | 2 shards | 4 shards | 3 brokers"
 CELL_S = 900
 # As scripts/kafka starts Kafka.
 SETTINGS = (
@@ -61,6 +64,8 @@ CLIENTS = {
 def broker(name, work, binary):
     if name == "kafka":
         return server.StockKafka(work / "kafka", 1)
+    if name == CLUSTER:
+        return three_brokers.Cluster(work / "cluster", binary, 2, SETTINGS)
     return server.Uringlog(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], SETTINGS)
 
 
@@ -98,9 +103,10 @@ def run(client, command, name, arguments):
     with tempfile.TemporaryDirectory(prefix="uringlog-more-", dir=arguments.work) as work:
         target = broker(name, Path(work), arguments.binary)
         log = RESULTS / f"{client}-{name}.log"
-        target.start()
-        began = time.monotonic()
+        os.environ["TEST_REPLICAS"] = "3" if name == CLUSTER else "1"
         try:
+            target.start()
+            began = time.monotonic()
             status = run_program([*command, target.bootstrap, str(arguments.records)], log)
             seconds = round(time.monotonic() - began)
             ended, _ = target.stop()
@@ -143,7 +149,7 @@ def passes(checks):
 
 def worse(found):
     """What passes with Kafka and not with uringlog."""
-    ours = [found[name]["checks"] for name in SHARDS if name in found] or [{}]
+    ours = [found[name]["checks"] for name in OURS if name in found] or [{}]
     theirs = found.get("kafka", {}).get("checks", {})
     passed = [it for it, outcome in theirs.items() if outcome == "pass"]
     return [it for it in passed if any(checks.get(it) != "pass" for checks in ours)]
@@ -163,7 +169,8 @@ def table():
         "# More clients",
         "",
         "Made by `scripts/more-clients`: the same program against stock Apache Kafka 4.3.1 (one",
-        "node) and against uringlog. A cell holds the checks that passed, those that",
+        "node) and against uringlog. Three brokers have three replicas of every topic.",
+        "A cell holds the checks that passed, those that",
         "were made, the records that were moved and compared, and the seconds (on a machine that",
         "does other work: no measure of speed). `none` stands for what a client does not have.",
         "",

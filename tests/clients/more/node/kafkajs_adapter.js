@@ -57,7 +57,7 @@ function adapterOf (parts) {
     hasTransactions: true,
     async create (topic, numPartitions) {
       await connected
-      const topics = [{ topic, numPartitions, replicationFactor: 1 }]
+      const topics = [{ topic, numPartitions, replicationFactor: -1 }]
       await admin.createTopics({ topics, ...parts.createOptions })
       // Leaders may not be known yet: kafkajs would send again what they had taken already.
       await until(async () => {

@@ -115,7 +115,7 @@ run({
   codecs: ['none', 'gzip', 'snappy', 'lz4', ...(zlib.zstdCompressSync ? ['zstd'] : [])],
   hasTransactions: true,
   async create (topic, partitions) {
-    await admin.createTopics({ topics: [topic], partitions, replicas: 1 })
+    await admin.createTopics({ topics: [topic], partitions, replicas: -1 })
     await until(async () => {
       try {
         await listed(topic, -1n)

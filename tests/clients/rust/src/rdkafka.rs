@@ -76,7 +76,7 @@ impl Run {
     async fn topic(&self, label: &str) -> Outcome<String> {
         let name = name(label);
         let admin: AdminClient<DefaultClientContext> = self.config().create()?;
-        let wanted = NewTopic::new(&name, number(PARTITIONS), TopicReplication::Fixed(1));
+        let wanted = NewTopic::new(&name, number(PARTITIONS), TopicReplication::Fixed(-1));
         for made in admin.create_topics(&[wanted], &AdminOptions::new()).await? {
             made.map_err(|(topic, code)| format!("{topic}: {code}"))?;
         }

@@ -49,7 +49,7 @@ fn as_sent(partition: usize, one: Record) -> Outcome<Sent> {
 async fn topic(client: &Client, label: &str) -> Outcome<String> {
     let name = name(label);
     let partitions = i32::try_from(PARTITIONS)?;
-    client.controller_client()?.create_topic(&name, partitions, 1, TIMEOUT_MS).await?;
+    client.controller_client()?.create_topic(&name, partitions, -1, TIMEOUT_MS).await?;
     Ok(name)
 }
 

@@ -34,7 +34,7 @@ func (c *client) Version() string {
 func (c *client) Codecs() []string { return []string{"none", "gzip", "snappy", "lz4", "zstd"} }
 
 func (c *client) Create(topic string, partitions int) error {
-	config := kafka.TopicConfig{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}
+	config := kafka.TopicConfig{Topic: topic, NumPartitions: partitions, ReplicationFactor: -1}
 	request := &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{config}}
 	answer, err := c.kafka.CreateTopics(context.Background(), request)
 	if err != nil {

@@ -49,7 +49,7 @@ func (c *client) Version() string {
 func (c *client) Codecs() []string { return []string{"none", "gzip", "snappy", "lz4", "zstd"} }
 
 func (c *client) Create(topic string, partitions int) error {
-	detail := &sarama.TopicDetail{NumPartitions: int32(partitions), ReplicationFactor: 1}
+	detail := &sarama.TopicDetail{NumPartitions: int32(partitions), ReplicationFactor: -1}
 	return c.admin.CreateTopic(topic, detail, false)
 }
 

@@ -125,6 +125,29 @@ def two_tries_of_a_commit_that_are_verified_together_both_succeed(cluster):
 
 
 @case(needs=LEADING)
+def a_partition_that_is_elected_during_a_verification_asks_for_a_retry(cluster):
+    make_leader(cluster, TRANSACTIONS, 3)
+    topics, producer = [cluster.topic([[1, 2]]), cluster.topic([[2, 1]])], Transactor(cluster)
+    leader, _, coordinator = cluster.brokers
+    for topic in topics:
+        cluster.admin.produce(topic, 0, [b"ready"])
+    cluster.admin.move(topics[1], [[1, 2]])
+    coordinator.pause()
+    with ThreadPoolExecutor() as pool:
+        fields = producer.request(topics, 0, b"first")
+        answer = pool.submit(ask, leader.address, "Produce", 12, **fields)
+        # Nothing tells that the request is waiting for the coordinator.
+        time.sleep(0.5)
+        cluster.admin.elect(topics[1])
+        view = cluster.admin.through(leader.address)
+        view.wait_for(topics[1], lambda it: it.leader == leader.id, "the election")
+        coordinator.resume()
+    code = answer.result().Responses[1].PartitionResponses[0].ErrorCode
+    # It is taken if the request has come only after the election.
+    assert code in (NOT_LEADER_OR_FOLLOWER, 0), code
+
+
+@case(needs=LEADING)
 def a_marker_goes_to_the_next_leader_when_the_first_hangs(cluster):
     topic, producer = cluster.topic([[3, 2, 1]]), Transactor(cluster)
     make_leader(cluster, TRANSACTIONS, 1, [2])

@@ -126,10 +126,7 @@ class Transactor:
     def write(self, topic, partition, value, adds=True):
         if adds and not self.is_version_2:
             self.add(topic, partition)
-        producer = *self.producer.values(), self.sequences[topic, partition]
-        data = [{"Index": partition, "Records": replicas.batch_of([value], producer, True)}]
-        fields = {"TransactionalId": self.id, "Acks": -1, "TimeoutMs": 20_000}
-        fields["TopicData"] = [{"Name": topic, "PartitionData": data}]
+        fields = self.request([topic], partition, value)
         request = "Produce", 12 if self.is_version_2 else 11
 
         def call():
@@ -138,6 +135,17 @@ class Transactor:
 
         patiently(call)
         self.sequences[topic, partition] += 1
+
+    def request(self, topics, partition, value):
+        """The fields of a Produce with the next batch for this partition of each topic."""
+
+        def part(topic):
+            producer = *self.producer.values(), self.sequences[topic, partition]
+            data = [{"Index": partition, "Records": replicas.batch_of([value], producer, True)}]
+            return {"Name": topic, "PartitionData": data}
+
+        fields = {"TransactionalId": self.id, "Acks": -1, "TimeoutMs": 20_000}
+        return {**fields, "TopicData": list(map(part, topics))}
 
     def commit_offset(self, group, offset, adds=True):
         if adds and not self.is_version_2:

@@ -137,7 +137,8 @@ impl Request {
             for sent in partitions.by_ref().take(group.partitions) {
                 let header = BatchHeader::decode(&sent.batch).ok();
                 let sequenced = header.and_then(|it| Sequenced::of(&group.key, sent.index, &it));
-                let location = broker.location(topic.as_deref(), sent.index);
+                let routed = txns.check_routed(pendings.len());
+                let location = routed.and_then(|()| broker.location(topic.as_deref(), sent.index));
                 let deliver = |follows_gap| match (&topic, location) {
                     (Ok(topic), Ok(location)) => {
                         if !shards.contains(&location.shard) {

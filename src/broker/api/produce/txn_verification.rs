@@ -31,9 +31,16 @@ const ABORTABLE_FROM: i16 = 11;
 /// First version whose batches add their partition to the transaction.
 const ADDS_FROM: i16 = 12;
 
-/// What the coordinator says of the partitions that asked; nobody else is in here.
+/// Errors of batches that could not be routed, by their places in the request.
+type Unrouted = BTreeMap<usize, ErrorCode>;
+
+/// The outcome of a [`Question`].
 #[derive(Default, Debug)]
-pub struct Verified(BTreeMap<TopicPartition, Result<VerificationGuard, Refusal>>);
+pub struct Verified {
+    /// What the coordinator says of the partitions that asked; nobody else is in here.
+    words: BTreeMap<TopicPartition, Result<VerificationGuard, Refusal>>,
+    unrouted: Unrouted,
+}
 
 /// What the coordinator is asked.
 pub struct Question {
@@ -41,6 +48,7 @@ pub struct Question {
     version: i16,
     producer: Producer,
     partitions: BTreeMap<TopicPartition, Location>,
+    unrouted: Unrouted,
 }
 
 impl Verified {
@@ -49,7 +57,15 @@ impl Verified {
     /// # Errors
     /// Why the partition may not take its batch.
     pub fn of(&self, partition: &TopicPartition) -> Result<Option<VerificationGuard>, Refusal> {
-        self.0.get(partition).cloned().transpose()
+        self.words.get(partition).cloned().transpose()
+    }
+
+    /// A partition that this broker has begun to lead since the question was left out of it.
+    ///
+    /// # Errors
+    /// Why the batch at this place in the request could not be routed then.
+    pub fn check_routed(&self, place: usize) -> Result<(), ErrorCode> {
+        self.unrouted.get(&place).map_or(Ok(()), |code| Err(*code))
     }
 }
 
@@ -72,18 +88,21 @@ impl Question {
             caller.check(Operation::Write, Resource::TransactionalId(id))?;
         }
         let mut producer: Option<Producer> = None;
-        let mut asking = BTreeMap::new();
-        let mut partitions = frame.partitions.iter();
+        let (mut asking, mut unrouted) = (BTreeMap::new(), Unrouted::new());
+        let mut partitions = frame.partitions.iter().enumerate();
         for group in &frame.topics {
             let topic = caller.topic(Operation::Write, &group.key);
-            for sent in partitions.by_ref().take(group.partitions) {
+            for (place, sent) in partitions.by_ref().take(group.partitions) {
                 let Some(header) = transactional(&sent.batch) else { continue };
                 let its = Producer { id: header.producer_id, epoch: header.producer_epoch };
                 if *producer.get_or_insert(its) != its {
                     return Err(ErrorCode::InvalidProducerIdMapping);
                 }
                 let location = broker.location(topic.as_deref(), sent.index);
-                let (Ok(topic), Ok(location)) = (&topic, location) else { continue };
+                let (Ok(topic), Ok(location)) = (&topic, location) else {
+                    unrouted.extend(location.err().map(|code| (place, code)));
+                    continue;
+                };
                 let is_open_here = location.shard == broker.shard
                     && broker
                         .led_partition(location)
@@ -98,14 +117,14 @@ impl Question {
         let producer = producer.filter(|_| !asking.is_empty());
         Ok(producer.map(|producer| {
             let id: TransactionalId = id.as_str().into();
-            Question { id, version, producer, partitions: asking }
+            Question { id, version, producer, partitions: asking, unrouted }
         }))
     }
 
     /// Asks the partitions where the producer stands, behind the batches that went there before,
     /// then the coordinator for those that it has no open transaction on.
     pub async fn put(self, broker: &BrokerShard) -> Verified {
-        let Question { id, version, producer, partitions } = self;
+        let Question { id, version, producer, partitions, unrouted } = self;
         let locations = partitions.values().map(|location| (Ok(*location), producer.id));
         let states = broker.visit_led(locations, async |_, it, id| Ok(it.producer_state(id))).await;
         let asking = partitions.into_keys().zip(states);
@@ -120,7 +139,7 @@ impl Question {
         let names = words.iter().filter(|(_, before)| before.is_ok()).map(|(name, _)| name.clone());
         let names: BTreeSet<_> = names.collect();
         if names.is_empty() {
-            return Verified(words);
+            return Verified { words, unrouted };
         }
         let answer = members(broker, (&id, producer), &names, joining).await;
         for name in names {
@@ -131,7 +150,7 @@ impl Question {
             };
             words.insert(name, Err(as_produce(code, version)));
         }
-        Verified(words)
+        Verified { words, unrouted }
     }
 }
 

@@ -21,6 +21,7 @@ from protocol import Connections, ask
 from readers import Reader
 
 NOT_ENOUGH_REPLICAS, TRANSACTION_COORDINATOR_FENCED, TRANSACTION_ABORTABLE = 19, 52, 120
+OUT_OF_ORDER_SEQUENCE = 45
 ON_EACH_BROKER = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
 
 
@@ -145,6 +146,18 @@ def a_partition_that_is_elected_during_a_verification_asks_for_a_retry(cluster):
     code = answer.result().Responses[1].PartitionResponses[0].ErrorCode
     # It is taken if the request has come only after the election.
     assert code in (NOT_LEADER_OR_FOLLOWER, 0), code
+
+
+@case(quick=True, needs=LEADING)
+def a_transaction_of_version_2_begins_with_its_first_batch_at_any_leader(cluster):
+    topic, producer = cluster.topic([[1, 2, 3]]), Transactor(cluster)
+    producer.sequences[topic, 0] = 1
+    assert refusal(producer.write, topic, 0, b"second") == OUT_OF_ORDER_SEQUENCE
+    producer.sequences.clear()
+    for value in (b"first", b"second"):
+        producer.write(topic, 0, value)
+    producer.end(True)
+    assert committed_values(cluster, topic) == [b"first", b"second"]
 
 
 @case(needs=LEADING)

@@ -89,8 +89,11 @@ impl PartitionAppend {
             return timed_out(index).into();
         }
         let appended = batch.and_then(|batch| {
-            let holds = guard
-                .is_some_and(|it| it.holds(partition.producer_state(batch.header().producer_id)));
+            let state = || partition.producer_state(batch.header().producer_id);
+            if guard == Some(VerificationGuard::ForTheEpoch) && state().is_none() {
+                gaps::check_first_of_epoch(batch.header())?;
+            }
+            let holds = guard.is_some_and(|it| it.holds(state()));
             let origin = if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified };
             partition.append_guarded(batch, origin)
         });

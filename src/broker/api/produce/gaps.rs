@@ -8,7 +8,9 @@ use std::cell::RefMut;
 use super::append::Pending;
 use crate::broker::clients::sequence_gaps::{SequenceGaps, Sequenced};
 use crate::format::batch::BatchHeader;
+use crate::log::AppendError;
 use crate::shard::Partition;
+use crate::units::Sequence;
 
 /// Delivers a batch, told whether it follows one of the `gaps`, and notes if it leaves one.
 pub fn in_order<'a>(
@@ -23,6 +25,24 @@ pub fn in_order<'a>(
         gaps().refuse(sequenced);
     }
     pending
+}
+
+/// In transaction version 2 every transaction has a new epoch, so its first batch can be told even
+/// from a producer that the log doesn't know, and wherever the batch before was refused.
+///
+/// # Errors
+/// [`AppendError::OutOfOrderSequence`], after which the client sends its batches again.
+pub fn check_first_of_epoch(header: &BatchHeader) -> Result<(), AppendError> {
+    let BatchHeader { producer_id, producer_epoch: epoch, base_sequence: found, .. } = *header;
+    match found {
+        Sequence(0) => Ok(()),
+        _ => Err(AppendError::OutOfOrderSequence {
+            producer_id,
+            epoch,
+            expected: Sequence(0),
+            found,
+        }),
+    }
 }
 
 /// Otherwise the log itself sees a gap, and says so as Kafka does.

@@ -215,9 +215,18 @@ impl BrokerShard {
 
     /// Has these partitions of this shard opened, and waits a while for that.
     pub(crate) async fn open_all(&self, locations: impl IntoIterator<Item = Location>) {
+        self.open_within(WAIT_MAX, locations).await;
+    }
+
+    /// The same with another limit, which counts from when a partition was first asked for.
+    pub(crate) async fn open_within(
+        &self,
+        limit: Duration,
+        locations: impl IntoIterator<Item = Location>,
+    ) {
         let asked = locations
             .into_iter()
-            .filter_map(|location| Some((location, self.prioritize(location)? + WAIT_MAX)));
+            .filter_map(|location| Some((location, self.prioritize(location)? + limit)));
         for (location, until) in Vec::from_iter(asked) {
             if Instant::now() < until && self.is_pending(location.topic, location.partition) {
                 let _ = tokio::time::timeout_at(until, self.when_open(location, |_| ())).await;

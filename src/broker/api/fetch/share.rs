@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
@@ -20,6 +21,10 @@ use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEnd, FetchPartition, FetchRequest, PartitionAnswer, Records,
 };
+
+/// How long a follower waits for partitions that are being made. Producers of all its other
+/// partitions wait with it; but an error makes Apache Kafka leave a partition out for a second.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_millis(30);
 
 /// The partitions of a request that one shard has, in the request's order.
 pub struct Share {
@@ -84,7 +89,11 @@ pub enum RemoteRead {
 impl Share {
     /// One pass over the partitions.
     pub async fn read(&self, broker: &BrokerShard) -> Vec<Reading<ReadSlice>> {
-        broker.open_all(self.wanted.iter().map(|wanted| wanted.location)).await;
+        let locations = self.wanted.iter().map(|wanted| wanted.location);
+        match self.reader {
+            Reader::Consumer(_) => broker.open_all(locations).await,
+            Reader::Follower(_) => broker.open_within(FOLLOWER_WAIT_MAX, locations).await,
+        }
         let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
         let is_new = self.is_new.swap(false, Ordering::Relaxed);
         for wanted in &self.wanted {

@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::join_all;
+
 use crate::broker::control::log_loader::LoadFailure;
 use crate::broker::control::replica_loader::{Loaded, ReplicaLoader};
 use crate::broker::control::roles::{self, is_own};
@@ -25,6 +27,9 @@ use crate::disk::{DiskError, Place};
 use crate::shard::{Partition, PartitionSpec, runtime};
 use crate::units::{PartitionId, TopicId};
 
+/// Each retirement syncs the data directory, and every later image waits, elections included.
+const RETIRED_AT_ONCE: usize = 32;
+
 /// The first phase: frees the folder names of all that this node no longer has.
 pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
     let before = broker.image();
@@ -35,8 +40,8 @@ pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
     let gone = gone(broker, &before, image);
     // None of them is opened while the others are waited for.
     gone.iter().for_each(|(topic, number)| cancel(broker, (topic.id, *number)));
-    for (topic, number) in gone {
-        retire(broker, topic, number).await;
+    for some in gone.chunks(RETIRED_AT_ONCE) {
+        join_all(some.iter().map(|(topic, number)| retire(broker, topic, *number))).await;
         runtime::yield_to_reactor().await;
     }
     broker.replicas.journaled.borrow_mut().retain(|_, record| !broker.engine.pass_record(*record));

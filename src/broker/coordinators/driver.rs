@@ -74,6 +74,8 @@ pub struct Driver<C: Coordinator> {
     told: RefCell<Vec<C::Request>>,
     /// Whether the last load has failed.
     has_failed: Cell<bool>,
+    /// How often the state was thrown away.
+    reloads: Cell<u64>,
     tickets: Cell<u64>,
     /// Where the last batch that the state knows of is due, and what has become of it.
     last_write: RefCell<Option<(Offset, HighWatermarkWait)>>,
@@ -104,6 +106,7 @@ impl<C: Coordinator> Driver<C> {
             waiting: RefCell::default(),
             told: RefCell::default(),
             has_failed: Cell::new(false),
+            reloads: Cell::new(0),
             tickets: Cell::new(0),
             last_write: RefCell::default(),
             changed: Notify::new(),
@@ -118,6 +121,11 @@ impl<C: Coordinator> Driver<C> {
         let has_resigned = self.service.cluster.is_some()
             && self.partition.leadership() != Some(self.leadership.epoch);
         (!has_resigned && !self.is_ended()).then_some(self.leadership)
+    }
+
+    /// Changes whenever a load begins that finds out anew what is left to do.
+    pub fn reloads(&self) -> u64 {
+        self.reloads.get()
     }
 
     /// The leadership is over: whoever waits is told, and [`Driver::run`] ends.
@@ -469,6 +477,7 @@ impl<C: Coordinator> Driver<C> {
                 return;
             }
             *state = State::Loading;
+            self.reloads.update(|it| it + 1);
         }
         let why = match self.service.cluster {
             Some(_) => error.replica_message(),

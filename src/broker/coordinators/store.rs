@@ -69,6 +69,11 @@ impl<C: Coordinator> Store<C> {
         self.drivers.borrow().get(&id)?.leadership()
     }
 
+    /// How often it was loaded again in that leadership, after a write had failed.
+    pub fn reloads(&self, id: PartitionId) -> Option<u64> {
+        self.drivers.borrow().get(&id).map(|it| it.reloads())
+    }
+
     /// Waits a while if the coordinator of a partition is being loaded.
     pub async fn await_load(&self, id: PartitionId) {
         let driver = self.drivers.borrow().get(&id).cloned();

@@ -26,10 +26,13 @@ pub(super) fn start(broker: &Rc<BrokerShard>, coordinator: PartitionId, due: Mar
     let log = broker.open_partition(leadership.topic, coordinator);
     let marker = due.marker(log.map_or(LeaderEpoch(0), |it| it.leader_epoch()));
     let (broker, round) = (broker.clone(), broker.coordinators.marker_rounds.begin(due.id.clone()));
+    // The task of the next load may begin late, and must not find the transaction over.
+    let reloads = broker.coordinators.transactions.reloads(coordinator);
     runtime::spawn(async move {
         let is_current = || {
             broker.coordinators.marker_rounds.is_current(&due.id, round)
                 && broker.coordinators.transactions.leadership(coordinator) == Some(leadership)
+                && broker.coordinators.transactions.reloads(coordinator) == reloads
         };
         finish(&broker, coordinator, (&due, marker), is_current).await;
         broker.coordinators.marker_rounds.end(&due.id, round);

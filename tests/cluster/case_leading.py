@@ -336,11 +336,28 @@ def an_unclean_leader_serves_at_once_and_recovers_with_its_next_isr_change(clust
 
 @case(needs=LEADING)
 def a_last_leader_that_was_wiped_does_not_empty_the_other_replicas(cluster):
+    def wipe(node, _):
+        node.kill()
+        shutil.rmtree(node.data)
+
+    check_last_leader_with_a_loss(cluster, wipe)
+
+
+@case(needs=LEADING)
+def a_last_leader_that_has_lost_its_tail_does_not_cut_the_other_replicas(cluster):
+    def cut_short(node, topic):
+        assert node.stop() == 0
+        for segment in node.folder(topic).glob("*.log"):
+            segment.write_bytes(b"")
+
+    check_last_leader_with_a_loss(cluster, cut_short)
+
+
+def check_last_leader_with_a_loss(cluster, end_and_lose):
     admin, (topic, first, second) = cluster.admin, on_new_nodes(cluster)
     second.kill()
     admin.wait_for_isr(topic, [first.id])
-    first.kill()
-    shutil.rmtree(first.data)
+    end_and_lose(first, topic)
     second.start()
     for _ in range(2):
         first.kill()

@@ -62,10 +62,8 @@ impl ReplicaLoader {
     fn create(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         let (log_dir, name) = (self.log_dir(), self.name(&spec));
         let (state, reached) = (log_dir.startup_state(), self.reached(name));
-        if self.would_empty_the_others(reached) {
-            let why = "its records are gone, and the other replicas would drop theirs if it were \
-                       elected; wait for another leader, or run an unclean election";
-            return Err(why.to_owned().into());
+        if self.would_cut_the_others(reached) {
+            return Err(must_not_lead("its records"));
         }
         if Offset(0) < reached {
             let (topic, partition) = &self.key;
@@ -115,6 +113,10 @@ impl ReplicaLoader {
             Err(error) => return Err(format!("{error}; or wait until another broker leads").into()),
         };
         let (end, directory) = (report.log_end, log.directory());
+        let committed = state.checkpoints.high_watermark(key).unwrap_or_default();
+        if end < committed && self.would_cut_the_others(committed) {
+            return Err(must_not_lead(&format!("its committed records from offset {end} on")));
+        }
         if end < reached {
             tracing::warn!(
                 "replica {}-{} ends at offset {end} and had reached {reached}; it fetches the rest",
@@ -204,10 +206,10 @@ impl ReplicaLoader {
         ranks.iter().any(|rank| rank.contains(&self.shared.node))
     }
 
-    /// Whether a new log in the place of a lost one would become the leader. The controller falls
-    /// back on the last leader even after an unclean stop. No folder is made then, so that the
-    /// next start sees the loss too.
-    fn would_empty_the_others(&self, reached: Offset) -> bool {
+    /// Whether a log that has lost records would become the leader. The controller falls back on
+    /// the last leader even after an unclean stop. No folder is made and no checkpoint is cut then,
+    /// so that the next start sees the loss too.
+    fn would_cut_the_others(&self, reached: Offset) -> bool {
         let assigned = self.registration.directory_of(self.shared.node);
         let is_lost = Offset(0) < reached || assigned != Some(self.log_dir().id());
         self.past != Past::New
@@ -234,6 +236,14 @@ impl ReplicaLoader {
     fn log_dir(&self) -> &LogDir {
         self.shared.log_dir_of(&self.key.0, self.key.1)
     }
+}
+
+fn must_not_lead(lost: &str) -> LoadFailure {
+    let why = format!(
+        "{lost} are gone, and the other replicas would drop theirs if it were elected; wait for \
+         another leader, or run an unclean election"
+    );
+    why.into()
 }
 
 /// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.

@@ -1,4 +1,4 @@
-//! uringlog: Apache Kafka's partition log and wire protocol on io_uring, for one Linux host.
+//! uringlog: Apache Kafka's partition log and wire protocol on io_uring, for Linux.
 //!
 //! The library is the log without the network. One thread runs an [`Engine`] on a data directory
 //! that has Kafka's layout. A [`Partition`] appends record batches and acknowledges each one once

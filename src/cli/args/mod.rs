@@ -60,7 +60,7 @@ pub const DIRECTORY_DEFAULT: &str = "data";
 /// Largest `--batch-bytes`, in bytes.
 pub const BATCH_BYTES_MAX: u32 = 1 << 30;
 
-/// Apache Kafka's partition log and wire protocol on io_uring, for one Linux host.
+/// Apache Kafka's partition log and wire protocol on io_uring, for Linux.
 #[derive(Clone, PartialEq, Debug, Parser)]
 #[command(name = "uringlog", version, about, max_term_width = 100)]
 pub struct CommandLine {

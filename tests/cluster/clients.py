@@ -24,6 +24,8 @@ RETRIABLE = (*PASSING, 9, 13, 56, 88, 100)
 NO_MEMBER = (22, 25, 27, 110, 113)
 MEMBER_ID_REQUIRED = 79
 FENCED = (47, 48, 90)
+# A coordinator that does not know that it was replaced judges by an old state, in Apache Kafka too.
+OF_A_FORMER_COORDINATOR = (*FENCED, 49, 120)
 RETRY_PAUSE_S = 0.3
 LARGE_BYTES = 150_000
 
@@ -45,11 +47,11 @@ class Client:
         self.names = (f"{name}-{number}".encode() for number in itertools.count())
         self.addresses = {}
         self.unanswered = 0
-        self.last_request = self.last_error = None
+        self.last_request = self.last_address = self.last_error = None
         self.done_at = 0
 
     def ask(self, address, api, version, **fields):
-        self.last_request = f"{api} at {address}"
+        self.last_request, self.last_address = f"{api} at {address}", address
         try:
             return self.connections.ask(address, api, version, **fields)
         except OSError:
@@ -186,13 +188,18 @@ class Transactor(Client):
             if end != "abandon":
                 self.end(transaction, commits=end == "commit")
         except lib.Refused as error:
-            if not (self.may_be_fenced and error.code in FENCED):
+            if not self.is_excused(error.code):
                 raise
             end = "abandon"
         self.offsets.append((transaction.outcome, number))
         # In version 1 a request that arrives late would count for the next transaction.
         if end == "abandon" or (self.is_old and self.unanswered > before):
             self.begin_anew()
+
+    def is_excused(self, code):
+        is_stale = self.workload.may_be_stale(self.last_address)
+        is_fenced = self.may_be_fenced and code in FENCED
+        return is_fenced or (is_stale and code in OF_A_FORMER_COORDINATOR)
 
     def write(self, index, name):
         if self.is_old:

@@ -3,6 +3,7 @@
 A fault is a method that does the harm, waits, and undoes it. Those of one round run side by side.
 """
 
+import contextlib
 import random
 import shutil
 import time
@@ -134,9 +135,10 @@ class Fault:
 
     def pause(self, node=None):
         node = node or self.broker
-        node.pause()
-        self.last(node)
-        node.resume()
+        with self.workload.stale(node):
+            node.pause()
+            self.last(node)
+            node.resume()
 
     def full_disk(self):
         self.workload.large_one_in = 10
@@ -146,8 +148,12 @@ class Fault:
 
     def cut_off(self, others, node=None):
         node = node or self.broker
-        with self.network.cut([node.id], others):
+        with self.network.cut([node.id], others), self.apart_from(others, node):
             self.last(node)
+
+    def apart_from(self, others, node):
+        is_stale = set(self.controllers) <= set(others)
+        return self.workload.stale(node) if is_stale else contextlib.nullcontext()
 
     def isolate(self):
         """Clients still reach it, and it does not learn that it leads no more."""
@@ -166,9 +172,10 @@ class Fault:
     def one_way(self):
         brokers, everybody = self.other_brokers, self.other_brokers + self.controllers
         ends = [[self.broker.id], self.chance.choice([brokers, brokers[:1], everybody])]
+        apart = self.apart_from(ends[1], self.broker)
         self.chance.shuffle(ends)
         only_requests = self.chance.random() < 0.5
-        with self.network.dropping(*ends, only_requests):
+        with self.network.dropping(*ends, only_requests), apart:
             self.last(
                 f"no {'requests' if only_requests else 'packets'} from {ends[0]} to {ends[1]}"
             )

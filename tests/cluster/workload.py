@@ -1,5 +1,7 @@
 """The clients of one topic, each on a thread, and the history that they write."""
 
+import contextlib
+import math
 import threading
 import time
 import traceback
@@ -21,6 +23,8 @@ HURRIED = 0.04
 # What they grow to while the run saves CPU time.
 RESTING = 5
 LARGE_ONE_IN = 500
+# How long a broker may need to learn what the controllers have decided without it.
+CATCHING_UP_S = 15
 
 
 class Workload:
@@ -35,6 +39,7 @@ class Workload:
         self.indexes = range(len(partitions))
         self.large_one_in = LARGE_ONE_IN
         self.hurries_until, self.scale = 0, 1
+        self.stale_until = {}
         self.is_over = False
         self.changed = threading.Condition()
         self.failures = []
@@ -72,6 +77,16 @@ class Workload:
         with self.changed:
             self.hurries_until, self.scale = time.monotonic() + seconds, 1
             self.changed.notify_all()
+
+    @contextlib.contextmanager
+    def stale(self, node):
+        """While the node hears nothing from the controllers."""
+        self.stale_until[node.address] = math.inf
+        yield
+        self.stale_until[node.address] = time.monotonic() + CATCHING_UP_S
+
+    def may_be_stale(self, address):
+        return time.monotonic() < self.stale_until.get(address, 0)
 
     def end(self):
         with self.changed:

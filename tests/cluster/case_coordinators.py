@@ -129,6 +129,11 @@ def share_groups_and_streams_groups_outlast_a_time_at_uringlog(cluster):
     assert streams.committed() == 7
     types = listed_at(cluster.node(1))
     assert [types[it.id].lower() for it in (share, streams)] == ["share", "streams"]
+    # Later cases count such groups.
+    beat(share, "ShareGroupHeartbeat", 1, MemberEpoch=-1)
+    for group in (share, streams):
+        names = {"GroupsNames": [group.id]}
+        ask_coordinator(cluster, OFFSETS, lambda it: it.Results[0], "DeleteGroups", 2, **names)
 
 
 @case(quick=True, needs=LEADING)

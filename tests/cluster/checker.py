@@ -37,6 +37,7 @@ COUNTED = {
     "truncations": re.compile(r"to match its leader|Truncating to offset"),
     "replicas given up": re.compile("leaves the ISR"),
 }
+SKIPPED_MARKER = re.compile(r"^.*Couldn't find leader endpoint for partitions.*$", re.MULTILINE)
 OPEN_STATES = ["Ongoing", "PrepareCommit", "PrepareAbort"]
 
 
@@ -290,6 +291,8 @@ class Run:
         for node in self.nodes:
             if node.process and (isinstance(node, Uringlog) or not node.is_running()):
                 print(f"The end of {node.log}:\n{node.said(0)[-2000:]}")
+            for line in SKIPPED_MARKER.findall(node.said(0)) if node.process else []:
+                print(f"{node} has left out a transaction's marker (KAFKA-20734): {line}")
 
 
 def is_planted_loss(error, given):

@@ -220,7 +220,8 @@ def strangers(steps):
         offset = more.pop("offset", 3) if "offset" in more else 3
         steps.note(what, raw.commit(one, group, "plain", offset, **more))
     steps.note("a commit to no topic", raw.commit(one, group, "missing", 1, **own))
-    steps.note("a commit to no group", raw.commit(steps.to("x"), "", "plain", 1))
+    # Like the empty name, "d" belongs to the first of 4 or of 50 partitions.
+    steps.note("a commit to no group", raw.commit(steps.to("d"), "", "plain", 1))
     beat = raw.heartbeat
     steps.note("a stranger's heartbeat", beat(one, group, generation, "stranger"))
     steps.note("a heartbeat without a name", beat(one, group, generation, ""))

@@ -343,7 +343,8 @@ fn segments_that_retention_deleted_do_not_come_back() {
             let (error, start) = client.list_offset("topic", 0, -2);
             assert_eq!(error, 0);
             let first = names(&launch.place().join("topic-0"), |name| name.ends_with(".log"));
-            (0 < start && first[0] == format!("{start:020}.log")).then_some(start)
+            // With two segments left, retention has nothing more to take.
+            (first.len() == 2 && first[0] == format!("{start:020}.log")).then_some(start)
         });
         client.accepted("topic", 0, of(&["last"]));
         let before = names(&launch.place().join("topic-0"), |name| name.ends_with(".log"));

@@ -12,6 +12,8 @@
 //! written to snapshots, which stay what Kafka's would be. A transactional batch may go on with the
 //! producer's open transaction; to begin one here its coordinator must have vouched for it.
 
+mod recall;
+
 mod saved;
 
 use std::collections::BTreeMap;

@@ -52,6 +52,7 @@ mod readers;
 mod released;
 mod repairs;
 mod requests;
+mod resent_batches;
 mod rest;
 mod restarts;
 mod scarce;

@@ -31,6 +31,8 @@ mod epochs;
 
 mod producers;
 
+mod recent_batches;
+
 pub(in crate::log) mod files;
 
 mod report;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::checkpoint_validation::Proven;
 use super::files::Files;
+use super::recent_batches;
 use super::report::{OpenError, RecoveryReport};
 use super::transactions::confirm_active;
 use super::walk::{Replay, Window};
@@ -78,6 +79,8 @@ struct Wanted {
 /// What came out.
 pub(super) struct RebuiltProducers {
     pub producers: Producers,
+    /// The offset of the snapshot that the replay began with, or else the log start.
+    loaded_at: Offset,
     /// Offsets of all `.snapshot` files.
     pub snapshots: BTreeSet<Offset>,
     /// Aborted transactions, by their markers' offsets.
@@ -106,6 +109,7 @@ impl Rebuild<'_, '_> {
         has_transactions: bool,
     ) -> Result<RebuiltProducers, OpenError> {
         let mut known = self.run(listed, txn_indexes)?;
+        self.recall(&mut known.producers, known.loaded_at)?;
         let is_unproven = self.proven.is_none() && self.recovered.recovery_point.is_none();
         let has_any = |it: &&Span| has_transactions || txn_indexes.contains_key(&it.base);
         if let Some(active) = self.spans.last().filter(has_any).filter(|_| is_unproven) {
@@ -124,14 +128,14 @@ impl Rebuild<'_, '_> {
     ) -> Result<RebuiltProducers, OpenError> {
         let wanted = self.wanted();
         let mut snapshots = self.tidy(listed, wanted.recovered.first().copied())?;
-        let (mut at, mut producers) = self.load(&mut snapshots)?;
-        let unsound = self.unsound(at, txn_indexes)?;
-        let mut older = self.load_older(at, unsound, &snapshots)?;
+        let (loaded_at, mut producers) = self.load(&mut snapshots)?;
+        let unsound = self.unsound(loaded_at, txn_indexes)?;
+        let mut older = self.load_older(loaded_at, unsound, &snapshots)?;
         let mut unflushed = self.unflushed(&snapshots)?;
         let mut snapshots: BTreeSet<Offset> = snapshots.into_keys().collect();
         let mut newest = snapshots.last().copied().unwrap_or(self.log_start);
         let end = self.spans.last().map_or(self.log_start, |last| last.end);
-        let mut follows_recovered = false;
+        let (mut at, mut follows_recovered) = (loaded_at, false);
         let (mut aborted, mut aborted_files) = (Vec::new(), BTreeMap::new());
         for span in self.spans {
             let is_recovered = wanted.recovered.contains(&span.base);
@@ -185,7 +189,25 @@ impl Rebuild<'_, '_> {
             }
         }
         producers.replicated(end);
-        Ok(RebuiltProducers { producers, snapshots, aborted, aborted_files })
+        Ok(RebuiltProducers { producers, loaded_at, snapshots, aborted, aborted_files })
+    }
+
+    /// Gives each producer its last five batches, of which the snapshot at `loaded_at` had one.
+    fn recall(&mut self, producers: &mut Producers, loaded_at: Offset) -> Result<(), OpenError> {
+        match self.proven {
+            // The replay has gone on from the durable point.
+            Some(proven) if loaded_at < proven.point.next => {}
+            Some(proven) if loaded_at == proven.point.next => {
+                producers.recall_batches(&proven.producers);
+                producers.recall_unlisted(&proven.producers);
+            }
+            _ if self.log_start < loaded_at => {
+                recent_batches::recall(self.files, self.spans, producers)?;
+            }
+            // All of the log was replayed.
+            _ => {}
+        }
+        Ok(())
     }
 
     /// What was not replayed from its first batch on is as its file says.

@@ -59,6 +59,7 @@ mod scarce;
 mod sessions;
 mod starts;
 mod support;
+mod tiered;
 mod times;
 mod topic_ids;
 mod transaction_damage;

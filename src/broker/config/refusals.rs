@@ -40,8 +40,9 @@ const ROLES: &str = "this server is no controller for other nodes; write broker 
                      Kafka's controllers, or remove it to serve alone";
 const QUORUM: &str = "this server is no member of a quorum; set process.roles=broker to join \
                       these controllers as a broker, or remove it to serve alone";
-const TIERED: &str = "there is no tiered storage, and remote segments would be out of reach; \
-                      remove it to serve from the local disk alone";
+const TIERED: &str = "there is no tiered storage; keep tiered topics on Apache Kafka. Without this \
+                      setting the other topics are served, and partitions with remote segments \
+                      stay offline";
 const REPORTERS: &str = "Java plugins can't be loaded; scrape /metrics (--http)";
 const LONG_MAX: &[&str] = &["9223372036854775807"];
 

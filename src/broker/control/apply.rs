@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use crate::broker::background::syncs;
 use crate::broker::control::{replicas, roles};
 use crate::broker::files::checkpoints::Folder;
-use crate::broker::files::deletion;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
+use crate::broker::files::{deletion, tiered};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
@@ -310,7 +310,7 @@ impl BrokerShard {
                 if let Some(partition) = self.open_partition(topic.id, number) {
                     reports.push(report(topic, number, partition));
                 } else if self.keeps_lines(&image, (topic.id, number)) {
-                    reports.push(self.report_of_start(key, topic.id));
+                    reports.push(self.report_of_start(key, topic));
                 }
             }
         }
@@ -326,13 +326,16 @@ impl BrokerShard {
     }
 
     /// A partition that was never opened stands where it stood.
-    fn report_of_start(&self, key: PartitionKey, topic: TopicId) -> PartitionReport {
+    fn report_of_start(&self, key: PartitionKey, topic: &Topic) -> PartitionReport {
         let checkpoints = &self.shared.log_dir_of(&key.0, key.1).startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let lines = checkpoints.lines(&key);
         let (log_start, first_dirty) = (lines.log_start, lines.first_dirty);
         let high_watermark = checkpoints.high_watermark(&key).unwrap_or(recovery_point);
-        let folder = Folder::Unopened(topic, lines);
+        let folder = match tiered::switch(&topic.overrides) {
+            Some(_) => Folder::Tiered(lines),
+            None => Folder::Unopened(topic.id, lines),
+        };
         PartitionReport { key, recovery_point, log_start, first_dirty, high_watermark, folder }
     }
 }

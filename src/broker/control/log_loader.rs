@@ -8,7 +8,8 @@ use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
-use crate::broker::metadata::image::Image;
+use crate::broker::files::tiered;
+use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::state::Shared;
 use crate::disk::plain::PlainDisk;
 use crate::disk::{Disk, DiskError, Plan, errors};
@@ -89,6 +90,10 @@ impl LogLoader {
     ) -> Result<(PartitionLog, Recovered), LoadFailure> {
         let LogLoader { shared, image, key, is_old, .. } = &self;
         let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old)?;
+        if let Some(topic) = image.topic_by_id(spec.topic_id).filter(|_| arrival != Arrival::Create)
+        {
+            refuse_tiered(self.log_dir(), key, &topic.overrides)?;
+        }
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
         let checkpoints = &self.log_dir().startup_state().checkpoints;
         let cut = |end| checkpoints.cut(&self.log_dir().root, key, end).map_err(LoadFailure::from);
@@ -222,6 +227,17 @@ impl LogLoader {
         }
         points.opened(name, beyond.is_some())
     }
+}
+
+/// Fails for a folder that lacks records which are in Kafka's remote storage.
+pub(super) fn refuse_tiered(
+    log_dir: &LogDir,
+    key: &PartitionKey,
+    configs: &Overrides,
+) -> Result<(), LoadFailure> {
+    let folder = log_dir.path().join(format!("{}-{}", key.0, key.1));
+    let lines = log_dir.startup_state().checkpoints.lines(key);
+    tiered::remote_records(&folder, configs, lines)?.map_or(Ok(()), |it| Err(it.to_string().into()))
 }
 
 pub(super) fn create(

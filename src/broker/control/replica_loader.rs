@@ -12,6 +12,7 @@ use crate::broker::control::strays::{self, Occupant};
 use crate::broker::files::checkpoints::{Lines, PartitionKey};
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
+use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::registration::Registration;
 use crate::broker::state::Shared;
 use crate::broker::state::replicas::Past;
@@ -31,6 +32,8 @@ pub(super) struct ReplicaLoader {
     pub shared: Arc<Shared>,
     pub key: PartitionKey,
     pub registration: Registration,
+    /// The topic's own configs.
+    pub overrides: Overrides,
     pub past: Past,
 }
 
@@ -86,6 +89,7 @@ impl ReplicaLoader {
     fn open(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
         let (log_dir, name, key) = (self.log_dir(), self.name(&spec), &self.key);
         let state = log_dir.startup_state();
+        log_loader::refuse_tiered(log_dir, key, &self.overrides)?;
         if self.past == Past::New {
             state.checkpoints.cut(&log_dir.root, key, Offset(0))?;
         }
@@ -240,8 +244,9 @@ impl ReplicaLoader {
 
 fn must_not_lead(lost: &str) -> LoadFailure {
     let why = format!(
-        "{lost} are gone, and the other replicas would drop theirs if it were elected; wait for \
-         another leader, or run an unclean election"
+        "{lost} are gone, and the other replicas would drop theirs if it were elected; start the \
+         other replicas' brokers and wait for another leader. An unclean election is the last \
+         resort, and can lose acknowledged records"
     );
     why.into()
 }

@@ -291,6 +291,7 @@ async fn load(
         shared: broker.shared.clone(),
         key: (topic.name.clone(), number),
         registration: topic.registration(number).expect("it is of the topic").clone(),
+        overrides: topic.overrides.clone(),
         past,
     };
     let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);

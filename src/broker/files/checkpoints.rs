@@ -125,4 +125,6 @@ pub enum Folder {
     Open(OffsetCopy),
     /// What follows from these lines and from what it has.
     Unopened(TopicId, Lines),
+    /// Nothing: the folder belongs to a tiered topic and is not open, so it is not written to.
+    Tiered(Lines),
 }

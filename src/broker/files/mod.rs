@@ -12,6 +12,8 @@ pub(crate) mod foreign_start;
 
 pub mod offset_copies;
 
+pub(crate) mod tiered;
+
 pub mod directory;
 
 pub mod log_dir;

@@ -143,6 +143,7 @@ impl OffsetCopies {
         let copy = match report.folder {
             Folder::Open(copy) => Some(copy),
             Folder::Unopened(topic, lines) => self.copy_of(key, topic, lines),
+            Folder::Tiered(_) => None,
         };
         copy.is_some_and(|it| self.store(key, it))
     }
@@ -203,13 +204,18 @@ pub(crate) fn confirmed(
     Ok(compare(folder, topic, lines, was_clean)?.0)
 }
 
+/// The base offset of the folder's first segment; 0 if it has none.
+pub(super) fn first_segment(folder: &Path) -> Result<Offset, DirectoryError> {
+    Ok(Segments::list(folder)?.first())
+}
+
 /// Whether the folder may have another copy than the report calls for.
 fn is_due(written: &Written, report: &PartitionReport) -> bool {
     match (report.folder, written.get(&report.key)) {
         (Folder::Open(copy), None) => !copy.is_none(),
         (Folder::Open(copy), Some(known)) => Some(copy) != *known,
         (Folder::Unopened(..), Some(Some(_))) => false,
-        (Folder::Unopened(_, lines), _) => lines.has_unconfirmed(),
+        (Folder::Unopened(_, lines) | Folder::Tiered(lines), _) => lines.has_unconfirmed(),
     }
 }
 

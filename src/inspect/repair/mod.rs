@@ -18,7 +18,7 @@ use std::sync::Arc;
 use checkpoints::Repaired;
 
 use crate::broker::config::{ServerConfig, TopicConfigs};
-use crate::broker::files::{member, metadata_segments};
+use crate::broker::files::{member, metadata_segments, tiered};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{PlainDisk, broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
@@ -276,7 +276,11 @@ fn repair(
             for removed in &report.removed {
                 writeln!(out, "{name}: {removed} was a leftover or damaged, and is gone")?;
             }
-            let (start, end) = (report.log_start, report.log_end);
+            // The log of a tiered topic starts before its first local segment.
+            let is_tiered =
+                explain::configs(folder).is_some_and(|it| tiered::switch(&it).is_some());
+            let (start, end) =
+                (if is_tiered { Offset(0) } else { report.log_start }, report.log_end);
             Ok(partition_of(folder).map(|partition| Repaired { partition, start, end }))
         }
         Err(error) => {

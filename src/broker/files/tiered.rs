@@ -1,0 +1,54 @@
+//! Recognises the folder of a partition whose first records Apache Kafka has moved to remote
+//! storage. This server would announce the first local offset as the log start. Kafka's replicas
+//! take the log start from their leader, and delete the remote segments before it.
+
+use std::path::Path;
+
+use crate::broker::files::checkpoints::Lines;
+use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::foreign_start::noted_start;
+use crate::broker::files::offset_copies::first_segment;
+use crate::broker::metadata::image::Overrides;
+use crate::units::Offset;
+
+/// The topic configs that switch tiered storage on, in Apache Kafka and in Confluent Server.
+const SWITCHES: [&str; 2] = ["remote.storage.enable", "confluent.tier.enable"];
+
+/// The offsets of a partition that only remote storage has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "its topic has {switch}=true, and the offsets {start} to before {local_start} are in tiered \
+     storage, which uringlog cannot read. Serve it with Apache Kafka, and copy the records from \
+     there if they are to move. Its folder is left as it is; switching that config off gives those \
+     records up"
+)]
+pub(crate) struct RemoteRecords {
+    switch: &'static str,
+    start: Offset,
+    local_start: Offset,
+}
+
+/// The config that makes a topic tiered, if one does.
+pub(crate) fn switch(configs: &Overrides) -> Option<&'static str> {
+    let is_on =
+        |name: &&str| configs.get(*name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    SWITCHES.into_iter().find(is_on)
+}
+
+/// What the folder lacks of its partition, given the topic's configs. Changes nothing.
+///
+/// # Errors
+/// The folder of a tiered topic can't be listed.
+pub(crate) fn remote_records(
+    folder: &Path,
+    configs: &Overrides,
+    lines: Lines,
+) -> Result<Option<RemoteRecords>, DirectoryError> {
+    let Some(switch) = switch(configs) else { return Ok(None) };
+    // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
+    // segments between two checkpoints, but only after it has cut the leader epochs.
+    let retained_from = lines.is_start_confirmed.then(|| noted_start(folder)).flatten();
+    let start = lines.log_start.max(retained_from).unwrap_or_default();
+    let local_start = first_segment(folder)?;
+    Ok((start < local_start).then_some(RemoteRecords { switch, start, local_start }))
+}

@@ -14,7 +14,8 @@ import locked
 import raw
 from raw import Connection
 
-GROUPS = 10_000
+# There is a group for so many of --records.
+RECORDS_PER_GROUP = 10
 MEMBERS = 1_000
 EMPTY_S = 60
 # Requests sent ahead of their answers.
@@ -30,7 +31,8 @@ CONCURRENT = 51
 class Steps:
     """Answers of one broker, by what was asked."""
 
-    def __init__(self, bootstrap):
+    def __init__(self, bootstrap, groups):
+        self.groups = groups
         self.bootstrap = bootstrap
         self.connection = Connection(bootstrap)
         self.found = {}
@@ -93,8 +95,8 @@ def codes(answers):
 
 
 def many_groups(steps):
-    """10,000 groups with a member each, and 10,000 of the consumer protocol."""
-    names = [steps.group(f"many{number}") for number in range(GROUPS)]
+    """Many groups with a member each."""
+    names = [steps.group(f"many{number}") for number in range(steps.groups)]
     own = {name: steps.to(name) for name in names}
     joined = {name: raw.join(own[name], name, session=1_800_000) for name in names}
     steps.note("joins", codes([it.error for it in joined.values()]))
@@ -117,7 +119,7 @@ def many_groups(steps):
 
 def many_consumer_groups(steps):
     beat = raw.consumer_heartbeat
-    names = [steps.group(f"next{number}") for number in range(GROUPS)]
+    names = [steps.group(f"next{number}") for number in range(steps.groups)]
     own = {name: steps.to(name) for name in names}
     first = {name: beat(own[name], name, "", 0, ["plain"]) for name in names}
     steps.note("joins", codes([it[0] for it in first.values()]))
@@ -566,18 +568,6 @@ EXPECTED = {
     "many consumer members": {
         "joins": {0: MEMBERS}, "heartbeats": {0: MEMBERS}, "leaves": {0: MEMBERS},
     },
-    "many groups": {
-        "joins": {0: GROUPS},
-        "syncs": {0: GROUPS},
-        "what they got": {b"given": GROUPS},
-        "commits": {0: GROUPS},
-        "listed": GROUPS,
-        "committed": {7: GROUPS},
-        "leaves": {0: GROUPS},
-    },
-    "many consumer groups": {
-        "joins": {0: GROUPS}, "listed": GROUPS, "heartbeats": {0: GROUPS}, "leaves": {0: GROUPS},
-    },
 }
 
 STEPS = (strangers, fenced, consumer_members, giant, internal_topics, duplicates, epochs, dead_clients,
@@ -585,19 +575,36 @@ STEPS = (strangers, fenced, consumer_members, giant, internal_topics, duplicates
          many_groups, many_consumer_groups)
 
 
+def expected_with(groups):
+    return EXPECTED | {
+        "many groups": {
+            "joins": {0: groups},
+            "syncs": {0: groups},
+            "what they got": {b"given": groups},
+            "commits": {0: groups},
+            "listed": groups,
+            "committed": {7: groups},
+            "leaves": {0: groups},
+        },
+        "many consumer groups": {
+            "joins": {0: groups}, "listed": groups, "heartbeats": {0: groups}, "leaves": {0: groups},
+        },
+    }
+
+
 def body(arguments):
-    found = []
+    found, groups = [], arguments.records // RECORDS_PER_GROUP
     for bootstrap in filter(None, (arguments.bootstrap, arguments.beside)):
         made = lib.run([lib.KAFKA, "topics", "--bootstrap-server", bootstrap, "--create",
                         "--if-not-exists", "--topic", "plain", "--partitions", "3", *locked.java()])
         assert made.returncode == 0, made
-        steps = Steps(bootstrap)
+        steps = Steps(bootstrap, groups)
         for step in STEPS:
             if not arguments.steps or step.__name__ in arguments.steps:
                 steps.attempt(step)
         found.append(steps.found)
     report = lib.Report("bad input")
-    expected = found[1] if arguments.beside else EXPECTED
+    expected = found[1] if arguments.beside else expected_with(groups)
     for step, answers in found[0].items():
         for what in dict.fromkeys([*expected[step], *answers]):
             got, wanted = (it.get(what, "not asked") for it in (answers, expected[step]))

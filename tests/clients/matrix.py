@@ -2,8 +2,8 @@
 """Real clients against the real server: clients x engines x durability tiers x shard counts.
 
 Each cell starts a server of its own on a new directory, runs one client script against it, stops
-the server with SIGTERM (exit status 0 is required), and lets kafka-dump-log read every segment
-and index of the directory. Auto-creation of topics is off in the cells with the plain-file
+the server with SIGTERM (exit status 0 is required), and lets kafka-dump-log, in one JVM for all
+cells, read every segment and index of the directory. Auto-creation of topics is off in the cells with the plain-file
 engine, so both answers are checked. Cells mostly wait for timeouts and rebalances, so several run
 side by side; each prints its lines when it is over.
 """
@@ -59,17 +59,20 @@ CLIENTS = {
 OWN_SERVER = ("takeover", "doors", "backups", "rest", "status-page")
 # These try what only uringlog has, with listeners and users of their own.
 OURS_ONLY = ("backups", "rest", "status-page")
-# Ten thousand groups, each of which would wait for more members, and none of which may expire while
-# the others join; transactions of the dead.
+# Thousands of groups, each of which would wait for more members, and none of which may expire while
+# the others join; transactions of the dead. Kafka's dump of a time index reads the rest of the
+# segment for each entry, which takes long with the batches of 32,767 epochs.
 SETTINGS = {
     "bad-input": [
         "group.initial.rebalance.delay.ms=0",
         "group.consumer.session.timeout.ms=1800000",
         "group.consumer.max.session.timeout.ms=1800000",
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
+        "log.index.interval.bytes=65536",
     ]
 }
 Cell = namedtuple("Cell", "client engine tier shards is_locked", defaults=[False])
+Ran = namedtuple("Ran", "cell passed minutes folder directories printed")
 # Every client, engine, tier and shard count, and every pair of the last three, at least once.
 QUICK = (
     Cell("confluent", "uring", "device", 2),
@@ -174,7 +177,8 @@ def run_client(command, log):
 
 
 def run_cell(cell, work, arguments):
-    """True when everything in the cell held; prints why otherwise."""
+    """Returns whether everything in the cell held, and the data directories that are to be dumped.
+    Prints what did not hold."""
     work.mkdir(parents=True)
     report = lib.Report(name_of(cell))
     log = work / "client.log"
@@ -186,8 +190,8 @@ def run_cell(cell, work, arguments):
     if cell.client in OWN_SERVER:
         command = client_command(cell, arguments, None) + ["--work", str(work)]
         report.equal("the client's exit status", run_client(command, log), 0)
-        return conclude(report, log, None)
-    under_test = build_server(cell, work, arguments)
+        return conclude(report, log, None), []
+    under_test, directories = build_server(cell, work, arguments), []
     try:
         under_test.start()
         report.equal(
@@ -199,16 +203,16 @@ def run_cell(cell, work, arguments):
         report.equal("the server's exit status after SIGTERM", status, 0)
         report.step(f"orderly stop in {seconds:.2f} s")
         for data in getattr(under_test, "dirs", None) or [under_test.data]:
-            dump.check(report, data / "data" if cell.engine == "stock" else data)
+            directories.append(data / "data" if cell.engine == "stock" else data)
     except (RuntimeError, TimeoutError, OSError, subprocess.CalledProcessError) as error:
         report.check("the cell ran", False, error)
     finally:
         under_test.kill()
-    return conclude(report, log, getattr(under_test, "log", None))
+    return conclude(report, log, getattr(under_test, "log", None)), directories
 
 
 def run_captured(cell, work, arguments):
-    """In a process of the pool: the cell's row of the summary, and what it printed."""
+    """Runs a cell in a process of the pool."""
     # After Ctrl-C the pool sends SIGTERM, which must run the `finally` that ends the server.
     signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
@@ -216,11 +220,24 @@ def run_captured(cell, work, arguments):
     started = time.monotonic()
     with contextlib.redirect_stdout(io.StringIO()) as printed:
         print(f"== {name_of(cell)}")
-        passed = run_cell(cell, folder, arguments)
+        passed, directories = run_cell(cell, folder, arguments)
     minutes = (time.monotonic() - started) / 60
+    return Ran(cell, passed, minutes, folder, directories, printed.getvalue())
+
+
+def finish(ran, arguments):
+    """Dumps a cell's directories in the main process, and returns the cell's row of the summary."""
+    print(ran.printed, end="", flush=True)
+    report = lib.Report(name_of(ran.cell))
+    for directory in ran.directories:
+        try:
+            dump.check(report, directory)
+        except OSError as error:
+            report.check("the dump ran", False, error)
+    passed = ran.passed and not report.failed
     if passed and not arguments.keep:
-        shutil.rmtree(folder)
-    return (cell, passed, minutes), printed.getvalue()
+        shutil.rmtree(ran.folder)
+    return ran.cell, passed, ran.minutes
 
 
 def conclude(report, log, server_log):
@@ -308,13 +325,10 @@ def main():
         )
         return 2
     work = Path(tempfile.mkdtemp(prefix="uringlog-matrix-", dir=arguments.work))
-    results = []
     run = functools.partial(run_captured, work=work, arguments=arguments)
     cells.sort(key=lambda cell: cell.client not in LONG)
     with multiprocessing.Pool(arguments.jobs) as pool:
-        for result, printed in pool.imap_unordered(run, cells):
-            print(printed, end="", flush=True)
-            results.append(result)
+        results = [finish(ran, arguments) for ran in pool.imap_unordered(run, cells)]
         # Leaving the block signals the workers, and waits for ever for one that misses the signal.
         pool.close()
         pool.join()

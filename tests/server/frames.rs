@@ -6,6 +6,7 @@ use uringlog::wire::versions::{self, ADVERTISED, api};
 
 use crate::support::client::{Client, Outcome, encode, frame, produce_request};
 use crate::support::process::{Broker, Launch};
+use crate::support::size::sized;
 use crate::support::{batch, hosts, wait};
 use crate::wire::samples;
 
@@ -129,13 +130,15 @@ fn an_unknown_api_or_version_ends_the_connection_and_apiversions_answers_any_ver
 
 #[test]
 fn a_request_cut_off_anywhere_ends_its_connection_and_others_are_served() {
-    for (host, launch) in hosts() {
+    // At the small size the three hosts share the cuts out.
+    let step = sized(3, 1);
+    for (number, (host, launch)) in hosts().into_iter().enumerate() {
         let (broker, mut witness) = witnessed(&launch);
         for (sample, _) in samples::requests() {
             let (key, version) = (sample.api_key, sample.version);
             let range = versions::find(key).expect("it is advertised");
             let has_tags = range.request_header_has_tags(version);
-            for cut in 0..sample.body.len() {
+            for cut in (number % step..sample.body.len()).step_by(step) {
                 let bytes = frame(key, version, has_tags, &sample.body[..cut]);
                 let what = format!("{host}: {} {version} cut at {cut}", range.name);
                 assert_closes(&broker, &bytes, &what);

@@ -18,6 +18,7 @@ use kafka_protocol::messages::{
 
 use crate::support::client::{Client, text};
 use crate::support::process::Launch;
+use crate::support::size::sized;
 use crate::support::wait;
 
 const LOAD_IN_PROGRESS: i16 = 14;
@@ -84,13 +85,14 @@ fn the_first_request_after_a_kill_waits_for_its_coordinator() {
 
 /// Pitfall G11: committed offsets in memory and in their log drift apart.
 #[test]
-fn ten_thousand_groups_are_there_after_a_kill() {
+fn many_groups_are_there_after_a_kill() {
     let launch = Launch::new("uring").with(&["--durability", "page-cache"]);
     let broker = launch.start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     coordinated(&mut client);
-    let names: Vec<String> = (0..10_000).map(|number| format!("group-{number}")).collect();
+    let names: Vec<String> =
+        (0..sized(1_000, 10_000)).map(|number| format!("group-{number}")).collect();
     for (name, offset) in names.iter().zip(0..) {
         assert_eq!(commit(&mut client, name, ("", -1), offset), 0, "{name}");
     }

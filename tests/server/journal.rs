@@ -18,6 +18,7 @@ use crate::support::client::{Client, PRODUCE, produce_request};
 use crate::support::files::{contents, journals, logs, names};
 use crate::support::load::{Load, Random, leaders};
 use crate::support::process::{Broker, Launch, directory};
+use crate::support::size::sized;
 use crate::support::wait;
 
 const SECTOR_BYTES: u64 = 512;
@@ -116,11 +117,11 @@ fn a_journal_that_is_switched_off_is_replayed_and_removed() {
     }
 }
 
-/// One directory through a hundred kills, by servers of both engines, with other numbers of shards,
+/// One directory through many kills, by servers of both engines, with other numbers of shards,
 /// with and without a journal or a pool for syncs.
 #[test]
-fn a_hundred_kills_lose_nothing_that_was_acknowledged() {
-    const KILLS: usize = 100;
+fn many_kills_lose_nothing_that_was_acknowledged() {
+    let kills_min = sized(25, 100);
     let mut random = Random::new(1);
     let place = directory();
     let next = |random: &mut Random| {
@@ -135,7 +136,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() {
     let mut load = Load::create(&broker, ("topic", 5), 100);
     load.has_large = true;
     let mut kills = 0;
-    while kills < KILLS {
+    while kills < kills_min {
         load.kill(broker, 1 + usize_of(random.below(60)));
         kills += 1;
         while random.below(3) == 0 {
@@ -152,7 +153,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() {
     let (stopped, _) = broker.stop();
     assert!(stopped.status.success(), "{}", stopped.output);
     let acknowledged: usize = load.partitions().iter().map(|it| it.acknowledged()).sum();
-    assert!(500 < acknowledged, "{acknowledged} records were tried only");
+    assert!(5 * kills_min < acknowledged, "{acknowledged} records were tried only");
 }
 
 /// How long the logs are at a moment when everything in them is synced.

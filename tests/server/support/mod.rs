@@ -9,6 +9,7 @@ pub mod load;
 pub mod mount;
 pub mod process;
 pub mod rest;
+pub mod size;
 pub mod wait;
 
 use process::Launch;

@@ -191,7 +191,7 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         style,
         group: group.map(|id| consume::GroupOptions { id, protocol, instance, shows_lag }),
     };
-    consume::run(&options, &mut io::stdout().lock()).await
+    consume::run(&options, io::stdout()).await
 }
 
 /// How to be a member; some ways of sharing out partitions belong to one of the protocols only.

@@ -27,6 +27,7 @@ mod provider;
 mod proxy;
 mod repair;
 mod serving;
+mod slow_output;
 mod starting;
 mod structured;
 mod terminal;

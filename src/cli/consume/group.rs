@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::follower::{Chunk, Cursor, Source};
 use super::print::Printer;
+use super::printing::Printing;
 use super::reading::Reading;
 use super::{ConsumeOptions, GroupOptions, end, latest, start_one};
 use crate::cli::command::{CommandError, Interrupt};
@@ -29,6 +30,14 @@ use crate::inspect::time::now_ms;
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
 /// How long one that wants no more than is there waits for others to let go of partitions.
 const NOTHING_PAUSE: Duration = Duration::from_secs(7);
+/// How long a rebalance or the end waits for a record that the output does not take. Such a record
+/// is not committed, so the partition's next reader prints it too.
+const RECORD_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long the last commit is tried while the group rebalances, and the pause between the tries.
+const LAST_COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
+const LAST_COMMIT_PAUSE: Duration = Duration::from_millis(100);
+
+const UNCOMMITTED: &str = "the group has refused the commit of the last records that were printed";
 
 /// What the command was given.
 pub(super) struct Own<'a> {
@@ -38,12 +47,13 @@ pub(super) struct Own<'a> {
 }
 
 /// Where the reader of a group stands.
-struct Reader<'a> {
+struct Reader<'a, W> {
     own: Own<'a>,
     /// Fetches records. A Fetch that waits for more holds up every answer behind it, so questions
     /// have connections of their own, those of `own`.
     fetching: Client,
     reading: Option<Reading>,
+    printing: Printing<W>,
     /// First offset that wasn't printed, of each partition; and what the group knows of it.
     positions: BTreeMap<TopicPartition, Position>,
     /// When to stop for want of partitions.
@@ -56,9 +66,9 @@ struct Position {
     committed: Option<i64>,
 }
 
-pub(super) async fn run<W: Write>(
+pub(super) async fn run<W: Write + Send + 'static>(
     own: Own<'_>,
-    printer: &mut Printer<'_, W>,
+    printer: Printer<W>,
     mut interrupt: Interrupt,
 ) -> Result<(), CommandError> {
     for topic in &own.options.topics {
@@ -73,15 +83,21 @@ pub(super) async fn run<W: Write>(
     let fetching = own.client.sibling(own.client.options().clone()).await?;
     let committing = own.client.sibling(own.client.options().clone()).await?;
     let mut member = Member::start_with(committing, member_options).await?;
-    let mut reader =
-        Reader { own, fetching, reading: None, positions: BTreeMap::new(), nothing_until: None };
+    let mut reader = Reader {
+        own,
+        fetching,
+        reading: None,
+        printing: Printing::new(printer),
+        positions: BTreeMap::new(),
+        nothing_until: None,
+    };
     let read = tokio::select! {
-        read = reader.read(&mut member, printer) => read,
+        read = reader.read(&mut member) => read,
         () = interrupt.wait() => Ok(()),
     };
     // What can't be printed isn't committed.
-    let committed = match (&read, printer.flush()) {
-        (Ok(()), Ok(())) => reader.commit(&member).await,
+    let committed = match (&read, reader.stop_printing().await) {
+        (Ok(()), Ok(())) => reader.commit_last(&mut member).await,
         (Ok(()), Err(error)) => Err(error),
         (Err(_), _) => Ok(()),
     };
@@ -104,64 +120,72 @@ async fn announce(client: &Client, group: &str) {
     say(&format!("joining {new}group {group}, which can take a few seconds{hint}"));
 }
 
-impl Reader<'_> {
+impl<W: Write + Send + 'static> Reader<'_, W> {
     /// Reads until the ends, the count, or for ever.
-    async fn read<W: Write>(
-        &mut self,
-        member: &mut Member,
-        printer: &mut Printer<'_, W>,
-    ) -> Result<(), CommandError> {
+    async fn read(&mut self, member: &mut Member) -> Result<(), CommandError> {
         let mut due = Instant::now() + COMMIT_PAUSE;
-        while printer.left > 0 {
-            if self.reading.as_ref().is_some_and(Reading::is_idle) {
-                printer.flush()?;
-            }
-            let nothing_until = self.nothing_until;
+        while !self.printing.is_complete() {
+            let (nothing_until, is_busy) = (self.nothing_until, self.printing.is_busy());
             tokio::select! {
                 biased;
-                happening = member.next() => self.act(happening, member, printer).await?,
+                happening = member.next() => self.act(happening, member).await?,
                 () = tokio::time::sleep_until(due) => {
-                    printer.flush()?;
                     self.commit(member).await?;
                     self.show_lag().await?;
                     due = Instant::now() + COMMIT_PAUSE;
                 }
-                chunk = next(&mut self.reading) => match chunk? {
-                    Some(chunk) => self.print(&chunk, printer)?,
+                printed = self.printing.finish(), if is_busy => {
+                    printed?;
+                    self.note_printed();
+                }
+                chunk = next(&mut self.reading), if !is_busy => match chunk? {
+                    Some(chunk) => self.print(chunk),
                     None if self.own.options.follow => self.reading = None,
                     None => return Ok(()),
                 },
-                () = at(nothing_until) => return Ok(()),
+                () = at(nothing_until), if !is_busy => return Ok(()),
             }
         }
         Ok(())
     }
 
-    fn print<W: Write>(
-        &mut self,
-        chunk: &Chunk,
-        printer: &mut Printer<'_, W>,
-    ) -> Result<(), CommandError> {
-        let next = printer.print(chunk)?;
-        let Cursor { topic, partition, .. } = chunk.cursor;
-        let at = TopicPartition::new(&self.own.options.topics[topic], partition);
-        let position = self.positions.entry(at);
-        position.or_insert(Position { next, committed: None }).next = next;
+    fn print(&mut self, mut chunk: Chunk) {
+        // A record that was still being written when this chunk was asked for is not repeated.
+        if let Some(position) = self.position_of(chunk.cursor) {
+            chunk.cursor.next = chunk.cursor.next.max(position.next);
+        }
+        self.printing.begin(chunk);
+    }
+
+    fn position_of(&mut self, Cursor { topic, partition, .. }: Cursor) -> Option<&mut Position> {
+        self.positions.get_mut(&TopicPartition::new(&self.own.options.topics[topic], partition))
+    }
+
+    /// Moves a position past the records that have been written out.
+    fn note_printed(&mut self) {
+        let Some((cursor, printed)) = self.printing.printed() else { return };
+        if let Some(position) = self.position_of(cursor).filter(|it| printed.contains(&it.next)) {
+            position.next = printed.end;
+        }
+    }
+
+    /// Ends the printing of the current chunk, and drops the chunks that were fetched after it.
+    async fn stop_printing(&mut self) -> Result<(), CommandError> {
+        self.reading = None;
+        self.printing.cancel();
+        tokio::time::timeout(RECORD_WAIT_MAX, self.printing.finish()).await.unwrap_or(Ok(()))?;
+        self.note_printed();
         Ok(())
     }
 
-    async fn act<W: Write>(
-        &mut self,
-        happening: Happening,
-        member: &Member,
-        printer: &mut Printer<'_, W>,
-    ) -> Result<(), CommandError> {
+    async fn act(&mut self, happening: Happening, member: &Member) -> Result<(), CommandError> {
+        self.stop_printing().await?;
         match happening {
             Happening::Assigned(assigned) => self.begin(&assigned).await,
             Happening::Revoked(partitions, done) => {
-                self.reading = None;
-                printer.flush()?;
-                self.commit(member).await?;
+                if !self.commit(member).await? {
+                    say(&format!("{UNCOMMITTED}; their partitions' next readers print them again"));
+                }
                 for one in partitions {
                     self.positions.remove(&one);
                 }
@@ -170,7 +194,6 @@ impl Reader<'_> {
             }
             Happening::Lost => {
                 say("the group has gone on without this member; joining again");
-                self.reading = None;
                 self.positions.clear();
                 Ok(())
             }
@@ -245,20 +268,39 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Commits what was printed since the last time. A group that is being rebalanced takes it
-    /// later, or gives the partitions to somebody who prints it again.
-    async fn commit(&mut self, member: &Member) -> Result<(), CommandError> {
+    /// Commits what was printed since the last time. Returns `false` if the group has refused
+    /// that because it is being rebalanced, or has gone on without the member.
+    async fn commit(&mut self, member: &Member) -> Result<bool, CommandError> {
+        self.note_printed();
         let changed = changed(&self.positions);
         match member.commit(&changed).await {
             Ok(()) => {
                 for position in self.positions.values_mut() {
                     position.committed = Some(position.next);
                 }
-                Ok(())
+                Ok(true)
             }
-            Err(error) if is_passing(&error) => Ok(()),
+            Err(error) if is_passing(&error) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The commit at the end. It is tried again for as long as the partitions stay the member's.
+    async fn commit_last(&mut self, member: &mut Member) -> Result<(), CommandError> {
+        let deadline = Instant::now() + LAST_COMMIT_WAIT_MAX;
+        let uncommitted =
+            || CommandError::Usage(format!("{UNCOMMITTED}; the next run prints them again"));
+        while !self.commit(member).await? {
+            match tokio::time::timeout(LAST_COMMIT_PAUSE, member.next()).await {
+                Ok(Happening::Failed(error)) => return Err(error.into()),
+                Ok(Happening::Revoked(_, _held)) => {
+                    return self.commit(member).await?.then_some(()).ok_or_else(uncommitted);
+                }
+                Ok(Happening::Assigned(_)) | Err(_) if Instant::now() < deadline => {}
+                Ok(Happening::Lost | Happening::Assigned(_)) | Err(_) => return Err(uncommitted()),
+            }
+        }
+        Ok(())
     }
 }
 

@@ -10,6 +10,8 @@ mod last;
 
 mod print;
 
+mod printing;
+
 mod reading;
 
 use std::collections::BTreeMap;
@@ -81,7 +83,10 @@ pub struct GroupOptions {
 ///
 /// # Errors
 /// [`CommandError`].
-pub async fn run(options: &ConsumeOptions, out: &mut impl Write) -> Result<(), CommandError> {
+pub async fn run(
+    options: &ConsumeOptions,
+    out: impl Write + Send + 'static,
+) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::install()?;
     if options.last.is_some() && options.group.is_some() {
         let text = "--from -N counts over all partitions, which a group shares out; leave out \
@@ -102,11 +107,11 @@ pub async fn run(options: &ConsumeOptions, out: &mut impl Write) -> Result<(), C
         Some(Until::Offset(_)) | None => None,
     };
     let left = options.count.unwrap_or(u64::MAX);
-    let (topics, style) = (options.topics.as_slice(), &options.style);
+    let (topics, style) = (options.topics.clone(), options.style.clone());
     let mut printer = Printer { topics, style, left, since, before, out };
     if let Some(group) = &options.group {
         let own = group::Own { client, options, group };
-        return group::run(own, &mut printer, interrupt).await;
+        return group::run(own, printer, interrupt).await;
     }
     let cursors = tokio::select! {
         cursors = start(&client, options, (now, before)) => cursors?,
@@ -128,7 +133,7 @@ pub async fn run(options: &ConsumeOptions, out: &mut impl Write) -> Result<(), C
 
 async fn consume<W: Write>(
     reading: &mut Reading,
-    printer: &mut Printer<'_, W>,
+    printer: &mut Printer<W>,
 ) -> Result<(), CommandError> {
     while printer.left > 0 {
         if reading.is_idle() {

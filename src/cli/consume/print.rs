@@ -1,6 +1,6 @@
 //! Printing records.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use super::follower::Chunk;
 use crate::cli::command::CommandError;
@@ -23,29 +23,40 @@ pub enum Style {
     Json,
 }
 
-pub(super) struct Printer<'a, W> {
+pub(super) struct Printer<W> {
     /// What a cursor's `topic` counts in.
-    pub topics: &'a [String],
-    pub style: &'a Style,
+    pub topics: Vec<String>,
+    pub style: Style,
     /// Records that may still be printed.
     pub left: u64,
     /// Older records are left out: times need not rise with offsets.
     pub since: Option<i64>,
     /// Records of this time or later are left out.
     pub before: Option<i64>,
-    pub out: &'a mut W,
+    pub out: W,
 }
 
-impl<W: Write> Printer<'_, W> {
+impl<W: Write> Printer<W> {
     pub(super) fn flush(&mut self) -> Result<(), CommandError> {
         self.out.flush().map_err(CommandError::Output)
     }
 
     /// Prints what is wanted of a chunk; returns the first offset behind what was looked at.
     pub(super) fn print(&mut self, chunk: &Chunk) -> Result<i64, CommandError> {
-        let mut position = chunk.cursor.next;
+        self.print_while(chunk, |_, _| Ok(true))
+    }
+
+    /// Prints like [`Printer::print`], but asks `goes_on` before each record, which gets the output
+    /// and the first offset that was not looked at.
+    pub(super) fn print_while(
+        &mut self,
+        chunk: &Chunk,
+        mut goes_on: impl FnMut(&mut W, i64) -> Result<bool, CommandError>,
+    ) -> Result<i64, CommandError> {
+        let (mut position, mut is_stopped) = (chunk.cursor.next, false);
         for_each_record(chunk, |offset, record| {
-            if self.left == 0 {
+            is_stopped = is_stopped || self.left == 0 || !goes_on(&mut self.out, position)?;
+            if is_stopped {
                 return Ok(());
             }
             position = offset.saturating_add(1);
@@ -56,16 +67,15 @@ impl<W: Write> Printer<'_, W> {
             self.left -= 1;
             let (topic, partition) = (&self.topics[chunk.cursor.topic], chunk.cursor.partition);
             let one = Located { topic, partition, offset, record };
-            self.print_one(&one).map_err(CommandError::Output)
+            let written = match &self.style {
+                Style::Format(format) => format.print(&mut self.out, &one),
+                Style::Json => record_json::write_line(&mut self.out, &one),
+            };
+            written.map_err(CommandError::Output)
         })?;
-        Ok(if self.left == 0 { position } else { chunk.next })
-    }
-
-    fn print_one(&mut self, one: &Located<'_>) -> io::Result<()> {
-        match self.style {
-            Style::Format(format) => format.print(self.out, one),
-            Style::Json => record_json::write_line(self.out, one),
-        }
+        // The last batch may reach beyond the end at which printing stops.
+        let end = chunk.cursor.end.map_or(chunk.next, |end| end.min(chunk.next));
+        Ok(if is_stopped || self.left == 0 { position } else { end })
     }
 }
 
@@ -134,13 +144,11 @@ mod tests {
         before: Option<i64>,
     ) -> Result<(String, i64), CommandError> {
         let style = Style::Format(RecordFormat::parse("%o%s ").expect("known tokens"));
-        let mut out = Vec::new();
         let left = count.unwrap_or(u64::MAX);
-        let topics = &["t".to_owned()];
-        let mut printer =
-            Printer { topics, style: &style, left, since: None, before, out: &mut out };
+        let topics = vec!["t".to_owned()];
+        let mut printer = Printer { topics, style, left, since: None, before, out: Vec::new() };
         let position = printer.print(chunk)?;
-        Ok((String::from_utf8(out).expect("ASCII"), position))
+        Ok((String::from_utf8(printer.out).expect("ASCII"), position))
     }
 
     #[test]
@@ -150,7 +158,7 @@ mod tests {
             assert_eq!(printed, (expected.to_owned(), position));
         };
         check(&chunk(0, None), None, None, "10a 11b 12c 13a 14b 15c ", 16);
-        check(&chunk(12, Some(14)), None, None, "12c 13a ", 16);
+        check(&chunk(12, Some(14)), None, None, "12c 13a ", 14);
         check(&chunk(11, None), Some(2), None, "11b 12c ", 13);
         check(&chunk(0, None), None, Some(101), "10a 13a ", 16);
         RecordFormat::parse(record_format::DEFAULT).expect("the default is a format");

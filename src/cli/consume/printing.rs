@@ -1,0 +1,92 @@
+//! Prints a group member's records on another thread.
+//!
+//! A write to a slow pipe blocks. On the runtime's only thread it would stop the heartbeats and the
+//! commits, and the group would go on without the member.
+
+use std::io::Write;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use tokio::task::JoinHandle;
+
+use super::follower::{Chunk, Cursor};
+use super::print::Printer;
+use crate::cli::command::CommandError;
+
+/// A printer that is either idle or busy with one chunk.
+pub(super) struct Printing<W> {
+    /// `None` while the other thread has the printer.
+    idle: Option<Printer<W>>,
+    busy: Option<JoinHandle<(Printer<W>, Result<(), CommandError>)>>,
+    /// The progress in the chunk that was begun last.
+    progress: Option<Arc<Progress>>,
+}
+
+struct Progress {
+    began: Cursor,
+    /// The first offset that has not left the process.
+    next: AtomicI64,
+    is_cancelled: AtomicBool,
+}
+
+impl<W: Write + Send + 'static> Printing<W> {
+    pub(super) fn new(printer: Printer<W>) -> Printing<W> {
+        Printing { idle: Some(printer), busy: None, progress: None }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.busy.is_some()
+    }
+
+    /// Whether as many records are printed as were asked for.
+    pub(super) fn is_complete(&self) -> bool {
+        self.idle.as_ref().is_some_and(|it| it.left == 0)
+    }
+
+    pub(super) fn begin(&mut self, chunk: Chunk) {
+        let mut printer = self.idle.take().expect("one chunk is printed at a time");
+        let (began, is_cancelled) = (chunk.cursor, AtomicBool::new(false));
+        let progress = Arc::new(Progress { began, next: began.next.into(), is_cancelled });
+        self.progress = Some(progress.clone());
+        self.busy = Some(tokio::task::spawn_blocking(move || {
+            let printed = print(&mut printer, &chunk, &progress);
+            (printer, printed)
+        }));
+    }
+
+    /// Has the printer stop after the record that it is writing.
+    pub(super) fn cancel(&self) {
+        if let Some(progress) = &self.progress {
+            progress.is_cancelled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Waits until the printer is idle. The wait may be given up.
+    pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
+        let Some(busy) = &mut self.busy else { return Ok(()) };
+        let (printer, printed) = busy.await.expect("printing neither panics nor is aborted");
+        (self.idle, self.busy) = (Some(printer), None);
+        printed
+    }
+
+    /// The partition of the last chunk, and the offsets of it that have been written out.
+    pub(super) fn printed(&self) -> Option<(Cursor, Range<i64>)> {
+        let Progress { began, next, .. } = self.progress.as_deref()?;
+        Some((*began, began.next..next.load(Ordering::Relaxed)))
+    }
+}
+
+fn print<W: Write>(
+    printer: &mut Printer<W>,
+    chunk: &Chunk,
+    progress: &Progress,
+) -> Result<(), CommandError> {
+    let publish = |out: &mut W, next| {
+        out.flush().map_err(CommandError::Output)?;
+        progress.next.store(next, Ordering::Relaxed);
+        Ok(!progress.is_cancelled.load(Ordering::Relaxed))
+    };
+    let next = printer.print_while(chunk, publish)?;
+    publish(&mut printer.out, next).map(drop)
+}

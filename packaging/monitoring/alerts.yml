@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Partitions on {{ $labels.instance }} with damage that is not served: {{ $value }}"
-          description: The status page names them. Stop the broker, and restore the segment or run uringlog repair.
+          description: The status page names them. Stop the broker and run uringlog repair, or restore the segment if a backup has all of it.
 
       - alert: UringlogPartitionsReadOnly
         # A partition that retries on a full disk is writable for moments.
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
-          description: Lower the retention of the largest topics (uringlog top --sort size), or add space.
+          description: Add space, or give up records by lowering the retention of the largest topics (uringlog top --sort size).
 
       - alert: UringlogDiskFillsUp
         expr: >

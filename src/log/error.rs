@@ -107,7 +107,8 @@ pub enum AppendError {
     /// POLICY_VIOLATION (44): the partition keeps state for no more producers than this.
     #[error(
         "the partition already remembers {limit} idempotent producers, the limit; use fewer \
-         producers, switch idempotence off, or lower producer.id.expiration.ms"
+         producers, or accept that a retry may store records twice: switch idempotence off, or \
+         lower producer.id.expiration.ms"
     )]
     TooManyProducers {
         /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX).
@@ -170,7 +171,10 @@ pub enum AppendError {
         reason: String,
     },
     /// KAFKA_STORAGE_ERROR (56): the partition serves reads, but has no room for writes.
-    #[error("no space left for the partition: {reason}; free space or lower its retention")]
+    #[error(
+        "no space left for the partition: {reason}; free space or lower its retention, which \
+             deletes records"
+    )]
     NoSpace {
         /// Which file couldn't grow.
         reason: String,

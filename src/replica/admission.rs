@@ -80,8 +80,8 @@ pub struct BrokerFacts {
 pub enum NotAdmitted {
     /// The directory has another node's id.
     #[error(
-        "the data directory belongs to node {0}; start it with --node-id {0}, or use an empty \
-         directory"
+        "the data directory belongs to node {0}; start it with --node-id {0}, or keep it and use \
+         an empty directory"
     )]
     OtherNode(BrokerId),
     /// The directory has a metadata log of its own.
@@ -93,14 +93,14 @@ pub enum NotAdmitted {
     Standalone,
     /// The directory has a backup's manifest.
     #[error(
-        "the data directory is a backup, or was restored from one; join with an empty directory, \
-         and the replicas are fetched from their leaders"
+        "the data directory is a backup, or was restored from one; keep it and join with an empty \
+         directory, and the replicas are fetched from their leaders"
     )]
     Backup,
     /// The directory has partitions, and nothing says whose they are.
     #[error(
-        "the data directory has partitions but no meta.properties; restore that file, or join \
-         with an empty directory"
+        "the data directory has partitions but no meta.properties; restore that file, or keep the \
+         directory and join with an empty one"
     )]
     Unidentified,
     /// The settings name another cluster.
@@ -116,8 +116,8 @@ pub enum NotAdmitted {
     },
     /// The directory names another cluster.
     #[error(
-        "the controllers have cluster id {found}, but the data directory belongs to cluster \
-         {own}; correct the controllers' addresses, or use an empty directory"
+        "the controllers have cluster id {found}, but the data directory belongs to cluster {own}; \
+         correct the controllers' addresses, or keep the directory and use an empty one"
     )]
     OtherCluster {
         /// In the directory.
@@ -142,8 +142,10 @@ pub enum NotAdmitted {
     /// The node has run elsewhere since the directory's last stop.
     #[error(
         "the data directory is a restored or old copy: it stopped at broker epoch {stopped}, and \
-         the node has registered since, at {registered}; empty it, or remove its {CLEAN_MARKER} \
-         to have it checked and healed"
+         the node has registered since, at {registered}; move it aside and join with an empty \
+         directory, and keep the copy until all partitions are online. Without its {CLEAN_MARKER} \
+         the copy would start, but it could lead, and the other replicas would lose the \
+         acknowledged records that it lacks"
     )]
     Restored {
         /// In the clean marker.

@@ -353,6 +353,32 @@ def a_last_leader_that_has_lost_its_tail_does_not_cut_the_other_replicas(cluster
     check_last_leader_with_a_loss(cluster, cut_short)
 
 
+@case(needs=LEADING)
+def a_last_leader_with_an_old_copy_loses_nothing_by_following_its_advice(cluster):
+    admin, (topic, first, second) = cluster.admin, on_new_nodes(cluster)
+    old = first.work / "old"
+    assert first.stop() == 0
+    shutil.copytree(first.data, old)
+    first.start()
+    admin.wait_for_isr(topic)
+    admin.elect(topic)
+    admin.wait_for(topic, lambda it: it.leader == first.id, "the first leader")
+    admin.produce(topic, 0, [b"later"])
+    second.kill()
+    admin.wait_for_isr(topic, [first.id])
+    first.kill()
+    shutil.rmtree(first.data)
+    old.rename(first.data)
+    assert "move it aside and join with an empty directory" in first.refusal()
+    first.data.rename(old)
+    second.start()
+    first.start().wait_to_say("can lose acknowledged records")
+    assert registration(cluster, topic)["leader"] is None
+    admin.elect(topic, is_unclean=True)
+    admin.wait_for_isr(topic)
+    assert values_at(first, topic, 2) == [b"committed", b"later"]
+
+
 def check_last_leader_with_a_loss(cluster, end_and_lose):
     admin, (topic, first, second) = cluster.admin, on_new_nodes(cluster)
     second.kill()

@@ -3,6 +3,7 @@
 
 mod acls;
 mod admin;
+mod advice;
 mod amplified;
 #[path = "../support/archives.rs"]
 mod archives;

@@ -559,7 +559,8 @@ fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
         false => !shared.log_dir().reserve.take_back(),
     };
     if is_refused {
-        let message = "no space left on the device; delete a topic or lower a retention first";
+        let message = "no space left on the device; free some, or give up records: delete a topic \
+                       or lower a retention";
         return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
     }
     Ok(())

@@ -20,6 +20,9 @@ use crate::format::partition_metadata;
 use crate::log::recovery::is_bare;
 use crate::units::{PartitionId, TopicId};
 
+/// The configs with which a topic keeps the records that it takes over, whatever the defaults are.
+const KEEPING_CONFIGS: &str = "retention.ms=-1, retention.bytes=-1 and cleanup.policy=delete";
+
 /// What to do with a partition that should be on this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
@@ -49,8 +52,9 @@ pub fn reconcile(shared: &Shared, image: &Image) {
     if !foreign.is_empty() {
         tracing::warn!(
             "to take such records over: remove partition.metadata from each of the topic's \
-             directories, then create the topic with as many partitions and retention.ms=-1. If \
-             the topic exists with fewer partitions, only add these"
+             directories, then create the topic with as many partitions and {KEEPING_CONFIGS}. If \
+             the topic exists with fewer partitions, give it those configs and add the partitions; \
+             other configs may delete the records"
         );
     }
 }
@@ -154,9 +158,10 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
     let deleted = shared.log_dir().root.deleted_partitions().map_err(|error| error.to_string())?;
     match deleted.iter().any(|name| name.starts_with(&prefix)) {
         true => Ok(()),
-        false => {
-            Err(format!("{own:?} is empty of segments: mount its disk, or remove it to begin anew"))
-        }
+        false => Err(format!(
+            "{own:?} is empty of segments: mount its disk, or remove it to begin anew \
+                         without its records"
+        )),
     }
 }
 
@@ -222,7 +227,7 @@ fn tell_strays(strays: &[PathBuf]) {
     tracing::warn!(
         "another topic's directory was in the way and is now {}{more}. To take its records over: \
          remove its partition.metadata, rename it to NAME-PARTITION, then create the topic NAME \
-         with retention.ms=-1",
+         with {KEEPING_CONFIGS}",
         first.display()
     );
 }

@@ -96,9 +96,10 @@ pub enum MetadataError {
     /// The front of the log is gone, and so is what it said.
     #[error(
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far{damaged}; \
-         restore its .checkpoint files or the folder. Without a backup, move the folder away and \
-         take the topics over anew (docs/recovery.md); ACLs, users, quotas and configs are gone \
-         then"
+         restore its .checkpoint files or the folder. An older folder takes back later changes, \
+         and its retention may delete records, so copy the directory first. Without a backup, move \
+         the folder away and take the topics over anew (docs/recovery.md); ACLs, users, quotas and \
+         configs are gone then"
     )]
     NoSnapshot {
         /// First offset of the log.

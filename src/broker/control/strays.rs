@@ -102,7 +102,8 @@ pub(super) fn tell(strays: &[PathBuf]) {
     let more = if more.is_empty() { String::new() } else { format!(", and {} more", more.len()) };
     tracing::warn!(
         "a folder that is no replica of this node is now {}{more}; nothing reads or removes \
-         strays, so delete them to free their space",
+         strays, and one may have the last copy of its records, so delete it only when another \
+         broker serves its partition or its topic was deleted on purpose",
         first.display()
     );
 }

@@ -31,7 +31,8 @@ fn not_served(topics: &Topics<'_>) -> Option<String> {
     };
     Some(format!(
         "Damaged: {}-{number}{others}. Clients skip the offsets in its lost.jsonl, and it is not \
-         compacted. Stop the server, and restore the segment or run `uringlog repair`.",
+         compacted. Stop the server and run `uringlog repair`, or restore the segment if a backup \
+         has all of it: a shorter file loses records.",
         topic.name
     ))
 }

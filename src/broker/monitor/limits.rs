@@ -45,7 +45,8 @@ const PRODUCER_IDS: Limit = Limit {
 const GROUPS: Limit = Limit {
     name: "groups",
     things: "groups",
-    remedy: "Delete unused groups, lower offsets.retention.minutes, or raise uringlog.groups.max",
+    remedy: "Raise uringlog.groups.max, or give up offsets: delete unused groups, or lower \
+             offsets.retention.minutes",
 };
 const GROUP_MEMBERS: Limit = Limit {
     name: "group_members",
@@ -55,7 +56,7 @@ const GROUP_MEMBERS: Limit = Limit {
 const GROUP_OFFSETS: Limit = Limit {
     name: "group_offsets",
     things: "committed offsets",
-    remedy: "Use `uringlog group delete-offsets`, or raise uringlog.group.offsets.max",
+    remedy: "Raise uringlog.group.offsets.max, or use `uringlog group delete-offsets`",
 };
 const TRANSACTIONAL_IDS: Limit = Limit {
     name: "transactional_ids",
@@ -65,7 +66,7 @@ const TRANSACTIONAL_IDS: Limit = Limit {
 const PARTITIONS: Limit = Limit {
     name: "partitions",
     things: "partitions",
-    remedy: "Delete unused topics, or raise uringlog.partitions.max",
+    remedy: "Raise uringlog.partitions.max, or delete unused topics and their records",
 };
 const DESCRIPTORS: Limit = Limit {
     name: "descriptors",

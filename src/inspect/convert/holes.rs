@@ -66,7 +66,8 @@ fn hole(folder: &Path, (topic, key): (&Topic, &PartitionKey), start: Offset) -> 
         Err(error) => Some(format!("is damaged ({error}); run `uringlog repair`")),
         Ok(Some(end)) if start < end && has_loss && !is_compacted => Some(format!(
             "lacks records before offset {end}; serve it standalone, copy what you need of the \
-             earlier ones, and run `uringlog topic trim {} --partition {} --before {end}`",
+             earlier ones, and run `uringlog topic trim {} --partition {} --before {end}`, which \
+             deletes them",
             key.0, key.1
         )),
         Ok(_) => None,

@@ -105,7 +105,7 @@ fn read(root: &Root) -> Result<(Image, i64), ConvertError> {
         return refuse(
             "the last stop was not in order; start the broker in its cluster and stop it with \
              SIGTERM. If the cluster is gone or a replica can't heal, run `uringlog repair --to` \
-             and serve the copy",
+             and serve the copy, which lacks the records that only other brokers have",
         );
     };
     if let Some(founding) = Founding::of_directory(&root.path)? {

@@ -37,7 +37,7 @@ pub enum BadBatch {
     /// Kafka before 0.11 has written it.
     #[error(
         "the records at offset {at} are in message format 0 or 1, which uringlog cannot follow; \
-         delete them, or keep the partition on Apache Kafka brokers"
+         keep the partition on Apache Kafka brokers, or delete them if they may be lost"
     )]
     OldFormat {
         /// Where.

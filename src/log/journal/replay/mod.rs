@@ -8,6 +8,7 @@
 
 mod folders;
 mod found;
+mod parts;
 mod place;
 mod records;
 mod scan;
@@ -24,6 +25,7 @@ use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
+use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, Offset, u64_of};
 use folders::Folders;
 use found::{Found, Head};
@@ -240,17 +242,18 @@ impl Run {
         let failed = |error| JournalError::disk(&self.root, error);
         let path = self.root.join(file_name(superblock.shard));
         let scanned = scan(files, (file, length.min(superblock.length)), superblock);
-        let scanned = scanned.map_err(failed)?;
+        let mut scanned = scanned.map_err(failed)?;
         if scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
         }
         if scanned.is_corrected {
             tracing::warn!("{}: a record has a flipped bit, which is corrected", path.display());
         }
-        let usable = usable(&scanned, is_counted && length < superblock.length);
+        let is_cut = is_counted && length < superblock.length;
+        let whole = usable(&scanned, is_cut);
         let mut report = Replayed {
-            records: u64_of(usable.records.len()),
-            damaged: usable.damaged,
+            records: u64_of(whole.records.len()),
+            damaged: whole.damaged,
             ..Replayed::nothing(superblock.shard)
         };
         if !report.is_uneventful() {
@@ -258,9 +261,14 @@ impl Run {
             files.remove(clean_shutdown::FILE_NAME).map_err(failed)?;
             files.sync_directory().map_err(failed)?;
         }
-        let (entries, rolled_back) = live_entries(&usable);
-        report.rolled_back = rolled_back;
-        if !entries.is_empty() {
+        let mut journal = Window::new(file, length.min(superblock.length));
+        for part in scanned.parts(files, &mut journal, report.damaged).map_err(failed)? {
+            scanned.load(files, &mut journal, part).map_err(failed)?;
+            let (entries, rolled_back) = live_entries(&usable(&scanned, is_cut));
+            report.rolled_back += rolled_back;
+            if entries.is_empty() {
+                continue;
+            }
             let numbers = entries.keys().map(|name| name.partition).collect();
             let folders = Folders::of(files, &numbers).map_err(failed)?;
             let mut written = Written::new((file, path.clone()));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
+use super::parts::Origins;
 use crate::disk::{FileId, errors};
 use crate::format::journal::{
     AbortEntry, BLOCK_BYTES, Data, Entry, PartitionName, RECORD_HEADER_BYTES, RECORDS_START,
@@ -18,7 +19,7 @@ use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
 /// What one read brings in, unless a record is longer.
-const WINDOW_BYTES: u64 = 1 << 20;
+pub(super) const WINDOW_BYTES: u64 = 1 << 20;
 /// Shorter entries are kept: a read for each would cost more than their memory.
 const KEPT_BYTES_MAX: usize = 2048;
 /// Records of one journal that are searched for a flipped bit.
@@ -34,6 +35,7 @@ pub(super) struct Scanned {
     pub is_superseded: bool,
     /// Whether the newest record had a flipped bit. Its entries can't be read again then.
     pub is_corrected: bool,
+    pub origins: Origins,
 }
 
 /// An [`Entry`] that has outlived the window.
@@ -125,22 +127,41 @@ impl Scanned {
         if self.newest.is_none_or(|newest| newest.sequence <= header.sequence) {
             self.newest = Some(header);
             while let Some(dead) = self.records.first_entry().filter(|it| *it.key() < header.tail) {
-                dead.remove();
+                self.origins.remove(dead.remove_entry().0);
             }
         }
         if self.newest.is_some_and(|newest| header.sequence < newest.tail) {
             return;
         }
-        let noted = record.entries().map(|entry| match entry {
-            Entry::Abort(abort) => Noted::Abort(abort),
-            Entry::Data(data) => {
-                let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
-                let from = (!self.is_corrected).then(|| at + byte_count(distance));
-                Noted::Data(Stored::of(data, from))
+        let stands_at = (!self.is_corrected).then_some(at);
+        self.records.insert(header.sequence, notes_of(record, bytes, stands_at));
+        self.account(record, bytes, at);
+    }
+}
+
+/// The entries of the record that `bytes` begin with. Without its position in the journal, all of
+/// its batches are kept.
+pub(super) fn notes_of(record: Record<'_>, bytes: &[u8], at: Option<Position>) -> Vec<Noted> {
+    let mut notes = Vec::with_capacity(record.entries().count());
+    notes.extend(record.entries().map(|entry| match entry {
+        Entry::Abort(abort) => Noted::Abort(abort),
+        Entry::Data(data) => {
+            let distance = data.bytes.as_ptr().addr() - bytes.as_ptr().addr();
+            Noted::Data(Stored::of(data, at.map(|at| at + byte_count(distance))))
+        }
+    }));
+    notes
+}
+
+impl Noted {
+    /// The memory that it takes.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Noted::Data(Stored { batches: Batches::Kept(bytes), .. }) => {
+                size_of::<Noted>() + bytes.len()
             }
-        });
-        let noted = noted.collect();
-        self.records.insert(header.sequence, noted);
+            Noted::Data(_) | Noted::Abort(_) => size_of::<Noted>(),
+        }
     }
 }
 

@@ -24,6 +24,17 @@ pub enum UnpackError {
     Old(#[from] OldFault),
 }
 
+impl UnpackError {
+    /// The caller's limit, if the records are longer than it.
+    pub fn exceeded_limit(&self) -> Option<ByteCount> {
+        match self {
+            UnpackError::Codec(CodecError::TooLarge { limit })
+            | UnpackError::Old(OldFault::Packed(CodecError::TooLarge { limit })) => Some(*limit),
+            _ => None,
+        }
+    }
+}
+
 /// The header at the start of `bytes`; [`HEADER_BYTES`] of them are always enough. That of an old
 /// message names its last offset only.
 ///

@@ -127,6 +127,14 @@ impl PartitionLog {
         Some(cleanable(&segments, &firsts, offsets, (&self.config, now)))
     }
 
+    /// Whether the last round ended inside a segment, as it does when its map is full.
+    pub fn is_partly_cleaned(&self) -> bool {
+        self.cleaning.first_dirty.is_some_and(|offset| {
+            let is_inside = self.sealed.binary_search_by_key(&offset, |it| it.base).is_err();
+            is_inside && self.cursors.log_start < offset && offset < self.active.base
+        })
+    }
+
     /// First offset that no round has cleaned: the log's line in `cleaner-offset-checkpoint`.
     pub fn first_dirty(&self) -> Option<Offset> {
         self.cleaning.first_dirty

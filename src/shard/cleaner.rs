@@ -223,7 +223,11 @@ impl Core {
             let ratio = cell.log().config().cleanable_ratio_millionths;
             let is_worse =
                 |it: &(_, Cleanable)| cleanable.ratio_millionths() <= it.1.ratio_millionths();
-            let is_best = cleanable.is_due(ratio) && !best.as_ref().is_some_and(is_worse);
+            // The ratio counts a partly cleaned segment as both clean and dirty, so a log with more
+            // keys than the map holds would never be finished.
+            let is_unfinished = 0 < cleanable.dirty.0 && cell.log().is_partly_cleaned();
+            let is_due = cleanable.is_due(ratio) || is_unfinished;
+            let is_best = is_due && !best.as_ref().is_some_and(is_worse);
             if is_best && (!self.cleaner.is_confirming.get() || is_confirmed(&cell)) {
                 best = Some((cell, cleanable));
             }
@@ -296,6 +300,14 @@ impl Core {
         } else {
             self.stats.cleaner_failed.add(1);
             cell.is_uncleanable.set(true);
+            if let Some(limit) = error.exceeded_decompression_limit() {
+                return tracing::error!(
+                    %partition,
+                    "this partition is not cleaned: a batch has more than {limit} bytes when \
+                     decompressed. Give the server more memory, or raise \
+                     uringlog.decompressed.bytes.max"
+                );
+            }
             tracing::error!(
                 %partition, %error,
                 "this partition can't be cleaned and is left alone until the next start"

@@ -79,6 +79,14 @@ impl CleanError {
             }
         }
     }
+
+    /// The limit on decompressed records, if a sound batch has failed only because of it.
+    pub fn exceeded_decompression_limit(&self) -> Option<ByteCount> {
+        match self {
+            CleanError::Damaged { error: FilterError::Unpack(error), .. } => error.exceeded_limit(),
+            _ => None,
+        }
+    }
 }
 
 /// How a round ended.

@@ -13,10 +13,9 @@ use super::refusal;
 use super::shape::Shape;
 use crate::client::{Aborted, Batches, Client, Fetched};
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
-use crate::format::codec::CodecError;
-use crate::format::legacy::{self, OldFault};
+use crate::format::legacy;
 use crate::format::record::RecordsIter;
-use crate::format::stored::{self, UnpackError};
+use crate::format::stored;
 use crate::inspect::record_json::Located;
 use crate::rest::error::RestError;
 use crate::rest::{Caller, Gateway, Reservation};
@@ -179,8 +178,8 @@ impl Open {
                     held.shrink(held.bytes().saturating_sub(payload.len()));
                     return Ok(Open { header, payload: payload.into(), _held: Some(held) });
                 }
-                Err(why) if is_too_large(&why) && guess < most => {}
-                Err(why) if is_too_large(&why) => {
+                Err(why) if why.exceeded_limit().is_some() && guess < most => {}
+                Err(why) if why.exceeded_limit().is_some() => {
                     return Err(unreadable(format!("{why} (uringlog.rest.decoded.bytes.max)")));
                 }
                 Err(why) => return Err(unreadable(why.to_string())),
@@ -237,12 +236,4 @@ fn pass_batch((progress, place): (&mut Progress, usize), header: &BatchHeader) {
 
 fn last_offset(header: &BatchHeader) -> i64 {
     header.base_offset.saturating_add(i64::from(header.last_offset_delta))
-}
-
-fn is_too_large(error: &UnpackError) -> bool {
-    matches!(
-        error,
-        UnpackError::Codec(CodecError::TooLarge { .. })
-            | UnpackError::Old(OldFault::Packed(CodecError::TooLarge { .. }))
-    )
 }

@@ -190,7 +190,16 @@ impl Served<'_> {
         let bytes = self.partition.core.bytes_of(self.range.file, at, header.size).await?;
         let limit = self.partition.cell.log().config().decompressed_bytes_max;
         let corrupt = ReadError::Corrupt { at };
-        let (header, payload) = stored::unpack(header, &bytes, limit).map_err(|_| corrupt)?;
+        let (header, payload) = match stored::unpack(header, &bytes, limit) {
+            Ok(unpacked) => unpacked,
+            // A run with more memory took this batch. From its start a reader misses no record.
+            Err(error) if error.exceeded_limit().is_some() => {
+                let offset = header.base().ok_or(corrupt)?.max(self.range.offset_min);
+                let found = (header.max_timestamp, offset, header.leader_epoch);
+                return Ok(is_wanted(header.max_timestamp).then_some(found));
+            }
+            Err(_) => return Err(corrupt),
+        };
         let base = header.base().ok_or(corrupt)?;
         for record in RecordsIter::new(&header, &payload) {
             let record = record.map_err(|_| corrupt)?;

@@ -23,6 +23,8 @@ mod host_name;
 mod images;
 mod listeners;
 mod markdown;
+mod memory_budget;
+mod memory_settings;
 mod metadata_log;
 mod mode;
 mod notes;
@@ -66,6 +68,8 @@ pub use host_name::canonical_host_name;
 pub use images::ScramUser;
 pub use listeners::ListenerConfig;
 pub use markdown::markdown_table;
+pub use memory_budget::{Mebibytes, MemoryBudget, MemoryUse};
+pub use memory_settings::WRITE_CACHE_BYTES_DEFAULT;
 pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
@@ -105,6 +109,8 @@ pub struct Sources {
     pub set: Vec<String>,
     /// `--durability`.
     pub durability: Option<Durability>,
+    /// The memory limit of the process's cgroup.
+    pub cgroup_bytes: Option<ByteCount>,
 }
 
 /// The server's settings, checked. Numbers that the parts of the server need are fields; the rest
@@ -112,8 +118,11 @@ pub struct Sources {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerConfig {
     given: BTreeMap<&'static str, Value>,
+    derived: memory_settings::Derived,
     layers: dynamic::Layers,
     mode: Mode,
+    /// `uringlog.memory.bytes.max`, or the cgroup's limit.
+    pub memory: MemoryBudget,
     /// `--join` or `process.roles=broker`, and what goes with it; `None` is standalone.
     pub cluster: Option<ClusterConfig>,
     /// `node.id`.
@@ -176,7 +185,7 @@ pub struct ServerConfig {
     pub cleaner: CleanerOptions,
     /// `journal.enable`, `journal.bytes` and `journal.plan.bytes.max`.
     pub journal: JournalOptions,
-    /// `uringlog.write.cache.bytes.max`; `None` for the default, which depends on the host.
+    /// `uringlog.write.cache.bytes.max`; `None` for the default without a memory budget.
     pub write_cache_bytes_max: Option<ByteCount>,
     /// Whether `uringlog.plain.writes` says `direct`.
     pub writes_plain_files_directly: bool,
@@ -397,8 +406,13 @@ impl ServerConfig {
                 Err(fault) => faults.push(fault),
             }
         }
-        make_room_for_requests(&mut values);
+        let memory = MemoryBudget::of(&Values(&values), sources.cgroup_bytes);
+        if memory.bytes.is_none() {
+            make_room_for_requests(&mut values);
+        }
         let mut config = ServerConfig::from_values(values, mode);
+        config.derive_defaults(memory);
+        faults.extend(config.memory_fault());
         let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
         config.cluster_id = id.map(str::to_owned);
         config.scram_users = scram_users;
@@ -500,6 +514,8 @@ impl ServerConfig {
             workers_bounded_max: values.count("uringlog.workers.bounded.max"),
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
             partitions_max: values.count("uringlog.partitions.max"),
+            derived: BTreeMap::new(),
+            memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
             mode,
             cluster: None,
@@ -548,8 +564,15 @@ impl ServerConfig {
 
     /// What goes for a setting, a secret one too.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        // A given -1 asks for the default.
         let given = self.given.get(name).map(|value| value.text.as_str());
-        given.or_else(|| self.mode.server(name)?.default)
+        let given = given.filter(|it| *it != "-1" || !self.derived.contains_key(name));
+        given.or_else(|| self.default_value(name))
+    }
+
+    /// The value of a setting that is not given, which may depend on the memory budget.
+    fn default_value(&self, name: &str) -> Option<&str> {
+        self.derived.get(name).map(String::as_str).or_else(|| self.mode.server(name)?.default)
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {
@@ -560,15 +583,14 @@ impl ServerConfig {
         let contradiction =
             |name: &str, text| ConfigFault::Contradiction { origin: origin(name), text };
         let mut faults = Vec::new();
-        if self.frames_bytes_max < self.request_bytes_max {
+        let frames = "uringlog.frames.bytes.max";
+        if self.given.contains_key(frames) && self.frames_bytes_max < self.request_bytes_max {
             let text = format!(
                 "uringlog.frames.bytes.max is {}, below socket.request.max.bytes {}: such a \
                  request could never be received",
                 self.frames_bytes_max, self.request_bytes_max
             );
-            let given = ["uringlog.frames.bytes.max", "socket.request.max.bytes"];
-            let name = given.into_iter().find(|name| self.given.contains_key(name));
-            faults.push(contradiction(name.unwrap_or("uringlog.frames.bytes.max"), text));
+            faults.push(contradiction(frames, text));
         }
         for name in ["log.dirs", "log.dir"] {
             let several = self.given.get(name).filter(|value| value.text.contains(','));

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::api::caller::Caller;
 use crate::broker::clients::sessions::Session;
+use crate::broker::config::MemoryUse;
 use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
 use crate::net::{Answer, ConnectionInfo, Reply, Service};
@@ -21,7 +22,7 @@ use crate::wire::control::{self, Request, TransactionRequest};
 use crate::wire::error::WireError;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
-use crate::wire::guard::REQUEST_ELEMENTS_MAX;
+use crate::wire::guard::{self, REQUEST_ELEMENTS_MAX};
 use crate::wire::versions::{self, api as key};
 
 impl Service for BrokerShard {
@@ -45,12 +46,15 @@ impl Service for BrokerShard {
         if let Err(error) = versions::check(header.api_key, header.version) {
             return unsupported(&header, &error);
         }
+        if let Err(error) = check_elements(self, &header, &body) {
+            return close(Some(&header), &error);
+        }
         match header.api_key {
             key::PRODUCE => {
                 let throttle_ms = api::throttle::produced(self, &header, bytes, connection);
                 api::produce::answer(self, (header, throttle_ms), connection, body)
             }
-            key::FETCH => match FetchRequest::decode(body, header.version) {
+            key::FETCH => match decode_fetch(self, &header, body) {
                 Ok(request) => {
                     let broker = self.clone();
                     let connection = connection.clone();
@@ -93,6 +97,40 @@ impl Service for BrokerShard {
 
     fn rejected(&self, peer: SocketAddr, reason: &str) {
         self.complain(|| format!("{peer}: connection closed: {reason}"));
+    }
+}
+
+/// Decoded elements take many times their bytes, so a memory budget limits their number.
+fn check_elements(
+    broker: &BrokerShard,
+    header: &RequestHeader,
+    body: &[u8],
+) -> Result<(), WireError> {
+    // An element takes at least a byte, so most requests need no count.
+    let is_short = check_count(broker, u64_of(body.len())).is_ok();
+    if is_short || guard::request_fields(header.api_key).is_none() {
+        return Ok(());
+    }
+    check_count(broker, guard::check_request(header.api_key, header.version, body)?)
+}
+
+fn decode_fetch(
+    broker: &BrokerShard,
+    header: &RequestHeader,
+    body: BytesMut,
+) -> Result<FetchRequest, WireError> {
+    let request = FetchRequest::decode(body, header.version)?;
+    check_count(broker, u64_of(request.partitions.len())).map(|()| request)
+}
+
+fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {
+    match broker.shared.config.memory.share(MemoryUse::RequestElements) {
+        Some(limit) if limit < count => Err(WireError::TooMany {
+            what: "array elements within the memory budget",
+            count,
+            limit,
+        }),
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::broker::config::{
     ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig,
 };
 use crate::broker::listeners::{Listeners, certificates};
+use crate::broker::start::memory;
 
 /// Prints what is obeyed, ignored and refused.
 ///
@@ -19,9 +20,11 @@ use crate::broker::listeners::{Listeners, certificates};
 /// [`CommandError::Usage`] when a server would refuse the configuration.
 pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
+    memory::fit(&mut review.config);
     try_listeners(&mut review);
     if review.faults.is_empty() {
         review.notes.warnings.extend(serve::listeners::warnings(&review.config));
+        review.notes.warnings.extend(review.config.memory_warnings());
     }
     let output = Output::of_process(options.json, ColourChoice::Auto);
     let text = if output.json { format!("{:#}\n", json(&review)) } else { text(&review, output) };
@@ -64,6 +67,10 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
         let from = line(origin).map_or(origin.to_string(), |line| format!("line {line}"));
         table.row([from.as_str(), name, effect].map(Cell::from));
     }
+    for (name, value) in config.fitted_to_memory() {
+        table.row(["memory budget", name, &format!("= {value}")].map(Cell::from));
+    }
+    let has_rows = !rows.is_empty() || config.fitted_to_memory().next().is_some();
     let mut lines: Vec<_> = notes.warnings.iter().map(|it| format!("warning: {it}")).collect();
     lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
     if faults.is_empty() {
@@ -78,7 +85,7 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
             serve::listeners::summary(config)
         ));
     }
-    let table = if rows.is_empty() { String::new() } else { table.render(output.colour, None) };
+    let table = if has_rows { table.render(output.colour, None) } else { String::new() };
     lines.iter().fold(table, |text, line| text + &output::printable(line) + "\n")
 }
 
@@ -111,6 +118,7 @@ fn json(Review { config, notes, faults }: &Review) -> Value {
         "ok": faults.is_empty(),
         "cluster": config.cluster.as_ref().map(cluster),
         "settings": config.given().map(|(_, name, value)| (name, value)).collect::<Value>(),
+        "memory_defaults": config.fitted_to_memory().collect::<Value>(),
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),
         "ignored": notes.ignored.iter().map(ignored).collect::<Value>(),
         "warnings": notes.warnings,

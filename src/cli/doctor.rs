@@ -12,7 +12,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::broker::config::ServerConfig;
 use crate::broker::start::cores::cpus;
+use crate::broker::start::memory;
+use crate::cli::args::serve::sources_of_environment;
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::shard::journals::{JournalProbe, try_journal};
@@ -50,6 +53,8 @@ pub struct Host {
     pub machine: String,
     /// Cores that this process may run on.
     pub cores: usize,
+    /// The memory budget that a server would have here, and the limits that follow from it.
+    pub memory: Option<String>,
     /// Soft limit of locked memory in bytes; `None` is none.
     pub memlock: Option<u64>,
     /// Whether the process may lock memory without limit.
@@ -137,10 +142,13 @@ pub fn verdict(findings: &RingFindings) -> Verdict {
 pub fn examine_host() -> Host {
     let system = rustix::system::uname();
     let limits = limits::read();
+    let mut config = ServerConfig::review(&sources_of_environment()).config;
+    memory::fit(&mut config);
     Host {
         kernel: system.release().to_string_lossy().into_owned(),
         machine: system.machine().to_string_lossy().into_owned(),
         cores: cpus(),
+        memory: config.memory_summary(),
         memlock: limits.memlock,
         may_lock_memory: has_ipc_lock(),
         open_files: (limits.nofile, limits.nofile_hard),
@@ -218,6 +226,9 @@ impl Lines {
 
 fn report_host(out: &mut Lines, host: &Host) {
     out.line("kernel", &format!("{} {}, {} cores", host.kernel, host.machine, host.cores));
+    if let Some(budget) = &host.memory {
+        out.line("memory budget", budget);
+    }
     let memlock = match (host.memlock, host.may_lock_memory) {
         (None, _) => "no limit".to_owned(),
         (Some(bytes), true) => format!("{}, not enforced for this process", size(bytes)),
@@ -423,6 +434,7 @@ mod tests {
             kernel: "6.18.1".to_owned(),
             machine: "x86_64".to_owned(),
             cores: 2,
+            memory: None,
             memlock: Some(8 << 20),
             may_lock_memory: false,
             open_files: (Some(1024), Some(524_288)),

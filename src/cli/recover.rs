@@ -6,8 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use super::args;
 use crate::broker::config::{ConfigError, ServerConfig};
+use crate::broker::start::memory;
 use crate::broker::start::server::ServerOptions;
-use crate::broker::{RecoverError, default_shards, recover};
+use crate::broker::{RecoverError, recover};
 use crate::ring::limits;
 
 /// Why the command fails.
@@ -32,14 +33,16 @@ pub enum RecoverCommandError {
 /// # Errors
 /// [`RecoverCommandError`].
 pub fn run(options: &args::Recover, out: &mut impl Write) -> Result<(), RecoverCommandError> {
-    let config = ServerConfig::load(&options.sources())?;
+    let mut config = ServerConfig::load(&options.sources())?;
+    let shards = memory::fit(&mut config);
+    memory::tune_allocator(&config);
     limits::raise_nofile();
     let recovery = recover(ServerOptions {
         directory: options.dir.clone(),
         // Nobody listens.
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
         advertise: None,
-        shards: config.shards.unwrap_or_else(default_shards),
+        shards,
         engine: args::serve::engine(&config),
         config,
         log_levels: None,

@@ -82,7 +82,7 @@ pub enum AppendError {
     /// which is right if it is no bomb. Kafka decompresses without a limit.
     #[error(
         "the batch of {size} bytes has records of more than {limit} bytes when decompressed, the \
-         limit; send smaller batches (batch.size)"
+         limit (uringlog.decompressed.bytes.max); send smaller batches (batch.size)"
     )]
     DecompressedTooLarge {
         /// Whole batch as it came.
@@ -106,12 +106,12 @@ pub enum AppendError {
     InvalidTimestamp(RecordErrors),
     /// POLICY_VIOLATION (44): the partition keeps state for no more producers than this.
     #[error(
-        "the partition already remembers {limit} idempotent producers, the limit; use fewer \
-         producers, or accept that a retry may store records twice: switch idempotence off, or \
-         lower producer.id.expiration.ms"
+        "the partition or its shard already remembers {limit} idempotent producers, the limit; use \
+         fewer producers, or accept that a retry may store records twice: switch idempotence off, \
+         or lower producer.id.expiration.ms"
     )]
     TooManyProducers {
-        /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX).
+        /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX), or the shard's share of memory.
         limit: usize,
     },
     /// OUT_OF_ORDER_SEQUENCE_NUMBER (45): a batch of this producer is missing in between, or this

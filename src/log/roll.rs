@@ -5,7 +5,7 @@ use super::config::LogConfig;
 use super::partition::{LogState, PartitionLog};
 use super::segment::{ActiveSegment, relative};
 use crate::format::batch::BatchHeader;
-use crate::units::{ByteCount, Offset, Timestamp};
+use crate::units::{ByteCount, Offset, Timestamp, byte_count};
 
 /// Why a segment is sealed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +26,20 @@ impl PartitionLog {
         if self.state == LogState::Serving && self.active.base < self.cursors.next {
             self.roll(now);
         }
+    }
+
+    /// The memory that the active segment's indexes take.
+    pub fn active_index_bytes(&self) -> ByteCount {
+        byte_count(self.active.index.offsets.capacity() + self.active.index.times.capacity())
+    }
+
+    /// Rolls, so that the active segment's indexes can leave memory; `false` if it can't roll now.
+    pub fn roll_to_free_indexes(&mut self, now: Timestamp) -> bool {
+        let base = self.active.base;
+        if !self.is_paused() {
+            self.roll_unless_empty(now);
+        }
+        base < self.active.base
     }
 }
 

@@ -12,13 +12,9 @@ use smallvec::SmallVec;
 use crate::net::transport::Transport;
 use crate::net::{cached, sendfile};
 use crate::ring::SendError;
-use crate::shard::runtime::{self, Socket};
+use crate::shard::runtime;
 use crate::shard::{ReadError, ReadSlice};
 use crate::units::{byte_count, usize_of};
-
-/// At most this much of an answer is gathered in memory at a time; a slow reader of small slices
-/// holds no more than that.
-const GATHERED_BYTES_MAX: usize = 256 << 10;
 
 /// A piece of an answer's frame.
 pub enum AnswerPart {
@@ -149,6 +145,8 @@ pub async fn send(
     if !transport.is_encrypted() && parts.iter().any(is_uncommitted) {
         cached::send_start(&transport.socket, &mut parts);
     }
+    // A slow reader holds no more of the records in memory than this.
+    let piece = transport.memory.piece();
     let mut gathered = AnswerParts::new();
     let mut bytes = 0;
     for part in parts {
@@ -157,15 +155,14 @@ pub async fn send(
                 if slice.is_spliced() && !transport.is_encrypted() {
                     send_gathered(transport, std::mem::take(&mut gathered), true).await?;
                     bytes = 0;
-                    if splice(&transport.socket, &mut slice, &progress).await? {
+                    if splice(transport, &mut slice, &progress).await? {
                         progress();
                         continue;
                     }
                 }
                 // A slice that isn't spliced goes in pieces, whatever its size.
-                while GATHERED_BYTES_MAX < usize_of(slice.length.0) {
-                    let piece = slice.split_to(byte_count(GATHERED_BYTES_MAX));
-                    gathered.push(AnswerPart::Slice(piece));
+                while piece.bytes < usize_of(slice.length.0) {
+                    gathered.push(AnswerPart::Slice(slice.split_to(byte_count(piece.bytes))));
                     send_gathered(transport, std::mem::take(&mut gathered), false).await?;
                     progress();
                     bytes = 0;
@@ -176,7 +173,7 @@ pub async fn send(
         };
         bytes += part.length();
         gathered.push(part);
-        if GATHERED_BYTES_MAX <= bytes {
+        if piece.bytes <= bytes {
             send_gathered(transport, std::mem::take(&mut gathered), false).await?;
             progress();
             bytes = 0;
@@ -189,7 +186,7 @@ pub async fn send(
 
 /// `false` when what is left of the slice can't be spliced now, and has to be copied.
 async fn splice(
-    socket: &Socket,
+    Transport { socket, memory, .. }: &Transport,
     slice: &mut ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, AnswerError> {
@@ -206,6 +203,9 @@ async fn splice(
             return Ok(false);
         }
         let in_file = slice.prefix(slice.cached().start() - slice.at);
+        if !memory.admit_splice(in_file.length) {
+            return Ok(false);
+        }
         match slice.core.send_slice(&in_file, socket.descriptor()) {
             Some(sent) => sent.await.expect("the engine answers every splice")?,
             None if sendfile::send(socket, &in_file, &progress).await? => {}

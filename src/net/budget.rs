@@ -6,6 +6,9 @@
 //! come free again. Large frames have a turn of their own, which lasts until their bytes come free:
 //! so many that are whole and wait to be served can't pile up. Nor can pipelined frames before a
 //! stalled disk: while whole ones, the backlog, fill the budget, no further one gets a turn.
+//!
+//! All connections that are receiving can each take a frame before the budget notices, which a
+//! server with little memory can't afford. There a frame *reserves* its length before it is read.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,6 +28,9 @@ pub struct Budget {
 
 struct Inner {
     limit: u64,
+    reserves: bool,
+    /// How many frames are waiting to be read.
+    waiting: Cell<u64>,
     used: Cell<u64>,
     /// The one turn to read on while over the limit.
     overdraft: Semaphore,
@@ -41,8 +47,19 @@ struct Inner {
 impl Budget {
     /// A budget of `limit` bytes.
     pub fn new(limit: ByteCount) -> Budget {
+        Budget::with(limit, false)
+    }
+
+    /// A budget of `limit` bytes whose frames reserve their length.
+    pub fn reserving(limit: ByteCount) -> Budget {
+        Budget::with(limit, true)
+    }
+
+    fn with(limit: ByteCount, reserves: bool) -> Budget {
         let inner = Inner {
             limit: limit.0,
+            reserves,
+            waiting: Cell::new(0),
             used: Cell::new(0),
             overdraft: Semaphore::new(1),
             large: Semaphore::new(1),
@@ -56,7 +73,23 @@ impl Budget {
     /// A charge of nothing yet, for one frame of so many bytes.
     pub fn open(&self, bytes: usize) -> Charge<'_> {
         let is_large = LARGE_BYTES < bytes;
-        Charge { held: self.held(), permit: RefCell::new(None), is_large, budget: self }
+        Charge {
+            held: self.held(),
+            reserved: 0,
+            permit: RefCell::new(None),
+            is_large,
+            budget: self,
+        }
+    }
+
+    /// Whether frames have to call [`Charge::reserve`].
+    pub fn reserves(&self) -> bool {
+        self.inner.reserves
+    }
+
+    /// How many frames are waiting to be read.
+    pub fn waiting(&self) -> u64 {
+        self.inner.waiting.get()
     }
 
     /// Bytes charged now.
@@ -77,6 +110,8 @@ impl Budget {
 /// What one frame holds of the budget while it is being received.
 pub struct Charge<'a> {
     held: Held,
+    /// The part of `held` that has yet to arrive.
+    reserved: usize,
     permit: RefCell<Option<SemaphorePermit<'a>>>,
     is_large: bool,
     budget: &'a Budget,
@@ -86,12 +121,29 @@ impl Charge<'_> {
     /// Whether the frame has to wait for its turn before it takes more bytes.
     pub fn must_wait(&self) -> bool {
         let inner = &self.budget.inner;
-        inner.limit <= inner.used.get() && self.permit.borrow().is_none()
+        self.reserved == 0 && inner.limit <= inner.used.get() && self.permit.borrow().is_none()
+    }
+
+    /// Waits until a frame of this kind may take more bytes from its socket.
+    pub async fn wait(&self, is_pipelined: bool) {
+        let _counted = Waiting::begin(&self.budget.inner.waiting);
+        match is_pipelined {
+            true => self.admit_pipelined().await,
+            false => self.admit().await,
+        }
+    }
+
+    /// Counts a frame's bytes before they arrive. A large frame reserves only its beginning, since
+    /// a slow sender would hold too much.
+    pub fn reserve(&mut self, length: usize) {
+        let reserved = length.min(LARGE_BYTES);
+        self.add(reserved);
+        self.reserved = reserved;
     }
 
     /// Waits until this frame may take more bytes from its socket: it is its turn, or the limit
     /// holds again. Whoever has the turn may be slow, and the others must not wait for it then.
-    pub async fn admit(&self) {
+    async fn admit(&self) {
         let inner = &self.budget.inner;
         let turn = if self.is_large { &inner.large } else { &inner.overdraft };
         while self.must_wait() {
@@ -106,7 +158,7 @@ impl Charge<'_> {
     }
 
     /// The same for a pipelined frame, which leaves the turn to others while there is a backlog.
-    pub async fn admit_pipelined(&self) {
+    async fn admit_pipelined(&self) {
         self.admit().await;
         while self.budget.is_backlogged() {
             self.permit.take();
@@ -117,9 +169,10 @@ impl Charge<'_> {
 
     /// Counts bytes that arrived.
     pub fn add(&mut self, bytes: usize) {
-        let inner = &self.budget.inner;
-        inner.used.set(inner.used.get() + u64_of(bytes));
-        self.held.bytes += u64_of(bytes);
+        let (inner, unreserved) = (&self.budget.inner, bytes.saturating_sub(self.reserved));
+        self.reserved -= bytes - unreserved;
+        inner.used.set(inner.used.get() + u64_of(unreserved));
+        self.held.bytes += u64_of(unreserved);
     }
 
     /// The frame is whole: its bytes stay charged until the returned value is dropped.
@@ -131,6 +184,22 @@ impl Charge<'_> {
             self.held.has_turn = true;
         }
         self.held
+    }
+}
+
+/// Counts a waiting frame until it is dropped.
+struct Waiting<'a>(&'a Cell<u64>);
+
+impl Waiting<'_> {
+    fn begin(count: &Cell<u64>) -> Waiting<'_> {
+        count.update(|it| it + 1);
+        Waiting(count)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.update(|it| it - 1);
     }
 }
 
@@ -148,6 +217,15 @@ impl Held {
     pub fn join_backlog(&mut self) {
         self.is_backlog = true;
         self.budget.inner.backlog.update(|it| it + self.bytes);
+    }
+
+    /// Counts the memory that its request takes beside the frame, if frames reserve theirs.
+    pub fn add_overhead(&mut self, bytes: usize) {
+        let inner = &self.budget.inner;
+        let bytes = if inner.reserves { u64_of(bytes) } else { 0 };
+        self.bytes += bytes;
+        inner.used.update(|it| it + bytes);
+        inner.backlog.update(|it| it + if self.is_backlog { bytes } else { 0 });
     }
 
     /// Whether it has joined the backlog.

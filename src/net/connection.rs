@@ -23,6 +23,7 @@ use crate::net::frames::{FrameError, FrameReader};
 use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
 use crate::net::listener_policy::Admission;
+use crate::net::memory::SocketBuffers;
 use crate::net::server::{Server, Service};
 use crate::net::transport::Transport;
 use crate::shard::runtime;
@@ -104,6 +105,11 @@ impl Connection {
     /// Ends the connection: whatever waits on its socket completes.
     pub fn shut_down(&self) {
         self.transport.shut_down();
+    }
+
+    /// Gives the socket's buffers this size.
+    pub fn size_buffers(&self, buffers: SocketBuffers) {
+        buffers.apply(&self.transport.socket);
     }
 
     /// When bytes last moved in either direction.
@@ -300,9 +306,11 @@ async fn take<S: Service>(
     if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
         return false;
     }
+    connection.transport.memory.release_spliced();
     connection.transport.coalescing.request_taken(frame.len());
     let started = Instant::now();
     let reply = server.service.call(frame, &connection.info);
+    held.add_overhead(connection.info.state.request_memory.take());
     if pipelined {
         stats.parse.record(started.elapsed());
     }

@@ -92,7 +92,17 @@ impl FrameReader<'_> {
         progress: impl Fn(bool),
     ) -> Result<(BytesMut, Held), FrameError> {
         let mut charge = budget.open(length);
-        if charge.must_wait() {
+        if budget.reserves() {
+            // A frame that is only announced reserves nothing.
+            self.fill_head(FIRST_READ_BYTES.min(LENGTH_BYTES + length), &progress).await?;
+            let is_pipelined = is_pipelined(&self.head[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
+            // A connection has many pipelined requests in memory, but only one of the others.
+            if charge.must_wait() && (is_pipelined || FIRST_READ_BYTES < length) {
+                progress(false);
+                charge.wait(is_pipelined).await;
+            }
+            charge.reserve(length);
+        } else if charge.must_wait() {
             self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), &progress).await?;
         }
         let mut frame = Vec::new();
@@ -110,10 +120,7 @@ impl FrameReader<'_> {
             if charge.must_wait() {
                 // It is the shard that keeps the client waiting: the frame isn't stalled.
                 progress(false);
-                match is_pipelined(&frame) {
-                    true => charge.admit_pipelined().await,
-                    false => charge.admit().await,
-                }
+                charge.wait(is_pipelined(&frame)).await;
                 progress(true);
             }
             let (received, buffer) = self.transport.receive(frame).await;

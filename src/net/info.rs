@@ -25,13 +25,16 @@ pub(super) struct State {
     muted_until: Cell<Option<Instant>>,
     pub affinity: Cell<ShardAffinity>,
     session: Cell<i32>,
+    /// See [`ConnectionInfo::note_memory`].
+    pub request_memory: Cell<usize>,
     pub peer_state: RefCell<PeerState>,
 }
 
 impl ConnectionInfo {
     pub(super) fn new(peer: SocketAddr, id: u64, peer_state: PeerState) -> ConnectionInfo {
-        let (muted_until, affinity, session) = Default::default();
-        let state = State { muted_until, affinity, session, peer_state: peer_state.into() };
+        let (muted_until, affinity, session, request_memory) = Default::default();
+        let state =
+            State { muted_until, affinity, session, request_memory, peer_state: peer_state.into() };
         ConnectionInfo { peer, id, state: Rc::new(state) }
     }
 
@@ -84,6 +87,12 @@ impl ConnectionInfo {
             let only = shards.all(|shard| shard == first).then_some(first);
             self.state.affinity.update(|affinity| affinity.after(only));
         }
+    }
+
+    /// The request that is being taken in holds so many bytes beside its frame, until it is
+    /// answered. They count only under a memory budget.
+    pub fn note_memory(&self, bytes: usize) {
+        self.state.request_memory.set(bytes);
     }
 
     /// The fetch session that it has used last.

@@ -7,6 +7,8 @@ mod listener_policy;
 
 mod limits;
 
+mod memory;
+
 mod transport;
 mod wakeup_coalescing;
 
@@ -36,6 +38,7 @@ pub use answer::{Answer, AnswerPart, AnswerParts, Reply, Rest};
 pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, ListenerPolicy};
+pub use memory::{NetworkMemory, SocketBuffers};
 pub use server::{NetworkOptions, Service, serve};
 
 /// Operators know connections under the logger of their shards.

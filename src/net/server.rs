@@ -19,6 +19,7 @@ use crate::net::connection::{self, Connection};
 use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
 use crate::net::listener_policy::Admission;
+use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::transport::Transport;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
@@ -55,6 +56,8 @@ pub struct NetworkOptions {
     pub frame_bytes_max: ByteCount,
     /// Bytes of frames that may be held by all connections together.
     pub frames_bytes_max: ByteCount,
+    /// `None` without a memory budget.
+    pub memory: Option<NetworkMemory>,
     /// Whether a connection moves to the shard that has nearly all that it asks for.
     pub follows: bool,
     /// Answers of one connection that may be in flight together; beyond that it isn't read. At
@@ -69,6 +72,7 @@ impl Default for NetworkOptions {
         NetworkOptions {
             frame_bytes_max: ByteCount(100 << 20),
             frames_bytes_max: ByteCount(128 << 20),
+            memory: None,
             follows: true,
             pipeline_max: 1024,
             idle_ms: 600_000,
@@ -97,6 +101,9 @@ pub(crate) struct Server<S> {
     pub budget: Budget,
     /// For large frames of clients that have not logged in.
     pub login_budget: Budget,
+    response_memory: Option<Rc<ResponseMemory>>,
+    /// The size that all connections' sockets have; `None` while the kernel chooses it.
+    socket_buffers: Cell<Option<SocketBuffers>>,
     connections: RefCell<HashMap<u64, Rc<Connection>>>,
     next_id: Cell<u64>,
     stopping: Cell<bool>,
@@ -149,14 +156,18 @@ impl<S: Service> Server<S> {
         service: Rc<S>,
         options: NetworkOptions,
     ) -> Rc<Server<S>> {
+        let budget = if options.memory.is_some() { Budget::reserving } else { Budget::new };
+        let login_share = options.memory.map_or(ByteCount(u64::MAX), |it| it.responses);
         Rc::new(Server {
             engine,
             shard,
             dispatcher,
             service,
             options,
-            budget: Budget::new(options.frames_bytes_max),
-            login_budget: Budget::new(LOGIN_FRAMES_BYTES_MAX),
+            budget: budget(options.frames_bytes_max),
+            login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
+            response_memory: options.memory.map(ResponseMemory::new),
+            socket_buffers: Cell::new(None),
             connections: RefCell::default(),
             next_id: Cell::new(0),
             stopping: Cell::new(false),
@@ -174,13 +185,36 @@ impl<S: Service> Server<S> {
         };
         let id = self.next_id.replace(self.next_id.get() + 1);
         let info = ConnectionInfo::new(peer, id, peer_state);
-        let connection = Rc::new(Connection::new(info, Transport::new(socket, tls), permit));
+        let transport =
+            Transport::new(socket, tls, ResponseAccount::new(self.response_memory.clone()));
+        let connection = Rc::new(Connection::new(info, transport, permit));
         match service_state {
             Some(service_state) => self.service.unpack(&connection.info, service_state),
             None => self.engine.core.stats.connections_opened.add(1),
         }
         self.connections.borrow_mut().insert(id, connection.clone());
+        self.size_socket_buffers(&connection);
         connection::start(self.clone(), connection, head);
+    }
+
+    /// Divides the share for socket buffers anew, now that there is one more connection.
+    fn size_socket_buffers(&self, newest: &Connection) {
+        let connections = self.connections.borrow();
+        let wanted =
+            self.options.memory.and_then(|it| SocketBuffers::of(it.sockets, connections.len()));
+        let has_changed = self.socket_buffers.replace(wanted) != wanted;
+        match wanted {
+            Some(size) if has_changed => connections.values().for_each(|it| it.size_buffers(size)),
+            Some(size) => newest.size_buffers(size),
+            None => {}
+        }
+    }
+
+    /// Samples the requests that wait for memory; it is called once a second.
+    fn count_waiting(&self) {
+        let waiting = self.budget.waiting() + self.login_budget.waiting();
+        self.engine.core.stats.memory_waiting_requests.set(waiting);
+        self.engine.core.stats.memory_wait_seconds.add(u64::from(0 < waiting));
     }
 
     /// The connection is over, or another shard's.
@@ -205,6 +239,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
         tokio::time::sleep(LOOK_EVERY).await;
         let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
         server.engine.core.stats.connections_refused.add(refused);
+        server.count_waiting();
         let spent = server.options.frames_bytes_max <= server.budget.used();
         for connection in server.all() {
             let still = connection.last_progress().elapsed();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rustix::net::SendFlags;
 use rustls::ServerConnection;
 
+use crate::net::memory::ResponseAccount;
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 
@@ -26,6 +27,7 @@ const RECEIVES_NOW_MAX: u32 = 64;
 pub struct Transport {
     pub socket: Socket,
     pub coalescing: WakeupCoalescing,
+    pub(super) memory: ResponseAccount,
     is_encrypted: bool,
     /// `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
@@ -43,9 +45,20 @@ pub struct TlsSession {
 }
 
 impl Transport {
-    pub fn new(socket: Socket, tls: Option<Box<TlsSession>>) -> Transport {
+    pub(super) fn new(
+        socket: Socket,
+        tls: Option<Box<TlsSession>>,
+        memory: ResponseAccount,
+    ) -> Transport {
         let (coalescing, is_encrypted) = (WakeupCoalescing::default(), tls.is_some());
-        Transport { socket, coalescing, is_encrypted, tls: tls.into(), receives_now: 0.into() }
+        Transport {
+            socket,
+            coalescing,
+            memory,
+            is_encrypted,
+            tls: tls.into(),
+            receives_now: 0.into(),
+        }
     }
 
     /// If so, nothing may be spliced into the socket.

@@ -64,6 +64,7 @@ impl Reservation {
             }
             self.uncount_as_reader(bytes);
         }
+        self.traffic.memory_refusals.fetch_add(1, Ordering::Relaxed);
         Err(RestError::unavailable(format!(
             "other requests hold the {} bytes that may be in flight ({SETTING}); try again",
             self.own_bytes_max()

@@ -17,10 +17,13 @@ use super::error::RestError;
 use super::gateway::{COMPUTE_THREADS_MAX, Gateway, Stage};
 use super::login::Login;
 use super::{connection, router};
+use crate::broker::config::MemoryUse;
 use crate::broker::listeners::Bound;
 use crate::broker::start::in_process::InProcess;
 use crate::client::Security;
+use crate::net::SocketBuffers;
 use crate::security::principal::ANONYMOUS;
+use crate::units::ByteCount;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -145,6 +148,9 @@ impl Connections {
             }
             identity = Err(RestError::unavailable(why));
         }
+        let share = self.gateway.shared.broker.config().memory.share(MemoryUse::Sockets);
+        let buffers = share.and_then(|it| SocketBuffers::of(ByteCount(it), self.open.len() + 1));
+        buffers.inspect(|it| it.apply(&stream));
         let (gateway, router) = (self.gateway.clone(), self.router.clone());
         let (activity, is_refused) = (Activity::begin(), identity.is_err());
         let served = Peer { gateway, router, address: peer, activity: activity.clone(), identity };

@@ -164,6 +164,8 @@ pub(crate) struct Core {
     pub(super) confirmers: Workers,
     #[cfg(feature = "server")]
     pub workers: Workers,
+    #[cfg(feature = "server")]
+    pub state_usage: super::state_limits::StateUsage,
     /// One thread, so that a second try at a loss report comes after the first.
     pub reporter: Workers,
     /// The threads that check batches for readers.
@@ -221,6 +223,8 @@ impl Engine {
             // Two more for the files of the root.
             #[cfg(feature = "server")]
             workers: Workers::new("opening", super::OPENINGS_MAX + 2),
+            #[cfg(feature = "server")]
+            state_usage: Default::default(),
             reporter: Workers::new("losses", 1),
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),

@@ -34,6 +34,8 @@ mod sealed;
 mod watchdog;
 
 mod slice;
+#[cfg(feature = "server")]
+mod state_limits;
 mod stats;
 mod storage;
 mod thread;
@@ -58,6 +60,8 @@ pub use reader::{FoundRecord, ReadError};
 pub use replica::StoredWait;
 pub(crate) use slice::LentSlice;
 pub use slice::ReadSlice;
+#[cfg(feature = "server")]
+pub(crate) use state_limits::StateLimits;
 pub(crate) use stats::Traffic;
 pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;

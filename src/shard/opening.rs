@@ -54,7 +54,9 @@ impl Engine {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped.into());
         }
-        Ok((Partition::new(self.core.clone(), self.core.add(number, log, directory)), outcome))
+        let partition = Partition::new(self.core.clone(), self.core.add(number, log, directory));
+        partition.check_opened_indexes();
+        Ok((partition, outcome))
     }
 }
 

@@ -220,6 +220,12 @@ stats! {
         scrub_bytes,
         #[doc = "Passes of the scrubber over all partitions; counted by shard 0."]
         scrub_passes,
+        #[doc = "Seconds in which a request waited for memory, sampled once a second."]
+        memory_wait_seconds,
+        #[doc = "Segments that were rolled early to free the memory of their indexes."]
+        memory_rolls,
+        #[doc = "Fetch requests that polled, for lack of memory to wait on their partitions."]
+        memory_polls,
     }
     levels {
         #[doc = "Memory of the write cache."]
@@ -244,6 +250,8 @@ stats! {
         cleaner_map_percent,
         #[doc = "Most slices of cleaning that began while an append waited."]
         cleaner_turn_slices_max,
+        #[doc = "Requests that wait for memory before they are read."]
+        memory_waiting_requests,
     }
     stages {
         #[doc = "From a whole Produce frame to its batches being appended."]

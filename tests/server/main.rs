@@ -58,6 +58,7 @@ mod rest;
 mod restarts;
 mod scarce;
 mod sessions;
+mod small_memory;
 mod starts;
 mod support;
 mod tiered;

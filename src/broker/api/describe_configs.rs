@@ -20,7 +20,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
-use crate::broker::config::{self, ConfigSource, Described, Synonym};
+use crate::broker::config::{self, ConfigSource, Described, MemoryUse, Synonym};
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
@@ -37,6 +37,10 @@ use crate::wire::error::{ErrorCode, WireError};
 /// groups that nobody knows have configs, too.
 pub const DESCRIBED_CONFIGS_MAX: usize = 1_000_000;
 
+/// With a memory budget, an answer has at most this many configs for each array element that a
+/// request may have.
+const CONFIGS_PER_ELEMENT: usize = 4;
+
 /// Answers a request.
 ///
 /// # Errors
@@ -48,7 +52,10 @@ pub async fn answer(
 ) -> Result<DescribeConfigsResponse, WireError> {
     broker.served().await;
     let mut seen = HashSet::with_capacity(request.resources.len());
-    let mut left = DESCRIBED_CONFIGS_MAX;
+    let elements =
+        broker.shared.config.memory.limit(MemoryUse::RequestElements, DESCRIBED_CONFIGS_MAX);
+    let most = DESCRIBED_CONFIGS_MAX.min(CONFIGS_PER_ELEMENT * elements);
+    let mut left = most;
     let mut results = Vec::new();
     for resource in &request.resources {
         if !seen.insert((resource.resource_type, &resource.resource_name)) {
@@ -62,7 +69,7 @@ pub async fn answer(
             Ok(entries) => {
                 let wanted = entries.iter().filter(|entry| is_wanted(resource, entry.name));
                 let configs: Vec<_> = wanted.map(|entry| describe(entry, &request)).collect();
-                left = left.checked_sub(configs.len()).ok_or_else(too_many)?;
+                left = left.checked_sub(configs.len()).ok_or_else(|| too_many(most))?;
                 result.with_configs(configs)
             }
             Err(refusal) => result
@@ -73,8 +80,8 @@ pub async fn answer(
     Ok(DescribeConfigsResponse::default().with_results(results))
 }
 
-fn too_many() -> WireError {
-    let limit = u64_of(DESCRIBED_CONFIGS_MAX);
+fn too_many(limit: usize) -> WireError {
+    let limit = u64_of(limit);
     WireError::TooMany { what: "the answer's configs", count: limit + 1, limit }
 }
 

@@ -37,7 +37,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::asker::Asker;
 pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
@@ -58,6 +58,9 @@ const READ_COMMITTED: i8 = 1;
 /// Under load records come sooner, and carry the news. Kafka's brokers wait until `max_wait` is
 /// over: they send their high watermark (KIP-1166) for the metadata log alone.
 const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(20);
+
+/// How long a request sleeps when the shard has no memory to wait on its partitions.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 type Readings = Vec<Reading<AnswerPart>>;
 
@@ -84,10 +87,23 @@ pub async fn answer(
 
     let unconfirmed = asker.unconfirmed(&request, session);
     let acls_version = broker.acls().version();
+    // A follower never waits for consumers, since producers wait for the follower.
+    let counted = if follower.is_some() { 0 } else { request.partitions.len() };
+    let mut room = broker.fetch_memory.room_to_read(counted).await;
     let mut round = Round::of(&asker, caller, &request);
     connection.wants(round.shares.iter().map(|share| share.shard));
     round.read(patience_ms == 0).await;
-    let waits = patience_ms != 0 && !round.is_due();
+    let mut waits = patience_ms != 0 && !round.is_due();
+    if waits && let Some(room_to_wait) = broker.fetch_memory.room_to_wait(counted) {
+        room = room_to_wait;
+    } else if waits {
+        drop((round, room));
+        broker.engine.core.stats.memory_polls.add(1);
+        sleep_until(deadline.min(Instant::now() + POLL_PAUSE)).await;
+        room = broker.fetch_memory.room_to_read(counted).await;
+        (round, waits) = (Round::of(&asker, caller, &request), false);
+        round.read(true).await;
+    }
     let is_late = waits && round.is_late(deadline, &unconfirmed).await;
     if is_late || round.readings.iter().any(|it| it.records.is_none() && it.length().0 != 0) {
         round.read(true).await;
@@ -97,6 +113,7 @@ pub async fn answer(
     if acls_version != broker.acls().version() {
         rights::check_again(&broker, caller, &request, &mut round.readings);
     }
+    drop(room);
     asker.end(&request, session, round.readings)
 }
 

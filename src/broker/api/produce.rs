@@ -59,6 +59,10 @@ const ZSTD_FROM: i16 = 7;
 /// The one client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
+/// The memory that a request, and each of its batches, takes beside the frame until it is answered.
+const REQUEST_MEMORY_BYTES: usize = 1536;
+const BATCH_MEMORY_BYTES: usize = 768;
+
 /// Nearly every request is for one or two partitions.
 type Pendings = SmallVec<[Pending; 2]>;
 
@@ -80,6 +84,7 @@ pub fn answer(
         Ok(frame) => frame,
         Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
     };
+    connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let (acks, deadline) = (frame.acks, Instant::now() + patience);
     let hints = Hints::of(broker, connection);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::units::u64_of;
+use crate::units::ByteCount;
 
 /// For all answers together; one gets a quarter of what is left.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
@@ -15,24 +15,50 @@ const COPIED_BYTES_MAX: u64 = 64 << 20;
 const ALLOWANCE_MIN: u64 = 256 << 10;
 
 /// The bytes of all such copies.
-#[derive(Default)]
-pub struct Copies(Arc<AtomicU64>);
+pub struct Copies {
+    bytes: Arc<AtomicU64>,
+    bytes_max: u64,
+    allowance_min: u64,
+}
 
-struct Charged {
-    bytes: BytesMut,
+/// The bytes of one copy, which count until this is dropped.
+pub struct Charge {
+    bytes: u64,
     all: Arc<AtomicU64>,
 }
 
+struct Charged {
+    bytes: BytesMut,
+    _charge: Charge,
+}
+
 impl Copies {
-    /// What may be copied for the next answer, besides a first batch of each shard.
-    pub fn allowance(&self) -> u64 {
-        (COPIED_BYTES_MAX.saturating_sub(self.0.load(Ordering::Relaxed)) / 4).max(ALLOWANCE_MIN)
+    /// Copies within a share of the memory budget, if there is one. When such a share is used up,
+    /// shards lend their files instead.
+    pub fn new(share: Option<u64>) -> Copies {
+        let share = share.filter(|it| *it < COPIED_BYTES_MAX);
+        let (bytes_max, allowance_min) =
+            share.map_or((COPIED_BYTES_MAX, ALLOWANCE_MIN), |it| (it, 0));
+        Copies { bytes: Arc::default(), bytes_max, allowance_min }
     }
 
-    /// The same bytes, counted until they are dropped.
-    pub fn charge(&self, bytes: BytesMut) -> Bytes {
-        self.0.fetch_add(u64_of(bytes.len()), Ordering::Relaxed);
-        Bytes::from_owner(Charged { bytes, all: self.0.clone() })
+    /// What may be copied for the next answer, besides a first batch of each shard.
+    pub fn allowance(&self) -> u64 {
+        (self.bytes_max.saturating_sub(self.bytes.load(Ordering::Relaxed)) / 4)
+            .max(self.allowance_min)
+    }
+
+    /// Counts a copy before it is read, since many reads may wait for the disk at once.
+    pub fn charge(&self, length: ByteCount) -> Charge {
+        self.bytes.fetch_add(length.0, Ordering::Relaxed);
+        Charge { bytes: length.0, all: self.bytes.clone() }
+    }
+}
+
+impl Charge {
+    /// The copy, counted until it is dropped.
+    pub fn attach(self, bytes: BytesMut) -> Bytes {
+        Bytes::from_owner(Charged { bytes, _charge: self })
     }
 }
 
@@ -42,9 +68,9 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-impl Drop for Charged {
+impl Drop for Charge {
     fn drop(&mut self) {
-        self.all.fetch_sub(u64_of(self.bytes.len()), Ordering::Relaxed);
+        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -54,8 +80,8 @@ mod tests {
 
     #[test]
     fn what_readers_hold_is_missing_for_the_next_until_they_let_go() {
-        let copies = Copies::default();
-        let half = || copies.charge(BytesMut::zeroed(32 << 20));
+        let copies = Copies::new(None);
+        let half = || copies.charge(ByteCount(32 << 20)).attach(BytesMut::new());
         let one = half();
         assert_eq!(copies.allowance(), 8 << 20);
         let others = [half(), half()];

@@ -8,3 +8,5 @@ pub mod sessions;
 pub mod sequence_gaps;
 
 pub mod copies;
+
+pub mod fetch_memory;

@@ -67,6 +67,7 @@ impl Context {
 #[derive(Debug)]
 pub struct Sessions {
     slots_max: usize,
+    partitions_max: usize,
     sessions: HashMap<i32, Session>,
     /// Partitions of all of them.
     partitions: usize,
@@ -109,7 +110,12 @@ struct Cached {
 impl Sessions {
     /// No sessions yet; at most so many.
     pub fn new(slots_max: usize) -> Sessions {
-        Sessions { slots_max, sessions: HashMap::new(), partitions: 0 }
+        Sessions::within(slots_max, PARTITIONS_MAX)
+    }
+
+    /// No sessions yet; at most so many, with at most so many partitions together.
+    pub fn within(slots_max: usize, partitions_max: usize) -> Sessions {
+        Sessions { slots_max, partitions_max, sessions: HashMap::new(), partitions: 0 }
     }
 
     /// How many sessions there are.
@@ -160,7 +166,7 @@ impl Sessions {
             self.remove(id);
             return Ok(Context::Sessionless);
         }
-        if PARTITIONS_MAX < self.partitions {
+        if self.partitions_max < self.partitions {
             // The client starts anew, and finds out whether there is room for all of it.
             self.remove(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -264,10 +270,11 @@ impl Sessions {
 
     /// Whether a session of so many partitions fits, once another has made room for it.
     fn has_room(&mut self, (count, is_of_follower): (usize, bool), now_ms: u64) -> bool {
-        if count == 0 || PARTITIONS_MAX < count || self.slots_max == 0 {
+        if count == 0 || self.partitions_max < count || self.slots_max == 0 {
             return false;
         }
-        while self.slots_max <= self.sessions.len() || PARTITIONS_MAX < self.partitions + count {
+        while self.slots_max <= self.sessions.len() || self.partitions_max < self.partitions + count
+        {
             match self.dispensable((count, is_of_follower), now_ms) {
                 Some(id) => drop(self.remove(id)),
                 None => return false,

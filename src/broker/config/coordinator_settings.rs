@@ -145,7 +145,7 @@ pub const COORDINATORS: &[Setting] = &[
         Kind::INT_POSITIVE,
         Some("100000"),
         "Most groups of one partition of __consumer_offsets; further ones are refused with \
-         COORDINATOR_NOT_AVAILABLE.",
+         COORDINATOR_NOT_AVAILABLE. The default follows the memory budget.",
     ),
     of(
         "uringlog.group.offsets.max",

@@ -182,9 +182,8 @@ pub(super) fn server_synonyms(server: &ServerConfig, names: &[&'static str]) -> 
     let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(&layers.own, name));
     synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(&layers.all, name)));
     synonyms.extend(of(ConfigSource::StaticBroker, &|name| Some(fixed.get(name)?.text.clone())));
-    synonyms.extend(of(ConfigSource::Default, &|name| {
-        Some(server.mode.server(name)?.default?.to_owned())
-    }));
+    synonyms
+        .extend(of(ConfigSource::Default, &|name| server.default_value(name).map(str::to_owned)));
     synonyms
 }
 

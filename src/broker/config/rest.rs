@@ -13,17 +13,17 @@ pub(super) const ADDRESS: &str = "uringlog.rest";
 const LISTENER: &str = "uringlog.rest.listener";
 const HOSTS: &str = "uringlog.rest.hosts";
 const ORIGINS: &str = "uringlog.rest.origins";
-const BODY: &str = "uringlog.rest.body.bytes.max";
-const DECODED: &str = "uringlog.rest.decoded.bytes.max";
-const IN_FLIGHT: &str = "uringlog.rest.in.flight.bytes.max";
-const CONNECTIONS: &str = "uringlog.rest.connections.max";
-const FOLLOWERS: &str = "uringlog.rest.followers.max";
+pub(super) const BODY: &str = "uringlog.rest.body.bytes.max";
+pub(super) const DECODED: &str = "uringlog.rest.decoded.bytes.max";
+pub(super) const IN_FLIGHT: &str = "uringlog.rest.in.flight.bytes.max";
+pub(super) const CONNECTIONS: &str = "uringlog.rest.connections.max";
+pub(super) const FOLLOWERS: &str = "uringlog.rest.followers.max";
 const RECEIVE: &str = "uringlog.rest.receive.timeout.ms";
 const SEND: &str = "uringlog.rest.send.timeout.ms";
 const IDLE: &str = "uringlog.rest.idle.timeout.ms";
 
 /// A request is in memory as it was sent, decompressed, and as batches.
-const COPIES_OF_A_BODY: usize = 3;
+pub(super) const COPIES_OF_A_BODY: usize = 3;
 
 pub(super) const REST: &[Setting] = &[
     of(
@@ -52,27 +52,39 @@ pub(super) const REST: &[Setting] = &[
         "Origins whose web pages may use the REST port, such as `https://app.example.org`; `*` is \
          any.",
     ),
-    of(BODY, Kind::INT_POSITIVE, Some("16777216"), "Largest body of a REST request, as sent."),
+    of(
+        BODY,
+        Kind::INT_POSITIVE,
+        Some("16777216"),
+        "Largest body of a REST request, as sent. The default follows the memory budget.",
+    ),
     of(
         DECODED,
         Kind::INT_POSITIVE,
         Some("67108864"),
-        "Largest body after decompression. Unless set, it is at least the limit as sent.",
+        "Largest body after decompression. Unless set, it follows the memory budget, and is at \
+         least the limit as sent.",
     ),
     of(
         IN_FLIGHT,
         Kind::Long(1, 1 << 40),
         Some("201326592"),
-        "Memory for the records of all REST requests. Unless set, it is at least three times the \
-         limit after decompression.",
+        "Memory for the records of all REST requests. Unless set, it follows the memory budget, \
+         and is at least three times the limit after decompression.",
     ),
     of(
         CONNECTIONS,
         Kind::INT_POSITIVE,
         Some("1024"),
-        "Connections to the REST port. Beyond it an idle one is closed, or the new one gets 503.",
+        "Connections to the REST port. Beyond it an idle one is closed, or the new one gets 503. \
+         The default follows the memory budget.",
     ),
-    of(FOLLOWERS, Kind::INT_NOT_NEGATIVE, Some("512"), "REST requests that follow a topic."),
+    of(
+        FOLLOWERS,
+        Kind::INT_NOT_NEGATIVE,
+        Some("512"),
+        "REST requests that follow a topic. The default follows the memory budget.",
+    ),
     of(RECEIVE, Kind::INT_POSITIVE, Some("30000"), "How long a slow sender is waited for."),
     of(SEND, Kind::INT_POSITIVE, Some("30000"), "How long a REST client may read nothing."),
     of(
@@ -122,19 +134,14 @@ impl RestConfig {
         let count = |name: &str| usize_of(values.bytes(name).0);
         let span = |name: &str| Duration::from_millis(values.bytes(name).0);
         let list = |name: &str| items(values.optional(name).unwrap_or_default());
-        let grown = |name: &str, least: usize| match values.0.contains_key(name) {
-            true => count(name),
-            false => count(name).max(least),
-        };
-        let decoded_bytes_max = grown(DECODED, count(BODY));
         RestConfig {
             address: values.parsed(ADDRESS),
             hosts: list(HOSTS).map(str::to_owned).collect(),
             origins: list(ORIGINS).filter_map(origin).collect(),
             limits: RestLimits {
                 body_bytes_max: count(BODY),
-                decoded_bytes_max,
-                in_flight_bytes_max: grown(IN_FLIGHT, COPIES_OF_A_BODY * decoded_bytes_max),
+                decoded_bytes_max: count(DECODED),
+                in_flight_bytes_max: count(IN_FLIGHT),
                 connections_max: count(CONNECTIONS),
                 followers_max: count(FOLLOWERS),
                 receive_timeout: span(RECEIVE),

@@ -98,7 +98,8 @@ const BROKER: &[Setting] = &[
         "socket.request.max.bytes",
         Kind::INT_POSITIVE,
         Some("104857600"),
-        "Largest request; a longer one closes its connection.",
+        "Largest request; a longer one closes its connection. The default follows the memory \
+         budget.",
     ),
     of(
         "fetch.max.bytes",
@@ -110,7 +111,8 @@ const BROKER: &[Setting] = &[
         "max.connections",
         Kind::INT_NOT_NEGATIVE,
         Some("10000"),
-        "Most connections of the broker; further ones are closed at once. Kafka: 2147483647.",
+        "Most connections of the broker; further ones are closed at once. The default follows the \
+         memory budget. Kafka: 2147483647.",
     ),
     of(
         "max.incremental.fetch.session.cache.slots",
@@ -313,7 +315,8 @@ const BROKER: &[Setting] = &[
         Kind::Long((1 << 20) + 1, i64::MAX),
         Some("134217728"),
         "Memory for the newest offsets of keys while a log is cleaned, 24 bytes each, shared out \
-         to the shards. A dirty part with more keys takes several rounds.",
+         to the shards. A dirty part with more keys takes several rounds. \
+         The default follows the memory budget.",
     ),
     of(
         "log.cleaner.io.buffer.size",
@@ -427,12 +430,19 @@ const BROKER: &[Setting] = &[
          file, since the journal writes everything twice.",
     ),
     of(
+        "uringlog.memory.bytes.max",
+        Kind::Long(-1, i64::MAX),
+        Some("-1"),
+        "The memory budget, which lowers the defaults of buffers and limits; at least 32 MiB. -1: \
+         the cgroup's limit, if there is one. 0: no budget.",
+    ),
+    of(
         "uringlog.write.cache.bytes.max",
         Kind::Long(-1, i64::MAX),
         Some("-1"),
         "Memory for durable records on their way to their segments, and for consumers at the end \
-         of a log, for the whole server. -1: 256 MiB, or an eighth of a cgroup's limit if that is \
-         less. 0: records are written through the page cache before they are acknowledged.",
+         of a log, for the whole server. -1: 256 MiB, or an eighth of the memory budget if that \
+         is less. 0: records are written through the page cache before they are acknowledged.",
     ),
     of(
         "uringlog.sync.interval.ms",
@@ -446,7 +456,7 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("67108864"),
         "When a shard's partitions have together grown by this much, those with 256 KiB or more \
-         are synced without waiting for the interval.",
+         are synced without waiting for the interval. The default follows the memory budget.",
     ),
     of(
         "uringlog.sync.per.second",
@@ -461,7 +471,7 @@ const BROKER: &[Setting] = &[
         Some("1073741824"),
         "Page-cache mode: most unsynced bytes of a shard, in partitions that have 256 KiB or more. \
          Their producers are slowed from half of it on. 0, or no background syncs: only the kernel \
-         limits them.",
+         limits them. The default follows the memory budget.",
     ),
     of(
         "uringlog.reserve.bytes",
@@ -515,14 +525,16 @@ const BROKER: &[Setting] = &[
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Bytes of requests that one shard holds in memory; above, it stops reading its sockets. At \
-         least socket.request.max.bytes, with which the default grows.",
+        "Bytes of requests that one shard holds in memory; above, it stops reading its sockets. If \
+         set, at least socket.request.max.bytes. The default grows with that, and follows the \
+         memory budget.",
     ),
     of(
         "uringlog.decompressed.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Largest size of one batch's records when they are decompressed for validation.",
+        "Largest size of one batch's records when they are decompressed for validation. \
+         The default follows the memory budget.",
     ),
     of(
         "uringlog.connection.pipeline.max",
@@ -595,6 +607,7 @@ const BROKER: &[Setting] = &[
         "uringlog.partitions.max",
         Kind::Int(1, 1_000_000),
         Some("20000"),
-        "Most partitions of the whole server; creating more is refused.",
+        "Most partitions of the whole server; creating more is refused. \
+         The default follows the memory budget.",
     ),
 ];

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ServerConfig;
+use super::memory_settings::DECOMPRESSED;
 use super::table::{self, Synonym, TopicSetting};
 use super::topic_settings::TOPIC;
 use super::value::{self, Kind};
@@ -121,7 +122,17 @@ impl<'a> TopicConfigs<'a> {
             delete_retention_ms: resolved.millis("delete.retention.ms"),
             cleanable_ratio_millionths: millionths(&resolved.text("min.cleanable.dirty.ratio")),
             producer_expiration_ms: self.millis("producer.id.expiration.ms"),
-            decompressed_bytes_max: ByteCount(self.millis("uringlog.decompressed.bytes.max")),
+            decompressed_bytes_max: self
+                .decompressed_bytes_max(resolved.bytes("max.message.bytes")),
+        }
+    }
+
+    /// The memory budget never lowers this limit below the topic's largest batch.
+    fn decompressed_bytes_max(&self, batch_bytes_max: ByteCount) -> ByteCount {
+        let limit = ByteCount(self.millis(DECOMPRESSED));
+        match self.server.derived.contains_key(DECOMPRESSED) {
+            true => limit.max(batch_bytes_max),
+            false => limit,
         }
     }
 

@@ -55,7 +55,7 @@ async fn open_queued<F>(broker: &Rc<BrokerShard>, open: fn(Rc<BrokerShard>, Id) 
 where
     F: Future<Output = ()> + 'static,
 {
-    let most = capacity::openings_max(broker.shared.shards);
+    let most = capacity::openings_max(&broker.shared.config, broker.shared.shards);
     loop {
         while let Some(id) = broker.openings.next(most) {
             runtime::spawn(open(broker.clone(), id));

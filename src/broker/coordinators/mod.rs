@@ -153,6 +153,7 @@ fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {
         id_expiration_ms: own.id_expiration_ms,
         abort_interval_ms: own.abort_interval_ms,
         expiration_interval_ms: own.expiration_interval_ms,
+        ids_max: config.transactional_ids_max(),
         version: level.and_then(TransactionVersion::of_level).unwrap_or(TransactionVersion::Two),
     }
 }

@@ -3,7 +3,7 @@
 //! That limits speed, not the number of partitions: further files are closed and opened again
 //! ([`crate::disk::reopening`]).
 
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{MemoryUse, ServerConfig};
 use crate::ring::{RingOptions, limits};
 use crate::shard::{EngineKind, OPENINGS_MAX};
 use crate::units::usize_of;
@@ -63,9 +63,10 @@ pub fn lent_files_max(shards: usize) -> usize {
 }
 
 /// Partitions that one shard opens at a time.
-pub fn openings_max(shards: usize) -> usize {
+pub fn openings_max(config: &ServerConfig, shards: usize) -> usize {
     let descriptors = limits::read().nofile.map_or(usize::MAX, usize_of);
-    ((descriptors / OPENING_SHARE).min(OPENINGS_MAX) / shards).max(OPENINGS_MIN)
+    let most = config.memory.limit(MemoryUse::Openings, OPENINGS_MAX);
+    ((descriptors / OPENING_SHARE).min(most) / shards).max(OPENINGS_MIN)
 }
 
 /// Sealed segments whose files one shard may keep open.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use crate::broker::monitor::census::{self, Census};
 use crate::broker::monitor::histories::Histories;
 use crate::broker::monitor::host::Host;
 use crate::broker::monitor::limits::{Usages, Warned};
+use crate::broker::monitor::memory::Shortages;
 use crate::broker::monitor::remote::{self, Question, Remote};
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::monitor::survey::{Shard, Survey};
@@ -50,6 +52,7 @@ struct Asking {
     unserved: BTreeSet<&'static str>,
     newest: Option<Arc<Survey>>,
     warned: Warned,
+    shortages: Shortages,
     tracker: Tracker,
 }
 
@@ -65,8 +68,9 @@ impl Monitor {
         let sources = shards.iter().map(|_| Source::new()).collect();
         let (loaded, arrivals) = mpsc::channel();
         let (warned, tracker) = (Warned::default(), Tracker::new(arrivals));
-        let (host, unserved) = (Source::new(), BTreeSet::new());
-        let asking = Asking { shards: sources, host, unserved, newest: None, warned, tracker };
+        let (host, unserved, shortages) = (Source::new(), BTreeSet::new(), Shortages::default());
+        let asking =
+            Asking { shards: sources, host, unserved, newest: None, warned, shortages, tracker };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
         let asking = Arc::new(Mutex::new(asking));
@@ -119,11 +123,13 @@ impl Monitor {
         let topics = survey.topics();
         let usages = Usages::of(&survey, &topics);
         asking.warned.follow(&usages);
+        let rest_refusals = self.rest.memory_refusals.load(Ordering::Relaxed);
+        let shortages = asking.shortages.follow(&survey, rest_refusals);
         asking.warn_of_unserved(&survey);
         let read = survey.read_topics(&topics);
         self.histories().follow(&survey, &read);
         let beyond_end = asking.tracker.follow(&survey, &read, &suspects);
-        asking.newest.insert(Arc::new(Survey { usages, beyond_end, ..survey })).clone()
+        asking.newest.insert(Arc::new(Survey { usages, beyond_end, shortages, ..survey })).clone()
     }
 
     /// What the shards say once they have opened these partitions, and what the host says.
@@ -142,8 +148,9 @@ impl Monitor {
         });
         let (shards, host) = asking.answers().await;
         let (started, shared) = (self.started, self.shared.clone());
-        let (remote, usages, beyond_end) = Default::default();
-        let survey = Survey { asked, started, shared, shards, host, remote, usages, beyond_end };
+        let (remote, usages, beyond_end, shortages) = Default::default();
+        let survey =
+            Survey { asked, started, shared, shards, host, remote, usages, beyond_end, shortages };
         match self.ask_other_brokers(&survey).await {
             Some(remote) => Survey { remote, ..survey },
             None => survey,

@@ -19,6 +19,8 @@ pub struct Host {
     pub disk_used_bytes: Option<u64>,
     pub cpu: Option<Duration>,
     pub resident_bytes: Option<u64>,
+    /// The resident memory that no file backs, which the kernel can't reclaim.
+    pub anonymous_bytes: Option<u64>,
     pub descriptors: Option<u64>,
     pub descriptors_max: Option<u64>,
 }
@@ -26,6 +28,7 @@ pub struct Host {
 impl Host {
     pub fn read(directory: &Path) -> Host {
         let disk = rustix::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
+        let (resident_bytes, file_bytes) = resident_and_file_bytes().unzip();
         Host {
             disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
             disk_free_bytes: disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
@@ -33,7 +36,10 @@ impl Host {
                 .as_ref()
                 .map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize)),
             cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
-            resident_bytes: resident_pages().map(|it| it * u64_of(rustix::param::page_size())),
+            resident_bytes,
+            anonymous_bytes: resident_bytes
+                .zip(file_bytes)
+                .map(|(all, file)| all.saturating_sub(file)),
             descriptors: descriptors(),
             descriptors_max: getrlimit(Resource::Nofile).current,
         }
@@ -46,8 +52,10 @@ impl Host {
     }
 }
 
-fn resident_pages() -> Option<u64> {
-    fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()
+fn resident_and_file_bytes() -> Option<(u64, u64)> {
+    let (text, page) = (fs::read_to_string("/proc/self/statm").ok()?, rustix::param::page_size());
+    let mut sizes = text.split(' ').map(|it| Some(it.parse::<u64>().ok()? * u64_of(page)));
+    Some((sizes.nth(1)??, sizes.next()??))
 }
 
 fn descriptors() -> Option<u64> {

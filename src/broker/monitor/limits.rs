@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::broker::config::MemoryUse;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::acls::{ACLS_MAX, ACLS_TEXT_BYTES_MAX};
 use crate::broker::metadata::settings::{CREDENTIALS_MAX, QUOTAS_MAX, RESOURCES_MAX};
@@ -14,7 +15,6 @@ use crate::broker::monitor::exposition::{Exposition, Labels};
 use crate::broker::monitor::listing::bounded;
 use crate::broker::monitor::survey::{Survey, Topics};
 use crate::broker::state::BrokerShard;
-use crate::coordinator::transactions::TRANSACTIONAL_IDS_MAX;
 use crate::log::producers::PRODUCERS_MAX;
 use crate::net::Scope;
 use crate::units::{PartitionId, u64_of};
@@ -41,6 +41,11 @@ const PRODUCER_IDS: Limit = Limit {
     name: "producer_ids",
     things: "producer ids",
     remedy: "Reuse producers, or lower producer.id.expiration.ms",
+};
+const SHARD_PRODUCER_IDS: Limit = Limit {
+    name: "shard_producer_ids",
+    things: "producer ids in its partitions",
+    remedy: "Reuse producers, or give the server more memory",
 };
 const GROUPS: Limit = Limit {
     name: "groups",
@@ -141,7 +146,7 @@ pub fn of_coordinators(broker: &BrokerShard) -> Vec<Usage> {
     let groups = store.partitions().into_iter().filter_map(|number| {
         store.look(number, |it| usage(GROUPS, (Kind::Groups, number), it.count(), max))
     });
-    let (store, max) = (&broker.coordinators.transactions, TRANSACTIONAL_IDS_MAX);
+    let (store, max) = (&broker.coordinators.transactions, broker.config().transactional_ids_max());
     let ids = store.partitions().into_iter().filter_map(|number| {
         let place = (Kind::Transactions, number);
         store.look(number, |it| usage(TRANSACTIONAL_IDS, place, it.id_count(), max))
@@ -159,7 +164,7 @@ impl Usages {
             (GROUPS, settings.groups_max),
             (GROUP_MEMBERS, settings.members_max),
             (GROUP_OFFSETS, settings.offsets_max),
-            (TRANSACTIONAL_IDS, TRANSACTIONAL_IDS_MAX),
+            (TRANSACTIONAL_IDS, survey.shared.config.transactional_ids_max()),
         ] {
             all.count(limit, (0, max), || Place::Broker);
         }
@@ -177,6 +182,7 @@ impl Usages {
                 all.count(GROUP_OFFSETS, (it.offsets, settings.offsets_max), place);
             }
         }
+        all.add_shard_producers(survey);
         all.add_metadata(survey);
         all.add_connections(survey);
         all.add_descriptors(survey);
@@ -200,6 +206,14 @@ impl Usages {
         let help = "What counts against a limit, in the fullest partition, group or address.";
         out.family(("uringlog_limit_used", help), &series, |it| Some(it.used));
         out.family(("uringlog_limit_max", "The limit there."), &series, |it| Some(it.max));
+    }
+
+    fn add_shard_producers(&mut self, survey: &Survey) {
+        let Some(max) = survey.shared.config.memory.share(MemoryUse::Producers) else { return };
+        for (shard, _, census) in survey.censuses() {
+            let used = census.partitions.iter().map(|(.., it)| u64_of(it.producers)).sum();
+            self.add(SHARD_PRODUCER_IDS, (used, max), || Place::Named(format!("shard {shard}")));
+        }
     }
 
     /// In a cluster the controllers decide what the metadata may hold.

@@ -83,11 +83,13 @@ fn of_shards(out: &mut Exposition, survey: &Survey) {
     }
 }
 
-fn of_host(out: &mut Exposition, Survey { host, started, .. }: &Survey) {
+fn of_host(out: &mut Exposition, Survey { host, started, shared, .. }: &Survey) {
+    let budget = shared.config.memory.bytes.map(|it| it.0);
     for (name, help, value) in [
         ("uringlog_disk_size_bytes", "Size of the data directory's file system.", host.disk_bytes),
         ("uringlog_disk_free_bytes", "What of it an ordinary user may fill.", host.disk_free_bytes),
         ("process_resident_memory_bytes", "Resident memory.", host.resident_bytes),
+        ("uringlog_memory_budget_bytes", "The memory budget, if there is one.", budget),
         ("process_open_fds", "Open file descriptors.", host.descriptors),
         ("process_max_fds", "Limit of open file descriptors.", host.descriptors_max),
     ] {

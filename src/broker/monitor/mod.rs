@@ -31,6 +31,8 @@ mod cluster;
 
 mod limits;
 
+mod memory;
+
 mod beyond_end;
 
 mod mismatches;

@@ -19,6 +19,8 @@ pub struct RestTraffic {
     pub received_bytes: AtomicU64,
     /// Of the bodies of answers.
     pub sent_bytes: AtomicU64,
+    /// How often a request was refused memory because others held it.
+    pub memory_refusals: AtomicU64,
     /// Open now.
     pub connections: AtomicUsize,
     /// Reserved by requests now.
@@ -45,6 +47,7 @@ impl RestTraffic {
             ("records_written", "Records stored by the REST port.", &self.records_written),
             ("records_read", "Records sent by the REST port.", &self.records_read),
             ("received_bytes", "Bytes of request bodies, as sent.", &self.received_bytes),
+            ("memory_refusals", "Times that a request found no memory.", &self.memory_refusals),
             ("sent_bytes", "Bytes of response bodies.", &self.sent_bytes),
         ] {
             let name = format!("uringlog_rest_{name}_total");

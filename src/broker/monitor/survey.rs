@@ -29,6 +29,8 @@ pub struct Survey {
     pub remote: Arc<Remote>,
     pub usages: Usages,
     pub beyond_end: Vec<BeyondEnd>,
+    /// A sentence for each recent shortage of memory.
+    pub shortages: Vec<String>,
 }
 
 /// What a shard has said.

@@ -3,6 +3,9 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
+/// The first version writes "no limit" as a number just below 2^63.
+const UNLIMITED_FROM_BYTES: u64 = 1 << 62;
+
 pub(super) struct Cgroups {
     /// The text of `/proc/self/cgroup`.
     membership: String,
@@ -20,7 +23,13 @@ impl Cgroups {
         let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
         let groups = self.groups("memory");
         let files = groups.iter().flat_map(|group| names.map(|name| group.join(name)));
-        files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).min()
+        let limits = files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok());
+        // A container does not see its ancestors, but the first version tells it their limit.
+        let inherited = groups.iter().filter_map(|group| {
+            let stat = read_to_string(group.join("memory.stat")).ok()?;
+            stat.lines().find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok())
+        });
+        limits.chain(inherited).min().filter(|it| *it < UNLIMITED_FROM_BYTES)
     }
 
     /// The lowest CPU quota, rounded up as the JVM does, so that all of it can be used.
@@ -83,6 +92,10 @@ mod tests {
         assert_eq!(check("0::/\n", &[("memory.max", "max\n")]).0, None);
         let container = [("memory/memory.limit_in_bytes", "500\n")];
         assert_eq!(check("5:cpu,cpuacct:/x\n4:memory:/docker/1f\n", &container).0, Some(500));
+        let unlimited = ("memory/memory.limit_in_bytes", "9223372036854771712\n");
+        assert_eq!(check("4:memory:/\n", &[unlimited]).0, None);
+        let parent = ("memory/memory.stat", "rss 1\nhierarchical_memory_limit 300\n");
+        assert_eq!(check("4:memory:/\n", &[unlimited, parent]).0, Some(300));
     }
 
     #[test]

@@ -8,6 +8,8 @@ mod cgroup;
 
 pub mod cores;
 
+pub mod memory;
+
 mod write_cache;
 
 mod shards;

@@ -8,6 +8,7 @@ use std::{fmt, fs};
 
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::{capacity, member};
+use crate::broker::start::memory;
 use crate::broker::start::ports::Ports;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
 use crate::broker::state::commands::Opened;
@@ -126,6 +127,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         return Ok(of_member(&options.directory, options.config.node_id)?);
     }
     let chosen = server::choose(options.engine)?;
+    options.config.fit_memory(memory::cgroup_limit(), options.shards);
     capacity::fit(&mut options.config, chosen.kind, options.shards);
     options.config.first_task_delay_ms = NEVER_MS;
     options.config.retention_check_ms = NEVER_MS;

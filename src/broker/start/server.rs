@@ -15,7 +15,7 @@ use crate::broker::backup;
 use crate::broker::clients::copies::Copies;
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{MemoryUse, ServerConfig};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::startup_state::StartupState;
@@ -30,7 +30,7 @@ use crate::broker::start::in_process::InProcess;
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::ready_lines::{durability_line, ready_lines};
 use crate::broker::start::shards::{Shards, Starting};
-use crate::broker::start::write_cache;
+use crate::broker::start::{memory, write_cache};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::{Closed, Opened};
 use crate::broker::state::membership::Membership;
@@ -128,6 +128,7 @@ impl Server {
     ) -> Result<Server, StartError> {
         check(&options)?;
         let chosen = choose(options.engine)?;
+        options.config.fit_memory(memory::cgroup_limit(), options.shards);
         let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
@@ -380,7 +381,7 @@ fn share(
         listeners,
         node: options.config.node_id,
         watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
-        copies: Copies::default(),
+        copies: Copies::new(options.config.memory.share(MemoryUse::Copies)),
         lent_files_max: capacity::lent_files_max(options.shards),
         started: Instant::now(),
         meters: Mutex::default(),

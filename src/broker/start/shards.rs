@@ -9,7 +9,7 @@ use tokio::sync::{Barrier, Notify, oneshot};
 
 use crate::broker::background::{syncs, truncations};
 use crate::broker::cluster::{fetcher, healing, lagging};
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
@@ -21,13 +21,13 @@ use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
 use crate::broker::transactions;
 use crate::disk::faults::FaultHook;
-use crate::net::{self, Arrivals, NetworkOptions};
+use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::shard::{
-    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
-    runtime, start_thread,
+    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, StateLimits,
+    ThreadOptions, runtime, start_thread,
 };
-use crate::units::usize_of;
+use crate::units::{ByteCount, usize_of};
 
 /// The shards of a broker.
 pub(super) struct Shards {
@@ -209,6 +209,9 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }
+    if let Some(limits) = state_limits(&start.shared.config.memory) {
+        engine.limit_state(limits);
+    }
     let options = network_options(&start.shared.config);
     let links = Links { controller: start.controller, channel, on_effect: transactions::on_effect };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
@@ -254,7 +257,10 @@ impl Control {
 
 fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) -> EngineOptions {
     let config = &shared.config;
+    let defaults = EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind);
+    let index_share = config.memory.share(MemoryUse::SealedIndexes).unwrap_or(u64::MAX);
     EngineOptions {
+        sealed_index_bytes_max: defaults.sealed_index_bytes_max.min(ByteCount(index_share)),
         retention_check_ms: config.retention_check_ms,
         first_retention_ms: config.first_task_delay_ms,
         sealed_files_max: capacity::sealed_files_max(config),
@@ -273,8 +279,24 @@ fn engine_options(shared: &Shared, chosen: Chosen, faults: Option<FaultHook>) ->
         cleaner: config.cleaner.share(shared.shards),
         write_behind: write_cache::of_shard(config, shared.shards),
         faults,
-        ..EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind)
+        ..defaults
     }
+}
+
+fn state_limits(memory: &MemoryBudget) -> Option<StateLimits> {
+    Some(StateLimits {
+        active_index_bytes_max: ByteCount(memory.share(MemoryUse::ActiveIndexes)?),
+        producers_max: usize_of(memory.share(MemoryUse::Producers)?),
+    })
+}
+
+fn network_memory(memory: &MemoryBudget) -> Option<NetworkMemory> {
+    let share = |user| memory.share(user).map(ByteCount);
+    Some(NetworkMemory {
+        responses: share(MemoryUse::Responses)?,
+        splices: share(MemoryUse::Splices)?,
+        sockets: share(MemoryUse::Sockets)?,
+    })
 }
 
 /// Completions that the storage ring holds for each entry that it takes.
@@ -284,6 +306,7 @@ fn network_options(config: &ServerConfig) -> NetworkOptions {
     NetworkOptions {
         frame_bytes_max: config.request_bytes_max,
         frames_bytes_max: config.frames_bytes_max,
+        memory: network_memory(&config.memory),
         follows: config.connections_follow,
         pipeline_max: usize_of(u64::from(config.pipeline_max)),
         idle_ms: config.connection_idle_ms_max.unwrap_or(u64::MAX),

@@ -1,15 +1,11 @@
 //! The write cache of a server: how large it is, and whether it can be used in the directory.
 
-use super::cgroup::Cgroups;
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{ServerConfig, WRITE_CACHE_BYTES_DEFAULT};
 use crate::disk::plain::path_of;
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalFile, WriteBehind};
 use crate::units::{ByteCount, u64_of};
 
-const CACHE_BYTES_MAX: u64 = 256 << 20;
-/// By default the cache takes at most one part in so many of a cgroup's memory.
-const CGROUP_SHARE: u64 = 8;
 /// The reserve grows by at most this much for records that only the journals have.
 const UNWRITTEN_BYTES_MAX: u64 = 128 << 20;
 
@@ -26,7 +22,7 @@ pub(super) enum WriteThrough {
 
 /// One shard's share of the cache; `None` if it is turned off.
 pub(super) fn of_shard(config: &ServerConfig, shards: usize) -> Option<WriteBehind> {
-    let bytes = config.write_cache_bytes_max.unwrap_or_else(default_bytes);
+    let bytes = config.write_cache_bytes_max.unwrap_or(ByteCount(WRITE_CACHE_BYTES_DEFAULT));
     let mut share = WriteBehind::new(ByteCount(bytes.0 / u64_of(shards)));
     share.is_direct_on_plain_files = config.writes_plain_files_directly;
     (0 < bytes.0).then_some(share)
@@ -46,9 +42,4 @@ pub(super) fn unwritten_bytes_max(
     // Segments are synced long before a journal is half full, and the rest of the cache is room.
     let of_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
     Ok(ByteCount(UNWRITTEN_BYTES_MAX.min(of_shard.saturating_mul(u64_of(journals.len())))))
-}
-
-fn default_bytes() -> ByteCount {
-    let limit = Cgroups::of_process().memory_bytes();
-    ByteCount(limit.map_or(CACHE_BYTES_MAX, |it| CACHE_BYTES_MAX.min(it / CGROUP_SHARE)))
 }

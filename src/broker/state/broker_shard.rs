@@ -13,10 +13,11 @@ use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
 use crate::broker::authorization::audit::Denials;
 use crate::broker::authorization::cache::Cache;
+use crate::broker::clients::fetch_memory::FetchMemory;
 use crate::broker::clients::quota::Limits;
 use crate::broker::clients::sequence_gaps::SequenceGaps;
-use crate::broker::clients::sessions::Sessions;
-use crate::broker::config::{ServerConfig, TopicConfigs};
+use crate::broker::clients::sessions::{PARTITIONS_MAX, Sessions};
+use crate::broker::config::{MemoryUse, ServerConfig, TopicConfigs};
 use crate::broker::coordinators::Coordinators;
 use crate::broker::files::directory::PartitionKey;
 use crate::broker::metadata::acls::Acls;
@@ -104,6 +105,8 @@ pub struct BrokerShard {
     pub(crate) sequence_gaps: RefCell<SequenceGaps>,
     /// Memory for the next answers to Produce.
     pub(crate) spare: RefCell<BytesMut>,
+    /// Room for the partitions of Fetch requests.
+    pub(crate) fetch_memory: FetchMemory,
     /// The turn of large requests.
     pub(crate) large_requests: Semaphore,
     /// Partitions that have yet to be opened.
@@ -125,6 +128,7 @@ impl BrokerShard {
         Links { controller, channel, on_effect }: Links,
     ) -> Rc<BrokerShard> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
+        let partitions = shared.config.memory.limit(MemoryUse::SessionPartitions, PARTITIONS_MAX);
         let config = RefCell::new(Arc::new(shared.config.clone()));
         Rc::new_cyclic(|broker| BrokerShard {
             coordinators: Coordinators::new(
@@ -135,6 +139,7 @@ impl BrokerShard {
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             replication: Replication::new(&shared.config),
             leaderships: Leaderships::default(),
+            fetch_memory: FetchMemory::new(shared.config.memory.share(MemoryUse::FetchPartitions)),
             shard,
             config,
             shared,
@@ -151,7 +156,7 @@ impl BrokerShard {
             limits: RefCell::default(),
             decisions: RefCell::new(Cache::new(&TopicId::random().0)),
             denials: RefCell::default(),
-            sessions: RefCell::new(Sessions::new(slots)),
+            sessions: RefCell::new(Sessions::within(slots, partitions)),
             sequence_gaps: RefCell::default(),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::broker::config::ServerConfig;
+use crate::broker::config::{MemoryUse, ServerConfig};
 use crate::replica::follower::{Follower, Key, Settings, Status};
 use crate::replica::leader::IsrMoves;
 use crate::units::ByteCount;
@@ -29,7 +29,8 @@ impl Replication {
             backoff_ms: i64::try_from(it.fetch.backoff_ms).unwrap_or(i64::MAX),
             answer_bytes_max: ByteCount(it.fetch.response_bytes_max.unsigned_abs().into()),
         });
-        let follower = settings.map(|it| Rc::new(RefCell::new(Follower::new(it))));
+        let memory = ByteCount(config.memory.share(MemoryUse::Replication).unwrap_or(u64::MAX));
+        let follower = settings.map(|it| Rc::new(RefCell::new(Follower::new(it).within(memory))));
         Replication { follower, ..Replication::default() }
     }
 

@@ -7,6 +7,7 @@ use clap::{ArgAction, Args, FromArgMatches, ValueEnum};
 
 use crate::broker::config::{HostPort, ServerConfig, Sources};
 use crate::broker::metadata::placement::SHARDS_MAX;
+use crate::broker::start::memory;
 use crate::broker::start::server;
 use crate::cli::logging::LogFormat;
 use crate::log::config::Durability;
@@ -148,6 +149,7 @@ impl Overrides {
                 .collect(),
             reads_kafka_variables: self.kafka_env,
             set: self.set.clone(),
+            cgroup_bytes: memory::cgroup_limit(),
             ..Sources::default()
         }
     }

@@ -20,9 +20,10 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::monitor::lock::TokenError;
+use crate::broker::start::memory;
 use crate::broker::start::ports::Listen;
 use crate::broker::start::server::{Server, ServerOptions};
-use crate::broker::{StartError, StopError, default_shards};
+use crate::broker::{StartError, StopError};
 use crate::format::properties;
 use crate::rest::RestPort;
 use crate::ring::limits;
@@ -82,13 +83,16 @@ pub fn run(
     limits::widen_descriptor_table();
     // Taken over before anything starts, so that a stop never finds the process unprepared.
     let orders = Orders::take_over().map_err(ServeError::Process)?;
-    let (config, notes) = ServerConfig::review(&options.sources()).accepted()?;
+    let (mut config, notes) = ServerConfig::review(&options.sources()).accepted()?;
+    let shards = memory::fit(&mut config);
+    memory::tune_allocator(&config);
     let directory = directory(options.dir.as_deref(), &config);
     let is_new = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
     say(&format!("uringlog {version}, data in {place}"));
     notes.summary().inspect(|line| say(line));
-    notes.warnings.iter().for_each(|line| tracing::warn!("{line}"));
+    config.memory_summary().inspect(|text| say(&format!("memory budget: {text}")));
+    notes.warnings.iter().chain(&config.memory_warnings()).for_each(|it| tracing::warn!("{it}"));
     // Renewal hooks and log rotation send SIGHUP, and systemd would not restart after it. Only a
     // server without certificates in a terminal takes it to mean that the terminal is closed.
     let has_tls = config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls);
@@ -101,7 +105,7 @@ pub fn run(
         directory,
         listen: Listen { has_shard_ports: options.shards.is_some(), ..resolve(&config.listen)? },
         advertise: advertise.or(own).map(|it| (it.host, it.port)),
-        shards: config.shards.unwrap_or_else(default_shards),
+        shards,
         engine: args::serve::engine(&config),
         config: config.clone(),
         log_levels: Some(Arc::new(log_levels)),

@@ -6,7 +6,7 @@
 
 use crate::coordinator::transactions::state::{State, Transaction, is_exhausted, raised};
 use crate::coordinator::transactions::{
-    Entry, Outcome, Producer, Refused, TRANSACTIONAL_IDS_MAX, TransactionalId, Transactions,
+    Entry, Outcome, Producer, Refused, TransactionalId, Transactions,
 };
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
@@ -42,7 +42,7 @@ impl Transactions {
         if !(1..=limit).contains(&timeout_ms) {
             return Err(Refused::Timeout { timeout_ms, limit });
         }
-        let is_full = self.entries.len() >= TRANSACTIONAL_IDS_MAX;
+        let is_full = self.entries.len() >= self.settings.ids_max;
         // One fresh id serves for one purpose only.
         let mut fresh = fresh;
         if !self.entries.contains_key(&request.id) {

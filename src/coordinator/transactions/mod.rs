@@ -93,6 +93,8 @@ pub struct Settings {
     /// How often unused ids are looked for
     /// (`transaction.remove.expired.transaction.cleanup.interval.ms`).
     pub expiration_interval_ms: u64,
+    /// How many ids it may have; at most [`TRANSACTIONAL_IDS_MAX`].
+    pub ids_max: usize,
     /// The finalized `transaction.version`.
     pub version: TransactionVersion,
 }
@@ -141,7 +143,7 @@ pub enum Refused {
     #[error("there is no such transactional id")]
     NotFound,
     /// POLICY_VIOLATION (44).
-    #[error("this partition of the coordinator has {TRANSACTIONAL_IDS_MAX} transactional ids")]
+    #[error("this partition of the coordinator has as many transactional ids as it may")]
     TooManyIds,
     /// POLICY_VIOLATION (44).
     #[error(

@@ -18,6 +18,7 @@ pub(super) fn settings() -> Settings {
         id_expiration_ms: 604_800_000,
         abort_interval_ms: 10_000,
         expiration_interval_ms: 3_600_000,
+        ids_max: super::TRANSACTIONAL_IDS_MAX,
         version: TransactionVersion::Two,
     }
 }

@@ -83,6 +83,8 @@ pub struct Follower {
     leaders: BTreeMap<Key, BrokerId>,
     unfollowed: BTreeMap<Key, Replica>,
     context: Context,
+    /// The bytes of all answers that it holds at a time.
+    memory: ByteCount,
 }
 
 /// What the fetchers have in common.
@@ -110,7 +112,13 @@ impl Follower {
             refused_answers: 0,
         };
         let (fetchers, leaders, unfollowed) = Default::default();
-        Follower { fetchers, leaders, unfollowed, context }
+        Follower { fetchers, leaders, unfollowed, context, memory: ANSWER_MEMORY_BYTES_MAX }
+    }
+
+    /// Lowers the bytes of all answers that it holds at a time.
+    #[must_use]
+    pub fn within(self, memory: ByteCount) -> Follower {
+        Follower { memory: memory.min(self.memory), ..self }
     }
 
     /// Takes what is true of a replica now. Also to be called, even with the same facts, when its
@@ -170,7 +178,7 @@ impl Follower {
     /// [`Follower::listed`] and [`Follower::lost`] has to follow. It may leave tasks.
     pub fn next(&mut self, leader: BrokerId, moment: Moment, logs: &impl Logs) -> Next {
         let answers = u64_of(self.fetchers.len().max(1) * ANSWERS_HELD_MAX);
-        let share = ByteCount(ANSWER_MEMORY_BYTES_MAX.0 / answers);
+        let share = ByteCount(self.memory.0 / answers);
         self.context.answer_bytes_max = share.min(self.context.settings.answer_bytes_max);
         match self.fetchers.get_mut(&leader) {
             Some(fetcher) => fetcher.next(moment, logs, &mut self.context),

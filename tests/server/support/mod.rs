@@ -2,6 +2,7 @@
 //! systems that misbehave. Everything waits for a condition, with a limit; nothing sleeps for luck.
 
 pub mod batch;
+pub mod cgroup;
 pub mod client;
 pub mod faulty_disk;
 pub mod files;

@@ -163,7 +163,8 @@ impl Share {
         (wanted, mut reading): (&Wanted, Reading<ReadSlice>),
         copies: &mut Limits,
     ) -> Result<Reading<RemoteRead>, ErrorCode> {
-        let fits = reading.length() <= copies.left;
+        // Other answers may have taken their copies since this one began.
+        let fits = reading.length() <= copies.left.min(ByteCount(broker.shared.copies.allowance()));
         // What goes beyond this shard's part of the request's limit is likely to be cut off.
         let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(broker.shared.shards);
         let to_lend = reading.records.as_ref().filter(|slice| !(pays && slice.is_small()));
@@ -176,12 +177,13 @@ impl Share {
         }
         copies.take(reading.length());
         let Some(slice) = &reading.records else { return Ok(reading.map(|_| None)) };
+        let charge = broker.shared.copies.charge(slice.length);
         let bytes = BytesMut::zeroed(usize_of(slice.length.0));
         let bytes =
             slice.read_into(bytes).await.map_err(|it| unreadable(broker, wanted.location, it))?;
         broker.engine.core.stats.slices_copied.add(1);
         reading.meter = Some(slice.meter().clone());
-        Ok(reading.map(|_| Some(RemoteRead::Copied(broker.shared.copies.charge(bytes)))))
+        Ok(reading.map(|_| Some(RemoteRead::Copied(charge.attach(bytes)))))
     }
 }
 

@@ -93,6 +93,7 @@ impl PartitionAppend {
             if guard == Some(VerificationGuard::ForTheEpoch) && state().is_none() {
                 gaps::check_first_of_epoch(batch.header())?;
             }
+            partition.admit_producer(batch.header().producer_id)?;
             let holds = guard.is_some_and(|it| it.holds(state()));
             let origin = if holds { AppendOrigin::Verified } else { AppendOrigin::Unverified };
             partition.append_guarded(batch, origin)

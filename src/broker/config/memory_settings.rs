@@ -1,0 +1,289 @@
+//! The defaults that follow the memory budget, and what a start says about them.
+//!
+//! A setting that is given is always obeyed. If such settings need more than the budget, the start
+//! warns.
+
+use std::collections::BTreeMap;
+
+use super::memory_budget::{MIB, Mebibytes, MemoryBudget, MemoryUse};
+use super::rest::{self, COPIES_OF_A_BODY};
+use super::source::Origin;
+use super::{ConfigFault, ServerConfig, Value, Values, table};
+use crate::coordinator::transactions::TRANSACTIONAL_IDS_MAX;
+use crate::units::{ByteCount, u64_of, usize_of};
+
+const BUDGET: &str = "uringlog.memory.bytes.max";
+const WRITE_CACHE: &str = "uringlog.write.cache.bytes.max";
+const REQUEST: &str = "socket.request.max.bytes";
+const REQUESTS: &str = "uringlog.frames.bytes.max";
+pub(super) const DECOMPRESSED: &str = "uringlog.decompressed.bytes.max";
+const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
+const UNSYNCED: &str = "uringlog.unsynced.bytes.max";
+
+/// The size of the write cache where no budget lowers it.
+pub const WRITE_CACHE_BYTES_DEFAULT: u64 = 256 * MIB;
+
+/// A smaller setting is refused: its number was probably meant in another unit.
+const BUDGET_BYTES_MIN: u64 = 32 * MIB;
+
+/// A request's room for everything but its batch.
+const REQUEST_OVERHEAD_BYTES: u64 = 64 << 10;
+
+/// Background syncs begin at this fraction of the limit on unsynced bytes.
+const SYNCS_PER_UNSYNCED_LIMIT: u64 = 4;
+
+/// The settings that size a buffer.
+const BUFFER_SETTINGS: [(&str, MemoryUse); 6] = [
+    (WRITE_CACHE, MemoryUse::WriteCache),
+    (REQUESTS, MemoryUse::Requests),
+    (REQUEST, MemoryUse::LargestRequest),
+    (DECOMPRESSED, MemoryUse::Decompression),
+    (CLEANER, MemoryUse::Cleaner),
+    (rest::IN_FLIGHT, MemoryUse::Rest),
+];
+
+/// The buffers of every server that no setting sizes.
+const OTHER_BUFFERS: [MemoryUse; 7] = [
+    MemoryUse::Responses,
+    MemoryUse::Copies,
+    MemoryUse::Sockets,
+    MemoryUse::Splices,
+    MemoryUse::SealedIndexes,
+    MemoryUse::SessionPartitions,
+    MemoryUse::FetchPartitions,
+];
+
+/// The values of the settings that nobody gave and that differ from the table's defaults.
+pub(super) type Derived = BTreeMap<&'static str, String>;
+
+impl MemoryBudget {
+    /// The budget that the settings give in a cgroup with this limit.
+    pub(super) fn of(values: &Values<'_>, cgroup_bytes: Option<ByteCount>) -> MemoryBudget {
+        let bytes = match values.parsed(BUDGET) {
+            None => cgroup_bytes,
+            Some(0) => None,
+            Some(bytes) => Some(ByteCount(bytes)),
+        };
+        MemoryBudget { bytes, cgroup_bytes, shards: values.parsed("uringlog.shards").unwrap_or(1) }
+    }
+}
+
+impl ServerConfig {
+    /// Fits the defaults to the memory budget of a server with so many shards, in a cgroup with
+    /// this limit.
+    pub fn fit_memory(&mut self, cgroup_bytes: Option<ByteCount>, shards: usize) {
+        let memory =
+            MemoryBudget { shards, ..MemoryBudget::of(&Values(&self.given), cgroup_bytes) };
+        if memory.bytes.is_some() || self.memory.bytes.is_some() {
+            self.derive_defaults(memory);
+        }
+        self.memory = memory;
+    }
+
+    /// Replaces the defaults that depend on the budget or on other settings.
+    pub(super) fn derive_defaults(&mut self, memory: MemoryBudget) {
+        let mut deriving =
+            Deriving { values: Values(&self.given), memory, derived: Derived::new() };
+        deriving.requests();
+        deriving.storage();
+        deriving.state();
+        deriving.rest();
+        let derived = deriving.derived;
+        let mut all = self.given.clone();
+        let value = |text: &String| Value { text: text.clone(), origin: Origin::Flag("default") };
+        all.extend(derived.iter().map(|(name, text)| (*name, value(text))));
+        let fitted = ServerConfig::from_values(all, self.mode);
+        self.request_bytes_max = fitted.request_bytes_max;
+        self.frames_bytes_max = fitted.frames_bytes_max;
+        self.write_cache_bytes_max = fitted.write_cache_bytes_max;
+        self.cleaner.memory = fitted.cleaner.memory;
+        self.sync = fitted.sync;
+        self.connections_max = fitted.connections_max;
+        self.partitions_max = fitted.partitions_max;
+        self.coordinators.groups.groups_max = fitted.coordinators.groups.groups_max;
+        self.rest.limits = fitted.rest.limits;
+        (self.memory, self.derived) = (memory, derived);
+    }
+
+    /// The settings whose defaults the memory budget has replaced, with the values in force.
+    pub fn fitted_to_memory(&self) -> impl Iterator<Item = (&str, &str)> {
+        let derived = self.derived.iter().filter(|_| self.memory.bytes.is_some());
+        derived.map(|(name, value)| (*name, value.as_str()))
+    }
+
+    /// The number of transactional ids that a partition of their coordinator may have.
+    pub fn transactional_ids_max(&self) -> usize {
+        let partitions = u64::from(self.coordinators.transaction_topic.partitions);
+        let share = self.memory.share(MemoryUse::TransactionalIds).unwrap_or(u64::MAX);
+        let most = u64_of(TRANSACTIONAL_IDS_MAX);
+        usize_of((share / partitions).clamp(1, most))
+    }
+
+    /// The budget, where it comes from, and the limits that clients notice; `None` without one.
+    pub fn memory_summary(&self) -> Option<String> {
+        let bytes = self.memory.bytes?;
+        let is_of_cgroup = self.derived.contains_key(BUDGET);
+        let source = if is_of_cgroup { "the cgroup's limit" } else { BUDGET };
+        let mut text = format!("{} ({source})", Mebibytes(bytes.0));
+        if self.derived.contains_key(REQUEST) {
+            let request = Mebibytes(self.request_bytes_max.0);
+            text += &format!("; the largest request is {request} ({REQUEST})");
+        }
+        if self.rest.address.is_some() && self.derived.contains_key(rest::BODY) {
+            let body = Mebibytes(u64_of(self.rest.limits.body_bytes_max));
+            text += &format!("; the largest HTTP body is {body} ({})", rest::BODY);
+        }
+        Some(text)
+    }
+
+    /// A sentence for each reason why the server may use more memory than it has.
+    pub fn memory_warnings(&self) -> Vec<String> {
+        let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards } = self.memory else {
+            return Vec::new();
+        };
+        let mut warnings = Vec::from_iter(cgroup_bytes.filter(|it| *it < budget).map(|limit| {
+            format!(
+                "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
+                 server. Remove the setting, or raise the limit",
+                Mebibytes(budget.0),
+                Mebibytes(limit.0)
+            )
+        }));
+        let (needed, mut causes) = self.memory_needed();
+        causes.extend((self.memory.shards_max() < shards).then(|| format!("{shards} shards")));
+        if budget.0 < needed && !causes.is_empty() {
+            warnings.push(format!(
+                "the settings add up to {} of memory, more than the limit of {}: under load the \
+                 kernel may kill the server. Give it more memory, or lower or remove these: {}",
+                Mebibytes(needed),
+                Mebibytes(budget.0),
+                causes.join(", ")
+            ));
+        } else if budget.0 < BUDGET_BYTES_MIN {
+            warnings.push(format!(
+                "the cgroup's limit is below {}: under load the kernel may kill the server. Give \
+                 it more memory",
+                Mebibytes(BUDGET_BYTES_MIN)
+            ));
+        }
+        warnings
+    }
+
+    pub(super) fn memory_fault(&self) -> Option<ConfigFault> {
+        let bytes: u64 = Values(&self.given).parsed(BUDGET)?;
+        let why = format!("write a number of bytes, at least {BUDGET_BYTES_MIN}");
+        (1..BUDGET_BYTES_MIN).contains(&bytes).then(|| self.fault(BUDGET, &why))
+    }
+
+    /// The memory that all buffers take when they are full, and the settings above their shares.
+    fn memory_needed(&self) -> (u64, Vec<String>) {
+        let memory = &self.memory;
+        let share = |user| memory.share(user).unwrap_or(0);
+        let replication = self.cluster.as_ref().map(|_| MemoryUse::Replication);
+        let others = OTHER_BUFFERS.into_iter().chain(replication);
+        let others: u64 = others.map(|it| memory.bytes_of(it, share(it))).sum();
+        let (mut needed, mut causes) = (memory.fixed_bytes() + others, Vec::new());
+        for (name, user) in BUFFER_SETTINGS {
+            let is_unused = (user == MemoryUse::Rest && self.rest.address.is_none())
+                || (user == MemoryUse::Cleaner && !self.cleaner.is_enabled);
+            let value = self.value(name).and_then(|it| it.parse().ok());
+            let value = if is_unused { 0 } else { value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT) };
+            let bytes = memory.bytes_of(user, value);
+            needed = needed.saturating_add(bytes);
+            if share(user) < value {
+                causes.push(format!("{} ({})", self.raised_by(name), Mebibytes(bytes)));
+            }
+        }
+        (needed, causes)
+    }
+
+    /// The given setting that has raised this one above its share; usually that is itself.
+    fn raised_by(&self, name: &'static str) -> &'static str {
+        let others: &[&'static str] = match name {
+            rest::IN_FLIGHT => &[rest::DECODED, rest::BODY],
+            _ => &["message.max.bytes"],
+        };
+        let mut candidates = [name].into_iter().chain(others.iter().copied());
+        candidates.find(|it| self.given.contains_key(it)).unwrap_or(name)
+    }
+}
+
+/// Works out the defaults one after the other, since some depend on others.
+struct Deriving<'a> {
+    values: Values<'a>,
+    memory: MemoryBudget,
+    derived: Derived,
+}
+
+impl Deriving<'_> {
+    fn requests(&mut self) {
+        let Some(budget) = self.memory.bytes else { return };
+        self.set(BUDGET, budget.0);
+        let batch = self.values.bytes("message.max.bytes").0;
+        let largest = self.share(MemoryUse::LargestRequest).max(batch + REQUEST_OVERHEAD_BYTES);
+        let largest = self.lower(REQUEST, largest.min(self.given(REQUESTS).unwrap_or(u64::MAX)));
+        // One request at a time may exceed this limit, so a large one needs no room in it.
+        let unlimited = default_of(REQUESTS).max(largest);
+        self.set(REQUESTS, self.share(MemoryUse::Requests).min(unlimited));
+        self.lower(DECOMPRESSED, self.share(MemoryUse::Decompression).max(batch));
+    }
+
+    fn storage(&mut self) {
+        if let Some(share) = self.memory.share(MemoryUse::WriteCache) {
+            self.set(WRITE_CACHE, share.min(WRITE_CACHE_BYTES_DEFAULT));
+        }
+        self.lower(CLEANER, self.share(MemoryUse::Cleaner));
+        let unsynced = self.share(MemoryUse::Unsynced);
+        self.lower(UNSYNCED, unsynced);
+        self.lower("uringlog.sync.bytes", unsynced / SYNCS_PER_UNSYNCED_LIMIT);
+    }
+
+    fn state(&mut self) {
+        self.lower("max.connections", self.share(MemoryUse::Connections));
+        self.lower("uringlog.partitions.max", self.share(MemoryUse::Partitions));
+        let coordinators = self.values.bytes("offsets.topic.num.partitions").0;
+        self.lower("uringlog.groups.max", self.share(MemoryUse::Groups).div_ceil(coordinators));
+    }
+
+    /// The limits of the REST port also grow with one another, with a budget or without.
+    fn rest(&mut self) {
+        let copies = u64_of(COPIES_OF_A_BODY);
+        let share = self.memory.share(MemoryUse::Rest);
+        let room = share.map_or(u64::MAX, |it| self.given(rest::IN_FLIGHT).unwrap_or(it));
+        let decoded = default_of(rest::DECODED).min(room.div_ceil(copies));
+        let decoded = self.set(rest::DECODED, decoded.max(self.given(rest::BODY).unwrap_or(0)));
+        self.lower(rest::BODY, share.map_or(u64::MAX, |_| decoded));
+        self.set(rest::IN_FLIGHT, default_of(rest::IN_FLIGHT).min(room).max(copies * decoded));
+        let connections = self.share(MemoryUse::RestConnections);
+        self.lower(rest::CONNECTIONS, connections);
+        self.lower(rest::FOLLOWERS, connections / 2);
+    }
+
+    fn share(&self, user: MemoryUse) -> u64 {
+        self.memory.share(user).unwrap_or(u64::MAX)
+    }
+
+    /// A setting that is given as -1 counts as not given.
+    fn given(&self, name: &str) -> Option<u64> {
+        self.values.0.get(name)?.text.parse().ok()
+    }
+
+    /// Lowers a setting's default to `most`, and returns the value in force.
+    fn lower(&mut self, name: &'static str, most: u64) -> u64 {
+        self.set(name, default_of(name).min(most))
+    }
+
+    /// Replaces a setting's default, and returns the value in force.
+    fn set(&mut self, name: &'static str, value: u64) -> u64 {
+        if self.given(name).is_none() && value != default_of(name) {
+            self.derived.insert(name, value.to_string());
+        }
+        self.given(name).unwrap_or(value)
+    }
+}
+
+/// The default in the table of settings; the largest number for -1.
+fn default_of(name: &str) -> u64 {
+    let default = table::server(name).and_then(|it| it.default);
+    default.expect("the setting has a default").parse().unwrap_or(u64::MAX)
+}

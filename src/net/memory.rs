@@ -1,0 +1,140 @@
+//! The memory that connections hold apart from their requests, in a server with a memory budget:
+//! records on their way to a socket, and the kernel's socket buffers.
+//!
+//! A consumer that does not read holds all of these for as long as it likes. So nobody waits for
+//! this memory: when it is short, responses are copied instead of spliced, and in smaller pieces.
+
+use std::cell::Cell;
+use std::os::fd::AsFd;
+use std::rc::Rc;
+
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
+
+use crate::units::{ByteCount, u64_of, usize_of};
+
+/// At most this much of a response is gathered in memory at a time.
+const PIECE_BYTES_MAX: u64 = 256 << 10;
+const PIECE_BYTES_MIN: u64 = 8 << 10;
+/// A piece takes at most this fraction of the memory that is left.
+const PIECE_FRACTION: u64 = 16;
+/// A piece may be gathered to twice its size, and TLS makes an encrypted copy.
+const COPIES_OF_A_PIECE: u64 = 2;
+
+/// A socket that refers to one page of a large folio keeps the whole folio in memory.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
+/// A pipe and a socket together hold about this much of a longer response.
+const SPLICED_BYTES_MAX: u64 = 8 << 20;
+
+/// With less, a segment of the loopback device does not fit twice, and connections stall.
+const SOCKET_BUFFER_BYTES_MIN: u64 = 128 << 10;
+/// The kernel lets a socket buffer grow to about this size by itself.
+const SOCKET_BUFFER_BYTES_MAX: u64 = 4 << 20;
+
+/// A shard's shares of the memory budget.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkMemory {
+    /// For records that were read in order to be sent.
+    pub responses: ByteCount,
+    /// For pages of the page cache that sockets refer to.
+    pub splices: ByteCount,
+    /// For the kernel's socket buffers.
+    pub sockets: ByteCount,
+}
+
+/// How much of a shard's shares its responses leave free.
+pub(super) struct ResponseMemory {
+    shares: NetworkMemory,
+    gathered: Cell<u64>,
+    spliced: Cell<u64>,
+}
+
+/// One connection's use of [`ResponseMemory`].
+pub(super) struct ResponseAccount {
+    /// `None` without a memory budget.
+    shard: Option<Rc<ResponseMemory>>,
+    spliced: Cell<u64>,
+}
+
+/// The permission to gather so many bytes of a response at a time.
+pub(super) struct Piece<'a> {
+    pub bytes: usize,
+    charged_to: Option<&'a ResponseMemory>,
+}
+
+impl ResponseMemory {
+    pub fn new(shares: NetworkMemory) -> Rc<ResponseMemory> {
+        Rc::new(ResponseMemory { shares, gathered: Cell::new(0), spliced: Cell::new(0) })
+    }
+}
+
+impl ResponseAccount {
+    pub fn new(shard: Option<Rc<ResponseMemory>>) -> ResponseAccount {
+        ResponseAccount { shard, spliced: Cell::new(0) }
+    }
+
+    /// The piece for the next response.
+    pub fn piece(&self) -> Piece<'_> {
+        let Some(shard) = self.shard.as_deref() else {
+            return Piece { bytes: usize_of(PIECE_BYTES_MAX), charged_to: None };
+        };
+        let left = shard.shares.responses.0.saturating_sub(shard.gathered.get());
+        let bytes = (left / PIECE_FRACTION).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        shard.gathered.update(|it| it + COPIES_OF_A_PIECE * bytes);
+        Piece { bytes: usize_of(bytes), charged_to: Some(shard) }
+    }
+
+    /// Whether so many bytes of a file may be spliced. If so, they count until
+    /// [`ResponseAccount::release_spliced`].
+    pub fn admit_splice(&self, length: ByteCount) -> bool {
+        let Some(shard) = &self.shard else { return true };
+        let more = (length.0 + FOLIO_BYTES_MAX).min(SPLICED_BYTES_MAX - self.spliced.get());
+        let fits = shard.spliced.get() + more <= shard.shares.splices.0;
+        if fits {
+            shard.spliced.update(|it| it + more);
+            self.spliced.update(|it| it + more);
+        }
+        fits
+    }
+
+    /// The client's next request shows that it has read the last response.
+    pub fn release_spliced(&self) {
+        if let Some(shard) = &self.shard {
+            shard.spliced.update(|it| it - self.spliced.take());
+        }
+    }
+}
+
+impl Drop for ResponseAccount {
+    fn drop(&mut self) {
+        self.release_spliced();
+    }
+}
+
+impl Drop for Piece<'_> {
+    fn drop(&mut self) {
+        if let Some(shard) = self.charged_to {
+            shard.gathered.update(|it| it - COPIES_OF_A_PIECE * u64_of(self.bytes));
+        }
+    }
+}
+
+/// The size of a socket's buffers when connections divide a share of the memory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SocketBuffers(u64);
+
+impl SocketBuffers {
+    /// `None` if the share is large enough to leave the size to the kernel. It is a power of two,
+    /// so that it seldom changes.
+    pub fn of(share: ByteCount, connections: usize) -> Option<SocketBuffers> {
+        let bytes = (share.0 / u64_of(connections.max(1))).max(SOCKET_BUFFER_BYTES_MIN);
+        (bytes < SOCKET_BUFFER_BYTES_MAX).then(|| SocketBuffers(1 << bytes.ilog2()))
+    }
+
+    /// Gives both buffers of a socket this size.
+    pub fn apply(self, socket: impl AsFd) {
+        // The kernel doubles the number. A socket that refuses it still works.
+        let bytes = usize_of(self.0 / 2);
+        let _ = set_socket_recv_buffer_size(&socket, bytes);
+        let _ = set_socket_send_buffer_size(&socket, bytes);
+    }
+}

@@ -1,0 +1,108 @@
+//! Limits on the memory that a shard's partitions hold together: the indexes of their active
+//! segments, and their producers. Only a server with a memory budget has these limits.
+//!
+//! An active segment's indexes are always in memory, while a sealed segment's can be dropped and
+//! read again. So the segments with the largest indexes are rolled early.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::log::AppendError;
+use crate::shard::engine::{Core, Engine, now};
+use crate::shard::partition::Partition;
+use crate::shard::runtime;
+use crate::units::{ByteCount, ProducerId};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Rolling a segment with smaller indexes would free little more than a sealed segment takes.
+const ROLLED_INDEX_BYTES_MIN: ByteCount = ByteCount(4 << 10);
+
+/// A partition that is opened with larger indexes does not wait for the next check.
+const URGENT_INDEX_BYTES: ByteCount = ByteCount(64 << 10);
+
+/// The limits of one shard.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StateLimits {
+    pub active_index_bytes_max: ByteCount,
+    pub producers_max: usize,
+}
+
+/// A shard's use of its limits.
+#[derive(Default)]
+pub(crate) struct StateUsage {
+    producers_max: Cell<Option<usize>>,
+    /// The count of the last check, and the producers that were admitted since.
+    producers: Cell<usize>,
+    check_now: Notify,
+}
+
+impl Engine {
+    /// Enforces the limits from now on.
+    pub(crate) fn limit_state(&self, limits: StateLimits) {
+        self.core.state_usage.producers_max.set(Some(limits.producers_max));
+        runtime::spawn(run(self.core.clone(), limits));
+    }
+}
+
+impl Partition {
+    /// Counts the producer of a batch against the shard's limit, if it is new to this partition.
+    ///
+    /// # Errors
+    /// [`AppendError::TooManyProducers`].
+    pub(crate) fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
+        let usage = &self.core.state_usage;
+        let Some(limit) = usage.producers_max.get() else { return Ok(()) };
+        if id <= ProducerId::NONE || self.producer_state(id).is_some() {
+            return Ok(());
+        }
+        if limit <= usage.producers.get() {
+            return Err(AppendError::TooManyProducers { limit });
+        }
+        usage.producers.update(|it| it + 1);
+        Ok(())
+    }
+
+    /// A run with more memory may have left larger indexes than all partitions together may have.
+    pub(super) fn check_opened_indexes(&self) {
+        if URGENT_INDEX_BYTES < self.cell.log().active_index_bytes() {
+            self.core.state_usage.check_now.notify_one();
+        }
+    }
+}
+
+async fn run(core: Rc<Core>, limits: StateLimits) {
+    loop {
+        let _ = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
+        if core.is_stopped() {
+            return;
+        }
+        let producers = core.cells().iter().map(|it| it.log().producers().len()).sum();
+        core.state_usage.producers.set(producers);
+        roll_largest(&core, limits.active_index_bytes_max);
+    }
+}
+
+/// Rolls segments until the indexes of the active ones fit.
+fn roll_largest(core: &Core, bytes_max: ByteCount) {
+    let mut cells = core.cells();
+    let mut total: u64 = cells.iter().map(|it| it.log().active_index_bytes().0).sum();
+    if total <= bytes_max.0 {
+        return;
+    }
+    cells.sort_by_cached_key(|it| Reverse(it.log().active_index_bytes()));
+    for cell in cells {
+        let bytes = cell.log().active_index_bytes();
+        if total <= bytes_max.0 || bytes < ROLLED_INDEX_BYTES_MIN {
+            return;
+        }
+        if core.change(&cell, |log| log.roll_to_free_indexes(now())) {
+            core.stats.memory_rolls.add(1);
+            total -= bytes.0;
+        }
+    }
+}

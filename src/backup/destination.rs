@@ -10,17 +10,18 @@
 
 use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
 use rustix::io::Errno;
 
+use super::comparison::{self, Regression};
 use super::error::{BackupError, failed};
-use super::files;
 use super::manifest::{self, Manifest};
 use super::source::ROOT_NAMES;
-use crate::broker::files::member;
+use super::{files, served};
+use crate::broker::files::{member, settings_record, unclean_shutdown};
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::checksums::COPY_NAME;
 use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
@@ -31,14 +32,14 @@ use crate::units::BrokerId;
 
 const WORK_SUFFIX: &str = ".uringlog-partial";
 
-/// A server that has run on the directory leaves this, and a backup has none.
-const BOOT_ID: &str = "boot-id";
+const ASIDE_NAME: &str = "previous";
 
 /// What a server or a backup makes at the root, beside [`ROOT_NAMES`] and the journals.
-const OWN_NAMES: [&str; 17] = [
+const OWN_NAMES: [&str; 18] = [
     LOCK_FILE,
     member::FILE_NAME,
-    BOOT_ID,
+    unclean_shutdown::FILE_NAME,
+    settings_record::FILE_NAME,
     KAFKA_GUARD_NAME,
     manifest::FILE_NAME,
     clean_shutdown::FILE_NAME,
@@ -63,7 +64,8 @@ pub struct Destination {
     /// Of the previous backup, whose files the new one shares: no server may write them meanwhile.
     lock: Option<DirectoryLock>,
     pub previous: Option<Manifest>,
-    was_served: bool,
+    /// The outermost folder above it that this run has made.
+    pub made_parent: Option<PathBuf>,
 }
 
 impl Destination {
@@ -72,9 +74,7 @@ impl Destination {
         let resolved = std::path::absolute(path).and_then(|it| resolve(&it));
         let path = resolved.map_err(failed("find", path))?;
         let source = source.canonicalize().map_err(failed("find", source))?;
-        let mut work = path.clone().into_os_string();
-        work.push(WORK_SUFFIX);
-        let work = PathBuf::from(work);
+        let work = work_folder(&path);
         if path.starts_with(&source) || source.starts_with(&path) || source.starts_with(&work) {
             return Err(BackupError::Nested(source, path));
         }
@@ -84,11 +84,19 @@ impl Destination {
         if is_mount_point(&path) {
             return Err(BackupError::MountPoint(path.display().to_string()));
         }
-        let locked = lock_folder(&work);
+        let owner = work.symlink_metadata().ok().filter(Metadata::is_dir).map(|it| it.uid());
+        if let Some(owner) = owner.filter(|it| *it != rustix::process::geteuid().as_raw()) {
+            return Err(BackupError::OthersWorkFolder(work, owner));
+        }
+        let parent = path.parent().expect("the root is a mount point");
+        let made_parent =
+            parent.ancestors().take_while(|it| !it.exists()).last().map(PathBuf::from);
+        let made = source.metadata().and_then(|it| files::make_folders(parent, &it));
+        let locked = made.and_then(|()| lock_folder(&work));
         let locked =
             locked.map_err(|error| BackupError::NoWorkFolder { path: work.clone(), error });
         let _work_lock = locked?.ok_or_else(|| BackupError::Busy(path.clone()))?;
-        Ok(Destination { path, work, _work_lock, lock: None, previous: None, was_served: false })
+        Ok(Destination { path, work, _work_lock, lock: None, previous: None, made_parent })
     }
 
     /// Refuses what is neither empty nor a backup of this cluster.
@@ -107,8 +115,7 @@ impl Destination {
             LockError::File { directory, error } => failed("lock", &directory)(error),
         })?);
         self.previous = Manifest::read(&self.path)?;
-        let written = fs::read(self.path.join(properties::FILE_NAME)).unwrap_or_default();
-        let found = properties::parse(&written).ok().map(|it| it.cluster_id);
+        let found = self.identity().map(|it| it.cluster_id);
         let found = found.or_else(|| self.previous.as_ref().map(|it| it.cluster_id.clone()));
         let (path, own) = (self.path.clone(), source.cluster_id.clone());
         match found {
@@ -118,36 +125,35 @@ impl Destination {
             }
             Some(_) => {}
         }
-        self.was_served = self.path.join(BOOT_ID).exists();
         self.operators_files().map(drop)
     }
 
     /// The brokers of a cluster have one cluster id, and different records.
     pub fn refuse_other_broker(&self, own: BrokerId) -> Result<(), BackupError> {
-        let written = fs::read(self.path.join(properties::FILE_NAME)).unwrap_or_default();
-        match properties::parse(&written).ok().filter(|it| it.node_id != own) {
+        match self.identity().filter(|it| it.node_id != own) {
             Some(found) => Err(BackupError::OtherBroker(self.path.clone(), found.node_id.0)),
             None => Ok(()),
         }
     }
 
-    /// Refuses to replace a directory that a server has run on by what looks like its backup: one
-    /// that was never served, or a later one than the directory was restored from.
-    pub fn refuse_swapped(&self, source: &Path) -> Result<(), BackupError> {
-        let (true, Ok(Some(backup))) = (self.was_served, Manifest::read(source)) else {
-            return Ok(());
-        };
-        let is_later = self.previous.as_ref().is_some_and(|it| it.time_ms < backup.time_ms);
-        match is_later || !source.join(BOOT_ID).exists() {
-            true => Err(BackupError::Swapped(source.to_owned(), self.path.clone())),
-            false => Ok(()),
+    /// What speaks against replacing the previous backup, as far as that shows before the copy.
+    pub fn regressions(&self, source: &MetaProperties) -> Vec<Regression> {
+        if !self.has_backup() {
+            return Vec::new();
         }
+        let is_clean = self.path.join(clean_shutdown::FILE_NAME).exists();
+        let sign = served::sign(&self.path, self.previous.as_ref())
+            .or_else(|| (!is_clean).then(|| format!("it lacks {}", clean_shutdown::FILE_NAME)));
+        let lineage = self.previous.as_ref().and_then(|it| it.source);
+        let id = self.identity().and_then(|it| it.directory_id);
+        let id = id.filter(|_| lineage.is_none_or(|it| it.has_directory_id));
+        let other = comparison::of_directory_ids(id, source.directory_id);
+        sign.map(Regression::Served).into_iter().chain(other).collect()
     }
 
-    /// What the operator should know of the backup that was replaced.
-    pub fn warning(&self) -> Option<String> {
-        let path = self.path.display();
-        self.was_served.then(|| format!("a server had run on {path}; what it wrote is replaced"))
+    /// Whether there is a previous backup, even one whose manifest is damaged.
+    pub fn has_backup(&self) -> bool {
+        self.lock.is_some()
     }
 
     /// A partition of the source may be a link into the backup, after a restore.
@@ -195,7 +201,7 @@ impl Destination {
         folder.sync_all().map_err(failed("sync", &stage))?;
         // An empty directory is replaced, and one that has been filled meanwhile is not.
         let moved =
-            if self.lock.is_some() { self.exchange() } else { fs::rename(&stage, &self.path) };
+            if self.has_backup() { self.exchange() } else { fs::rename(&stage, &self.path) };
         let parent = self.path.parent().expect("the root is a mount point");
         moved.and_then(|()| File::open(parent)?.sync_all()).map_err(failed("replace", &self.path))
     }
@@ -221,8 +227,12 @@ impl Destination {
         }
     }
 
+    fn identity(&self) -> Option<MetaProperties> {
+        properties::parse(&fs::read(self.path.join(properties::FILE_NAME)).ok()?).ok()
+    }
+
     fn aside(&self) -> PathBuf {
-        self.work.join("previous")
+        self.work.join(ASIDE_NAME)
     }
 
     fn is_moved_aside(&self) -> bool {
@@ -253,15 +263,27 @@ impl Destination {
     }
 }
 
+/// Where an absent backup lies, if a run was killed between the two renames of its exchange.
+pub fn moved_aside(path: &Path) -> Option<PathBuf> {
+    let aside = work_folder(path.components().as_path()).join(ASIDE_NAME);
+    (!path.exists() && aside.exists()).then_some(aside)
+}
+
+fn work_folder(path: &Path) -> PathBuf {
+    let mut work = path.as_os_str().to_owned();
+    work.push(WORK_SUFFIX);
+    work.into()
+}
+
 /// Whether a server or a backup gives this name to something at the root.
-fn is_own(name: &str) -> bool {
+pub fn is_own(name: &str) -> bool {
     let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
     let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
     OWN_NAMES.contains(&name) || ROOT_NAMES.contains(&name) || journal::shard_of(journal).is_some()
 }
 
 /// The path without links, also if its last parts don't exist yet.
-fn resolve(path: &Path) -> io::Result<PathBuf> {
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     match (path.canonicalize(), path.parent().zip(path.file_name())) {
         // A link to nowhere may stand for a disk that is not mounted.
         (Err(error), Some((parent, name))) if error.kind() == ErrorKind::NotFound => {
@@ -280,7 +302,6 @@ fn is_mount_point(path: &Path) -> bool {
 
 /// `None` if another backup has it.
 fn lock_folder(path: &Path) -> io::Result<Option<File>> {
-    fs::create_dir_all(path.parent().expect("the root is a mount point"))?;
     let is_new = match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
         made => made.map(|()| true)?,
@@ -308,7 +329,7 @@ fn give_away(stage: &Path, original: &Metadata) -> Result<(), BackupError> {
     for name in files::names(stage)?.iter().filter(|it| !ROOT_NAMES.contains(&it.as_str())) {
         let path = stage.join(name);
         let path = if path.is_dir() { path.join(COPY_NAME) } else { path };
-        let _ = lchown(path, Some(original.uid()), Some(original.gid()));
+        files::give(&path, original);
     }
     Ok(())
 }

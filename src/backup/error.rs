@@ -1,11 +1,16 @@
 //! Why there is no new backup.
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::comparison::Regression;
 use crate::broker::RecoverError;
 use crate::broker::files::directory::DirectoryError;
 use crate::log::OpenError;
+
+/// Entries of a list that a message names; the others are counted.
+const LISTED_MAX: usize = 10;
 
 /// Why a backup ends early. The previous one is as it was.
 #[derive(Debug, thiserror::Error)]
@@ -50,17 +55,19 @@ pub enum BackupError {
     /// The previous backup has a folder that would be lost with it.
     #[error("{} is no part of the backup, and would be removed: move it away", .0.display())]
     Stranger(PathBuf),
-    /// The destination seems to be the data directory, and the source its backup.
+    /// The previous backup may have records that the source lacks.
     #[error(
-        "{} is a backup, and a server has run on {}, whose newer records would be lost: the data \
-         directory comes first, then the backup. If that is meant, remove the second directory",
-        .0.display(), .1.display()
+        "{path} is left as it is, because it may have records that the source lacks:{}\n\
+         To keep both, back up to another directory. To get the backup's records, run `uringlog \
+         restore {path} NEW_DIR`. One run with --accept-loss replaces the backup, and loses for \
+         good what only it has", listed(.1), path = .0.display()
     )]
-    Swapped(PathBuf, PathBuf),
+    Worse(PathBuf, Vec<Regression>),
     /// The destination is another cluster's backup.
     #[error(
-        "{} is a backup of cluster {found}, not of {own}: name another directory, or remove it",
-        path.display()
+        "{path} is a backup of cluster {found}, not of {own}, and may be the only copy of its \
+         records: name another directory. If that cluster's data directory was lost, run \
+         `uringlog restore {path} NEW_DIR`", path = path.display()
     )]
     OtherCluster {
         /// The destination.
@@ -93,12 +100,19 @@ pub enum BackupError {
         /// As the system says.
         error: io::Error,
     },
+    /// Another user's run has left its work folder.
+    #[error(
+        "{} belongs to user {}, whose backup is running or was interrupted: run the command as \
+         that user once, which removes it", .0.display(), .1
+    )]
+    OthersWorkFolder(PathBuf, u32),
     /// Two at once.
     #[error("another backup to {} is running: wait for it, or end it", .0.display())]
     Busy(PathBuf),
-    /// A server runs on the destination.
+    /// A server runs on the destination, or a restore reads it.
     #[error(
-        "a server (process {}) runs on {}: stop it, or name another directory", .1, .0.display()
+        "a server or a restore (process {}) runs on {}: wait for the restore, or name another \
+         directory", .1, .0.display()
     )]
     Served(PathBuf, u32),
     /// Somebody holds the source, and doesn't answer.
@@ -121,8 +135,9 @@ pub enum BackupError {
     Changed(String),
     /// The source is damaged.
     #[error(
-        "{0}. No backup was made or replaced: repair the source, or add --allow-damage to back up \
-         what is sound"
+        "{0}. No backup was made or replaced. Add --allow-damage to back up what is sound, which \
+         leaves out the damaged records. A repair of the source drops them too, so keep any \
+         earlier backup that has them"
     )]
     Damaged(String),
     /// The copy of a killed server's newest files can't be recovered.
@@ -152,6 +167,15 @@ impl BackupError {
                 | BackupError::Damaged(_)
         )
     }
+}
+
+/// An indented line for each entry, every one after a line break.
+pub(super) fn listed(entries: &[impl Display]) -> String {
+    let mut lines = Vec::from_iter(entries.iter().take(LISTED_MAX).map(|it| format!("\n  {it}")));
+    if let more @ 1.. = entries.len().saturating_sub(LISTED_MAX) {
+        lines.push(format!("\n  and {more} more"));
+    }
+    lines.concat()
 }
 
 /// For `map_err`.

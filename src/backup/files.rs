@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -45,6 +45,27 @@ pub fn set_access(file: &File, original: &Metadata, mode: u32) {
         fchown(file, Some(original.uid()), group).or_else(|_| fchown(file, None, group));
     let mode = if has_group.is_ok() { mode & 0o777 } else { mode & (0o707 | ((mode & 0o7) << 3)) };
     let _ = file.set_permissions(Permissions::from_mode(mode));
+}
+
+/// Gives a file the owner and group of another, if this user may.
+pub fn give(path: &Path, original: &Metadata) {
+    let _ = lchown(path, Some(original.uid()), Some(original.gid()));
+}
+
+/// Lets those read a new file who may read the folder `original`, whatever the umask.
+pub fn share(path: &Path, original: &Metadata) {
+    if let Ok(file) = File::open(path) {
+        set_access(&file, original, (original.mode() & 0o644) | 0o600);
+    }
+}
+
+/// Makes a folder and its missing parents. They get the owner of `original`, who could otherwise
+/// not enter what root makes with a strict umask.
+pub fn make_folders(path: &Path, original: &Metadata) -> io::Result<()> {
+    let missing = Vec::from_iter(path.ancestors().take_while(|it| !it.exists()));
+    fs::create_dir_all(path)?;
+    missing.iter().for_each(|it| give(it, original));
+    Ok(())
 }
 
 /// A file of its own with the same content.

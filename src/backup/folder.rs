@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
+use super::comparison::Observed;
 use super::copy::Copied;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Entry, Piece};
 use super::source::{EPOCHS_NAME, Partition};
-use super::{Job, files};
+use super::{Job, files, inventory};
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::files::checkpoints::{Folder, PartitionReport};
 use crate::broker::metadata::image::Overrides;
@@ -54,6 +55,7 @@ pub struct Assembled {
 pub struct Closed {
     pub name: String,
     pub entry: Entry,
+    pub observed: Observed,
     /// `None` for the metadata log, which the checkpoint files don't list.
     pub report: Option<PartitionReport>,
 }
@@ -161,6 +163,13 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
     let Assembled { copied: Copied { partition, pieces, damaged }, path, is_complete } = assembled;
     let name = partition.name();
     let mut range = (partition.log_start, Offset(pieces.last().map_or(0, |it| it.piece.next)));
+    let source_end = partition.source_end.unwrap_or(Offset::MAX).min(range.1);
+    let observed = Observed {
+        stored_end: if job.is_member { partition.stored_end.0 } else { 0 },
+        is_compacted: partition.is_compacted,
+        reported_losses: inventory::losses_in(&path).len(),
+        ..Observed::default()
+    };
     if !is_complete {
         let report = recover(&partition, &path, !damaged.is_empty());
         let report = report.map_err(|error| BackupError::Indexes(name.clone(), error))?;
@@ -178,11 +187,17 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
         topic_id: partition.topic_id_text(),
         log_start: range.0.0,
         log_end: range.1.0,
+        source_end: Some(source_end.0).filter(|it| *it < range.1.0),
         others: manifest::stamp_of_others(&path).filter(|_| damaged.is_empty()),
         pieces,
     };
     let is_listed = partition.key.0.as_str() != CLUSTER_METADATA;
-    Ok(Closed { name, entry, report: is_listed.then(|| report(partition, range, &segments)) })
+    Ok(Closed {
+        name,
+        entry,
+        observed,
+        report: is_listed.then(|| report(partition, range, &segments)),
+    })
 }
 
 /// As after a clean stop, recovery reads only the segments that lack an index, and the last one.

@@ -1,7 +1,7 @@
 //! The source while its server runs: the server says where each log ends, and keeps the names of
 //! the files until they are open.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsFd;
@@ -110,7 +110,9 @@ pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Sourc
     socket.write_all(&[OPENED]).map_err(|it| interrupted(root, &it))?;
     while !matches!(receive(&mut input, root)?, Message::Released) {}
     let root_files = SmallFile::read_all(root, &ROOT_NAMES)?;
-    Ok(Source { state: SourceState::Running, time, partitions, root_files, metadata })
+    // A running server names its missing partitions itself, as offline ones.
+    let (state, checkpointed) = (SourceState::Running, BTreeSet::new());
+    Ok(Source { state, time, partitions, root_files, metadata, checkpointed })
 }
 
 fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError> {
@@ -161,6 +163,7 @@ fn partition(
     let mut partition = Partition {
         topic_id: Some(TopicId(point.topic_id)),
         log_start: Offset(point.log_start),
+        stored_end: Offset(if point.offline.is_none() { point.log_end } else { 0 }),
         first_dirty: point.first_dirty.map(Offset),
         is_compacted: point.is_compacted,
         ..Partition::empty((named.topic, named.partition), root, end)?

@@ -1,5 +1,6 @@
 //! `uringlog-backup.json`: marks a directory as a backup, and says where its segments came from.
-//! No server reads it. The next run takes nothing from it that it does not check.
+//! No server reads it. The next run reuses no segment on its word alone. A restored directory keeps
+//! the file, which then says where its logs ended at the restore.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,8 +24,19 @@ pub struct Manifest {
     pub cluster_id: String,
     /// The instant that the backup shows.
     pub time_ms: i64,
+    /// `None` from an earlier release.
+    pub source: Option<Lineage>,
     /// By the name of the folder.
     pub partitions: BTreeMap<String, Entry>,
+}
+
+/// Which data directory the backup was taken from.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct Lineage {
+    /// Older versions of Kafka give a directory no id, and the backup's is then made up.
+    pub has_directory_id: bool,
+    /// The `time_ms` of the backup that the directory was restored from.
+    pub restored_ms: Option<i64>,
 }
 
 /// One partition.
@@ -33,6 +45,11 @@ pub struct Entry {
     pub topic_id: Option<String>,
     pub log_start: u64,
     pub log_end: u64,
+    /// Set if the source need not keep the records from here on. A stopped replica may have to
+    /// truncate what is not committed, and a killed server has not seen what the recovery or the
+    /// repair of its copy has appended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_end: Option<u64>,
     /// [`stamp_of_others`] of the folder; `None` if its indexes are not to be reused.
     pub others: Option<u32>,
     pub pieces: Vec<Piece>,
@@ -62,9 +79,9 @@ pub struct Piece {
 }
 
 impl Manifest {
-    pub fn new(cluster_id: &str, time: Timestamp) -> Manifest {
+    pub fn new(cluster_id: &str, time: Timestamp, source: Lineage) -> Manifest {
         let (cluster_id, partitions) = (cluster_id.to_owned(), BTreeMap::new());
-        Manifest { version: VERSION, cluster_id, time_ms: time.0, partitions }
+        Manifest { version: VERSION, cluster_id, time_ms: time.0, source: Some(source), partitions }
     }
 
     /// `None` if it is damaged.

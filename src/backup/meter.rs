@@ -1,4 +1,4 @@
-//! Counts the bytes of a backup: shows its progress, and holds it to its rate.
+//! Counts the bytes of a backup or a restore: shows its progress, and holds it to its rate.
 
 use std::io::{self, IsTerminal, Write};
 use std::num::NonZeroU64;
@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use indicatif::{DecimalBytes, ProgressBar, ProgressFinish, ProgressStyle};
 
-use super::BackupOptions;
 use crate::units::u64_of;
 
 /// One read takes a tenth of a second at the rate, within these bounds.
@@ -22,6 +21,8 @@ const CREDIT_MAX: Duration = Duration::from_millis(50);
 const LINE_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Meter {
+    /// The command's name, which begins each line.
+    command: &'static str,
     rate: Option<NonZeroU64>,
     /// When the bytes read so far are paid for.
     due: Mutex<Instant>,
@@ -33,15 +34,17 @@ pub struct Meter {
 }
 
 impl Meter {
-    pub fn new(options: &BackupOptions) -> Meter {
-        let (shows_progress, is_terminal) = (options.shows_progress, io::stderr().is_terminal());
+    pub fn new(command: &'static str, rate: Option<NonZeroU64>, shows_progress: bool) -> Meter {
+        let is_terminal = io::stderr().is_terminal();
         let bar = if shows_progress { ProgressBar::new(0) } else { ProgressBar::hidden() };
-        let form = "backup {bar:30} {decimal_bytes} of {decimal_total_bytes}, \
+        let form = "{prefix} {bar:30} {decimal_bytes} of {decimal_total_bytes}, \
                     {decimal_bytes_per_sec}, {eta} left";
         bar.set_style(ProgressStyle::with_template(form).expect("a template of its own words"));
+        bar.set_prefix(command);
         bar.set_length(0);
         Meter {
-            rate: options.bytes_per_second,
+            command,
+            rate,
             due: Mutex::new(Instant::now()),
             bar: bar.with_finish(ProgressFinish::AndClear),
             said: (shows_progress && !is_terminal).then(|| Mutex::new(Instant::now())),
@@ -92,7 +95,7 @@ impl Meter {
     pub fn say(&self, text: &str) {
         if self.shows_progress {
             // That nobody listens is no failure.
-            let line = format!("backup: {text}\n");
+            let line = format!("{}: {text}\n", self.command);
             let _ = self.bar.suspend(|| io::stderr().write_all(line.as_bytes()));
         }
     }

@@ -4,7 +4,11 @@
 //! 2. `reuse` finds what the previous backup, or an interrupted run, has of them.
 //! 3. `copy` copies the rest and checks each batch.
 //! 4. `folder` links all of it into a new directory, where recovery makes the indexes.
-//! 5. `destination` exchanges that directory with the previous backup.
+//! 5. `inventory` reads that directory and the previous backup, and `comparison` decides whether
+//!    the new one is worse.
+//! 6. `destination` exchanges the two.
+//!
+//! `restore` copies a backup into a new data directory.
 //!
 //! No file of a finished backup is ever written again, and no file of the source at all.
 //!
@@ -24,6 +28,8 @@ mod live;
 
 mod stopped;
 
+mod served;
+
 mod destination;
 
 mod pool;
@@ -34,6 +40,15 @@ mod copy;
 
 mod folder;
 
+mod overlap;
+
+mod comparison;
+
+mod inventory;
+
+pub mod restore;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -43,17 +58,20 @@ use std::{fs, thread};
 
 use indicatif::DecimalBytes;
 
+pub use comparison::Regression;
 use destination::Destination;
 pub use error::BackupError;
 use error::failed;
-use manifest::Manifest;
+use inventory::Staged;
+use manifest::{Lineage, Manifest};
 use meter::Meter;
 use pool::Pool;
 use source::Source;
 pub use source::SourceState;
 
-use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::member;
+use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::format::properties::{self, MetaProperties};
 use crate::shard::now;
 use crate::units::{BrokerId, Offset, Timestamp};
@@ -78,6 +96,8 @@ pub struct BackupOptions {
     pub rechecks: bool,
     /// Whether damage in the source is only a warning.
     pub allows_damage: bool,
+    /// Whether the previous backup is replaced even by a worse one. Damage is then a warning too.
+    pub accepts_loss: bool,
     /// Whether progress goes to standard error.
     pub shows_progress: bool,
 }
@@ -109,9 +129,13 @@ struct Job<'a> {
     identity: &'a MetaProperties,
     /// Whether the source belongs to a broker of a cluster.
     is_member: bool,
+    /// The manifest of the backup that the source was restored from.
+    restored_from: Option<&'a Manifest>,
     destination: &'a Destination,
     meter: Meter,
     warnings: Mutex<Vec<String>>,
+    /// The first damage that is not allowed, while the copy goes on for the comparison.
+    damage: OnceLock<String>,
     /// Set if a server runs on the backup's file system. Held during a sync of records.
     shared_disk: OnceLock<Mutex<()>>,
 }
@@ -127,16 +151,19 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
         if member::is_member(&options.directory) {
             destination.refuse_other_broker(identity.node_id)?;
         }
-        destination.refuse_swapped(&options.directory)?;
+        let accepted = accept(options, &destination, destination.regressions(&identity))?;
+        let restored_from = Manifest::read(&options.directory).ok().flatten();
         let mut attempts = 1;
         loop {
             let job = Job {
                 options,
                 identity: &identity,
                 is_member: member::is_member(&options.directory),
+                restored_from: restored_from.as_ref(),
                 destination: &destination,
-                meter: Meter::new(options),
-                warnings: Mutex::default(),
+                meter: Meter::new("backup", options.bytes_per_second, options.shows_progress),
+                warnings: Mutex::new(accepted.clone()),
+                damage: OnceLock::new(),
                 shared_disk: OnceLock::new(),
             };
             match job.run() {
@@ -157,17 +184,53 @@ fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
         return Err(BackupError::NoData(directory.to_owned()));
     }
     let bytes = fs::read(&path).map_err(failed("read", &path))?;
+    if bytes == properties::UNFINISHED_RESTORE.as_bytes() {
+        return Err(DirectoryError::UnfinishedRestore(directory.to_owned()).into());
+    }
     properties::parse(&bytes).map_err(|it| failed("read", &path)(std::io::Error::other(it)))
+}
+
+/// Ends the backup, unless the operator accepts the loss. Returns the warnings for that case.
+fn accept(
+    options: &BackupOptions,
+    destination: &Destination,
+    regressions: Vec<Regression>,
+) -> Result<Vec<String>, BackupError> {
+    if !regressions.is_empty() && !options.accepts_loss {
+        return Err(BackupError::Worse(destination.path.clone(), regressions));
+    }
+    Ok(regressions.iter().map(|it| format!("the backup is replaced although {it}")).collect())
 }
 
 impl Job<'_> {
     fn run(self) -> Result<Summary, BackupError> {
+        let (summary, _locked) = match (self.stage(), self.damage.get()) {
+            (Err(error @ (BackupError::Worse(..) | BackupError::Changed(_))), _) => Err(error),
+            (_, Some(damage)) => Err(BackupError::Damaged(damage.clone())),
+            (staged, None) => staged,
+        }?;
+        self.destination.switch(&self.options.directory)?;
+        let mut warnings = self.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
+        warnings.sort();
+        warnings.extend(self.destination.made_parent.as_ref().map(|it| {
+            format!(
+                "{} did not exist and was made; is the path right, and its disk mounted?",
+                it.display()
+            )
+        }));
+        Ok(Summary { warnings, ..summary })
+    }
+
+    /// Puts the new backup together in the work folder, and compares it with the previous one.
+    fn stage(&self) -> Result<(Summary, DataDirectory), BackupError> {
         self.destination.clear()?;
         let pool = Pool::load(self.destination)?;
-        let Source { state, time, partitions, root_files, metadata } = match live::connect(&self)? {
-            Some(socket) => live::open(&self, &pool, &socket)?,
-            None => stopped::open(&self, &pool)?,
+        let source = match live::connect(self)? {
+            Some(socket) => live::open(self, &pool, &socket)?,
+            None => stopped::open(self, &pool)?,
         };
+        let Source { state, time, partitions, root_files, metadata, checkpointed } = source;
+        self.record_settings()?;
         partitions.iter().try_for_each(|it| self.destination.refuse_inside(&it.folder))?;
         let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
         if state == SourceState::Running
@@ -175,7 +238,7 @@ impl Job<'_> {
         {
             self.shared_disk.get_or_init(Mutex::default);
         }
-        let plans = in_parallel(partitions, |it| reuse::plan(&self, &pool, it))?;
+        let plans = in_parallel(partitions, |it| reuse::plan(self, &pool, it))?;
         pool.prune(plans.iter().flat_map(|it| &it.kept).flatten())?;
         let bytes: u64 =
             plans.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
@@ -188,21 +251,51 @@ impl Job<'_> {
             DecimalBytes(bytes)
         ));
         let folders = in_parallel(plans, |it| {
-            let copied = copy::partition(&self, &pool, it)?;
-            folder::assemble(&self, copied)
+            let copied = copy::partition(self, &pool, it)?;
+            folder::assemble(self, copied)
         })?;
         // Only now: the repair of a damaged partition reads the transaction coordinator's log.
-        let closed = in_parallel(folders, |it| folder::close(&self, it))?;
+        let closed = in_parallel(folders, |it| folder::close(self, it))?;
         let partitions = closed.len() + usize::from(metadata.is_some());
-        metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(&self, name, bytes))?;
-        let _locked = self.finish_root(&root_files, closed, time)?;
-        self.destination.switch(&self.options.directory)?;
-        let mut warnings = self.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
-        warnings.sort();
-        warnings.extend(self.destination.warning());
-        let cloned_bytes = self.meter.cloned();
+        metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(self, name, bytes))?;
+        let (locked, staged) = self.finish_root(&root_files, closed, time)?;
+        let regressions = inventory::regressions(self, Staged { checkpointed, ..staged })?;
+        let accepted = accept(self.options, self.destination, regressions)?;
+        accepted.into_iter().for_each(|it| self.warn(it));
+        let (cloned_bytes, warnings) = (self.meter.cloned(), Vec::new());
         let member = self.is_member.then_some(self.identity.node_id);
-        Ok(Summary { state, member, time, partitions, bytes, reused_bytes, cloned_bytes, warnings })
+        let summary = Summary {
+            state,
+            member,
+            time,
+            partitions,
+            bytes,
+            reused_bytes,
+            cloned_bytes,
+            warnings,
+        };
+        Ok((summary, locked))
+    }
+
+    /// Gives the new backup the settings of the source's server.
+    fn record_settings(&self) -> Result<(), BackupError> {
+        let (root, stage) = (&self.options.directory, self.destination.stage());
+        let found = SettingsRecord::read(root).unwrap_or_else(|unreadable| {
+            self.warn(unreadable.to_string());
+            None
+        });
+        let record = SettingsRecord::of_backup(found);
+        if record.retention.is_none() {
+            self.warn(
+                "the source's server has not recorded its settings, so a start on restored data \
+                 cannot check its security, and keeps all records until retention is set"
+                    .to_owned(),
+            );
+        }
+        record.write(&stage)?;
+        let access = root.metadata().map_err(failed("read", root))?;
+        files::share(&stage.join(settings_record::FILE_NAME), &access);
+        Ok(())
     }
 
     /// Writes what a clean stop leaves at the root, and the manifest.
@@ -211,11 +304,17 @@ impl Job<'_> {
         root_files: &[source::SmallFile],
         closed: Vec<folder::Closed>,
         time: Timestamp,
-    ) -> Result<DataDirectory, BackupError> {
+    ) -> Result<(DataDirectory, Staged), BackupError> {
         let (stage, mut reports) = (self.destination.stage(), Vec::new());
         root_files.iter().try_for_each(|it| it.write_to(&stage))?;
-        let mut manifest = Manifest::new(&self.identity.cluster_id, time);
-        for folder::Closed { name, entry, report } in closed {
+        let lineage = Lineage {
+            has_directory_id: self.identity.directory_id.is_some(),
+            restored_ms: self.restored_from.map(|it| it.time_ms),
+        };
+        let mut manifest = Manifest::new(&self.identity.cluster_id, time, lineage);
+        let mut all_observed = BTreeMap::new();
+        for folder::Closed { name, entry, observed, report } in closed {
+            all_observed.insert(name.clone(), observed);
             manifest.partitions.insert(name, entry);
             reports.extend(report);
         }
@@ -230,19 +329,23 @@ impl Job<'_> {
         root.write_checkpoints(&reports)?;
         root.mark_clean()?;
         manifest.write(&stage)?;
-        Ok(root)
+        Ok((root, Staged { manifest, observed: all_observed, checkpointed: BTreeSet::new() }))
     }
 
     fn warn(&self, text: String) {
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(text);
     }
 
-    /// Ends the backup, unless the operator has allowed damage.
+    /// Fails the backup, unless the operator has allowed damage. If there is a previous backup, the
+    /// failure waits for the comparison, which tells whether that backup has the damaged records.
     fn damage(&self, text: String) -> Result<(), BackupError> {
-        if !self.options.allows_damage {
+        if self.options.allows_damage || self.options.accepts_loss {
+            self.warn(text);
+        } else if self.destination.has_backup() {
+            self.damage.get_or_init(|| text);
+        } else {
             return Err(BackupError::Damaged(text));
         }
-        self.warn(text);
         Ok(())
     }
 }

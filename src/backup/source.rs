@@ -4,6 +4,7 @@
 //! its name. Beyond the limit of descriptors a file is opened later, and only if it is still the
 //! same one.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -56,6 +57,8 @@ pub struct Source {
     pub root_files: Vec<SmallFile>,
     /// Name and bytes of the snapshot that stands for a running member's metadata log.
     pub metadata: Option<(String, Vec<u8>)>,
+    /// The folders that have had records, according to a stopped server's checkpoints.
+    pub checkpointed: BTreeSet<String>,
 }
 
 pub struct Partition {
@@ -68,6 +71,10 @@ pub struct Partition {
     pub log_start: Offset,
     /// The log is known to have come so far.
     pub reached: Offset,
+    /// See `Entry::source_end`.
+    pub source_end: Option<Offset>,
+    /// Where a running server's log ends, which in a cluster may be after its high watermark.
+    pub stored_end: Offset,
     pub first_dirty: Option<Offset>,
     pub is_compacted: bool,
     /// Oldest first, and at least one.
@@ -122,6 +129,8 @@ impl Partition {
             topic_id: None,
             log_start: end,
             reached: end,
+            source_end: None,
+            stored_end: end,
             first_dirty: None,
             is_compacted: false,
             segments: vec![Segment::empty(end)],

@@ -4,6 +4,7 @@
 //! After a kill, the journals and the segments that recovery would read are copied to a scratch
 //! directory and recovered there. Those then stand in for the source's.
 
+use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -18,8 +19,9 @@ use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState}
 use super::{Job, files, in_parallel, live};
 use crate::broker::config::ServerConfig;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
-use crate::broker::files::directory::{DataDirectory, topic_id_in};
-use crate::broker::files::offset_copies;
+use crate::broker::files::directory::{DataDirectory, HIGH_WATERMARKS, topic_id_in};
+use crate::broker::files::settings_record::SettingsRecord;
+use crate::broker::files::{offset_copies, unclean_shutdown};
 use crate::broker::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
@@ -31,7 +33,7 @@ use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
 /// What a start reads at the root, beside [`ROOT_NAMES`] and the journals.
-const STATE_NAMES: [&str; 8] = [
+const STATE_NAMES: [&str; 9] = [
     clean_shutdown::FILE_NAME,
     RECOVERY_POINTS,
     LOG_STARTS,
@@ -39,18 +41,19 @@ const STATE_NAMES: [&str; 8] = [
     FIRST_DIRTY,
     CHECKSUMS_NAME,
     durable_points::FILE_NAME,
-    "boot-id",
+    unclean_shutdown::FILE_NAME,
+    HIGH_WATERMARKS,
 ];
 
 /// Name, inode, length and time of change of each file.
 type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
 
 pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
-    let (root, time) = (&job.options.directory, now());
+    let root = &job.options.directory;
     let before = listing(root)?;
-    let opened = read(job).and_then(|(state, mut partitions, root_files)| {
-        source::pin(&mut partitions, pool, || {})?;
-        Ok(Source { state, time, partitions, root_files, metadata: None })
+    let opened = read(job).and_then(|mut source| {
+        source::pin(&mut source.partitions, pool, || {})?;
+        Ok(source)
     });
     // From here on a server only appends to the open files, or takes their names.
     if live::holder(root)?.is_some() || listing(root)? != before {
@@ -59,13 +62,13 @@ pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
     opened
 }
 
-fn read(job: &Job<'_>) -> Result<(SourceState, Vec<Partition>, Vec<SmallFile>), BackupError> {
+fn read(job: &Job<'_>) -> Result<Source, BackupError> {
+    let time = now();
     let (root, scratch) = (job.options.directory.as_path(), job.destination.scratch());
     let state = SmallFile::read_all(root, &[&ROOT_NAMES[..], &STATE_NAMES[..]].concat())?;
     state.iter().try_for_each(|it| it.write_to(&scratch))?;
-    let read_checkpoints = || {
-        DataDirectory::open(&scratch, job.identity.node_id, None, now()).map(|it| it.checkpoints())
-    };
+    let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
+    let read_checkpoints = || open().map(|it| it.checkpoints());
     let (checkpoints, keys) = (read_checkpoints()?, keys(root, |name| job.warn(left_out(name)))?);
     let has = |name: &str| root.join(name).exists();
     let mut partitions = Vec::new();
@@ -73,22 +76,39 @@ fn read(job: &Job<'_>) -> Result<(SourceState, Vec<Partition>, Vec<SmallFile>), 
         for key in keys {
             partitions.extend(partition(job, key, (root, &checkpoints), &[])?);
         }
+        if job.is_member {
+            let committed = open()?.high_watermarks();
+            for partition in &mut partitions {
+                partition.source_end =
+                    Some(committed.get(&partition.key).copied().unwrap_or_default());
+            }
+        }
         SourceState::Stopped
     } else if job.is_member {
         return Err(BackupError::Member(root.to_owned()));
     } else {
-        recover_copy(job, keys, &checkpoints)?;
+        let ends = recover_copy(job, keys, &checkpoints)?;
         let recovered = read_checkpoints()?;
         for key in self::keys(&scratch, |_| {})? {
             partitions.extend(recovered_partition(job, key, (&checkpoints, &recovered))?);
         }
+        partitions.iter_mut().for_each(|it| it.source_end = ends.get(&it.key).copied());
         SourceState::Killed
     };
     // The marker has the epoch that Kafka stopped with. In a cluster that would promise the
     // controllers that the copy lacks nothing, whenever it is restored.
     let mut names = ROOT_NAMES.to_vec();
     names.extend((!job.is_member).then_some(clean_shutdown::FILE_NAME));
-    Ok((state, partitions, SmallFile::read_all(&scratch, &names)?))
+    let root_files = SmallFile::read_all(&scratch, &names)?;
+    let filled = checkpoints.filled().map(|(topic, number)| format!("{topic}-{number}"));
+    Ok(Source {
+        state,
+        time,
+        partitions,
+        root_files,
+        metadata: None,
+        checkpointed: filled.collect(),
+    })
 }
 
 fn left_out(name: &str) -> String {
@@ -209,11 +229,12 @@ fn first_to_recover(key: &PartitionKey, names: &[String], checkpoints: &Checkpoi
     bases.filter(|base| *base < point).max().unwrap_or_default()
 }
 
+/// Returns where each log ended before the recovery appended markers or metadata of its own.
 fn recover_copy(
     job: &Job<'_>,
     keys: Vec<PartitionKey>,
     checkpoints: &Checkpoints,
-) -> Result<(), BackupError> {
+) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
     let (root, scratch) = (&job.options.directory, job.destination.scratch());
     if !keys.iter().any(|(topic, _)| topic.as_str() == CLUSTER_METADATA) {
         return Err(BackupError::NoMetadata(root.clone()));
@@ -240,6 +261,9 @@ fn recover_copy(
     }
     in_parallel(files, |(from, to, metadata)| copy_sparse(job, (&from, &metadata), &to))?;
     let mut config = ServerConfig::defaults();
+    // The cleanup policy decides whether a gap between segments is a loss.
+    let recorded = SettingsRecord::read(root).ok().flatten().and_then(|it| it.retention);
+    recorded.iter().for_each(|it| config.keep_retention(it));
     (config.node_id, config.reserve_bytes) = (job.identity.node_id, ByteCount(0));
     let recovery = recover(ServerOptions {
         config,
@@ -263,7 +287,11 @@ fn recover_copy(
             all.join("; ")
         ))?;
     }
-    Ok(())
+    let Recovery::Done { partitions, .. } = recovery else { return Ok(HashMap::new()) };
+    let ends = partitions.into_iter().map(|(key, report)| {
+        (key, Offset(report.log_end.0.saturating_sub(u64_of(report.lost_markers.len()))))
+    });
+    Ok(ends.collect())
 }
 
 /// Most of a journal and of an active index is zeros, which are not written.

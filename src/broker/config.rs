@@ -5,6 +5,7 @@
 //! `log.retention.ms` beats `log.retention.minutes` beats `log.retention.hours`, and a topic's
 //! config beats them all.
 
+mod access;
 mod address;
 mod authorizer;
 mod cluster;
@@ -32,6 +33,7 @@ mod prefixed;
 mod providers;
 mod refusals;
 mod rest;
+mod retention;
 mod security;
 mod security_settings;
 mod server_settings;
@@ -49,6 +51,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
+pub use access::Access;
 pub use address::{ADDRESS_DEFAULT, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
@@ -75,6 +78,7 @@ pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
 pub use providers::Providers;
 pub use rest::{RestConfig, RestLimits};
+pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
 pub use topic::{TopicConfigError, TopicConfigs};
@@ -746,6 +750,7 @@ fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>
         let name = match *flag {
             "--node-id" => "node.id",
             "--rack" => cluster_settings::RACK,
+            "--allow-less-security" => access::ALLOW_LESS,
             _ => flag.trim_start_matches('-'),
         };
         given.push(Given::new(name, value.clone(), Origin::Flag(flag)));

@@ -1,33 +1,25 @@
-//! `uringlog backup`: runs the backup, and prints its summary.
+//! `uringlog backup` and `uringlog restore`: run the copy, and print its summary.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{ErrorKind, Write};
 use std::num::NonZeroU64;
 use std::time::Instant;
 
 use serde_json::json;
 
 use super::{args, output};
+use crate::backup::restore::{self, RestoreError, RestoreOptions, Restored};
 use crate::backup::{self, BackupError, BackupOptions};
+use crate::broker::config::{Access, Retention};
+use crate::inspect::time::utc;
 use crate::inspect::words::plural;
 use crate::ring::limits;
 use crate::units::BrokerId;
 
-/// Why the command fails.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupCommandError {
-    /// There is no new backup.
-    #[error(transparent)]
-    Backup(#[from] BackupError),
-    /// The summary can't be written; the backup is complete.
-    #[error("backed up, but cannot write the summary: {0}")]
-    Output(io::Error),
-}
-
 /// Takes the backup, and reports on `out`.
 ///
 /// # Errors
-/// [`BackupCommandError`].
-pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCommandError> {
+/// [`BackupError`].
+pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupError> {
     limits::raise_nofile();
     let began = Instant::now();
     let summary = backup::run(&BackupOptions {
@@ -36,6 +28,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
         bytes_per_second: options.rate.and_then(NonZeroU64::new),
         rechecks: options.recheck,
         allows_damage: options.allow_damage,
+        accepts_loss: options.accept_loss,
         shows_progress: !options.quiet,
     })?;
     summary.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
@@ -56,7 +49,6 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
         });
         format!("{json:#}")
     } else {
-        let bytes = |count: u64| output::bytes(i64::try_from(count).unwrap_or(i64::MAX));
         let cloned = match summary.cloned_bytes {
             0 => String::new(),
             count => format!(" ({} as reflinks)", bytes(count)),
@@ -72,20 +64,94 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupCom
             summary.member.map(scope).unwrap_or_default(),
         )
     };
-    match writeln!(out, "{text}").and_then(|()| out.flush()) {
-        // Whoever read the output has seen enough.
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(BackupCommandError::Output(error))
-        }
-        _ => Ok(()),
+    print(out, &text);
+    Ok(())
+}
+
+/// Restores a backup, and reports on `out`.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), RestoreError> {
+    let began = Instant::now();
+    let restored = restore::run(&RestoreOptions {
+        backup: options.backup.clone(),
+        directory: options.dir.clone(),
+        allows_damage: options.allow_damage,
+        shows_progress: !options.quiet,
+    })?;
+    restored.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
+    let seconds = began.elapsed().as_secs_f64();
+    let text = if options.json {
+        let json = json!({
+            "directory": options.dir.to_string_lossy(),
+            "time_ms": restored.time.map(|it| it.0),
+            "partitions": restored.partitions,
+            "bytes": restored.bytes,
+            "retention": restored.settings.retention,
+            "access": restored.settings.access,
+            "seconds": seconds,
+            "warnings": restored.warnings,
+        });
+        format!("{json:#}")
+    } else {
+        format!(
+            "{}: restored {}, {}{}, in {seconds:.1} s{}",
+            options.dir.display(),
+            plural(restored.partitions, "partition"),
+            bytes(restored.bytes),
+            restored.time.map(|it| format!(", as of {}", utc(it.0))).unwrap_or_default(),
+            String::from_iter(next_steps(&restored).iter().map(|it| format!("\n{it}"))),
+        )
+    };
+    print(out, &text);
+    Ok(())
+}
+
+/// The work is done by now, so a summary that can't be written does not change the exit status.
+fn print(out: &mut impl Write, text: &str) {
+    // Whoever has closed a pipe has seen enough.
+    if let Err(error) = writeln!(out, "{text}").and_then(|()| out.flush())
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        output::say(&format!("warning: finished, but cannot write the summary: {error}"));
     }
+}
+
+fn bytes(count: u64) -> String {
+    output::bytes(i64::try_from(count).unwrap_or(i64::MAX))
+}
+
+/// What the operator has to know before serving the restored directory.
+fn next_steps(restored: &Restored) -> Vec<String> {
+    let mut lines = Vec::new();
+    match restored.settings.retention.as_ref().map(Retention::changes) {
+        None => lines.push(
+            "The backup does not record its server's settings. Serve it with that server's \
+             configuration; all records are kept until retention is set."
+                .to_owned(),
+        ),
+        Some(changes) if changes.is_empty() => {}
+        Some(changes) => lines.push(format!("Its server's retention was {}.", changes.join(", "))),
+    }
+    if restored.settings.access.as_ref().is_some_and(Access::is_protected) {
+        lines.push("Its server had TLS, logins or ACLs: serve it with the same.".to_owned());
+    }
+    if restored.is_member {
+        lines.push(
+            "It has one broker's replicas, and can't join a cluster. `uringlog cluster leave` \
+             makes it a standalone server's directory, and names what would be lost."
+                .to_owned(),
+        );
+    }
+    lines
 }
 
 fn scope(broker: BrokerId) -> String {
     format!(
         "\nIt has the replicas of broker {broker}, as far as that had come, and the cluster's \
          topics, users and ACLs.\nIt is no backup of the cluster, and can't join one: a broker \
-         that has lost its data starts empty.\nIf the cluster is lost, `uringlog cluster leave` \
-         makes it a standalone server's directory."
+         that has lost its data starts empty.\nIf the cluster is lost, `uringlog restore` and \
+         `uringlog cluster leave` make a standalone server's directory from it."
     )
 }

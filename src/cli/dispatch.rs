@@ -32,6 +32,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         },
         Command::Recover(own) => exit(recover::run(&own, &mut io::stdout().lock())),
         Command::Backup(own) => exit(super::backup::run(&own, &mut io::stdout().lock())),
+        Command::Restore(own) => exit(super::backup::restore(&own, &mut io::stdout().lock())),
         Command::Topic(own) => run_client(topic::run(&own, &mut out())),
         Command::Group(own) => run_client(group::run(&own, &mut out())),
         Command::Transaction(own) => run_client(transaction::run(&own, &mut out())),

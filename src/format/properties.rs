@@ -20,6 +20,10 @@ use crate::units::{BrokerId, Timestamp};
 /// Name of the file.
 pub const FILE_NAME: &str = "meta.properties";
 
+/// Stands in the file until `uringlog restore` has copied all else. Kafka and every release of
+/// uringlog refuse a directory with such a version.
+pub const UNFINISHED_RESTORE: &str = "version=unfinished-restore\n";
+
 /// A log directory's own id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DirectoryId(pub [u8; 16]);

@@ -73,7 +73,7 @@ pub fn read(path: &Path) -> Result<Found, ReadError> {
 
 /// Reads the metadata log of a standalone server that has stopped in order, as its next start
 /// would.
-pub(super) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
+pub(crate) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
     let files = Files::of_folder(folder)?;
     let has_losses = folder.join(loss_report::FILE_NAME).exists();
     let replay = Replay::of_standalone(folder, has_losses).map_err(|it| refused(folder, it))?;

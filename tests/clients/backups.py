@@ -3,7 +3,7 @@
 
 The server has two shards, and rolls, expires, compacts and deletes under backup_load.py. Runs are
 plain, throttled or killed; the server is killed before or during some, and stopped before the last.
-After each a copy of the destination is verified, served and checked by backup_history.py. After a
+After each the destination is restored, verified, served and checked by backup_history.py. After a
 run that did not finish, the backup before it must be whole.
 """
 
@@ -104,6 +104,8 @@ class Backups:
         # Only a run that was interrupted may fail: by the signal, or with a message.
         allowed = (0, 1, -9) if interrupt else (0,)
         self.report.check(f"{name}: the exit status", process.returncode in allowed, said[-2000:])
+        is_refused = "--accept-loss" in said
+        self.report.check(f"{name}: no loss is suspected", not is_refused, said[-2000:])
         return process.returncode == 0
 
     def run(self, name, kind):
@@ -129,7 +131,8 @@ class Backups:
     def copy(self):
         shutil.rmtree(self.restorer.work, ignore_errors=True)
         self.restorer.work.mkdir()
-        subprocess.run(["cp", "-a", f"{self.destination}/.", self.restorer.data], check=True)
+        restore = [self.binary, "restore", "--quiet", self.destination, self.restorer.data]
+        subprocess.run(restore, check=True, stdout=subprocess.DEVNULL)
 
     def restore(self, name):
         self.copy()

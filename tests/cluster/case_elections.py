@@ -86,6 +86,8 @@ def an_unclean_election_truncates_committed_records_and_is_reported(cluster):
     admin.wait_for_isr(topic, [1, node.id])
     admin.produce(topic, 0, [b"lost"] * 3)
     assert values_at(node, topic, 4) == [b"everywhere", b"lost", b"lost", b"lost"]
+    back_up = ("backup", "--quiet", node.data, node.work / "copy")
+    cluster.command(*back_up)
     node.stop()
     first.stop()
     second.start()
@@ -97,6 +99,7 @@ def an_unclean_election_truncates_committed_records_and_is_reported(cluster):
     cluster.wait_until_equal(topic, node)
     assert values_at(node, topic, 2) == [b"everywhere", b"new"]
     assert BELOW_HIGH_WATERMARK in node.said()
+    cluster.command(*back_up)
 
 
 @case(quick=True)

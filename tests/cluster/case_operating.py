@@ -3,6 +3,7 @@ directory."""
 
 import json
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -79,6 +80,37 @@ def no_copy_and_no_repair_claims_a_clean_stop(cluster):
     cluster.command("repair", node.data, "--to", node.work / "repaired")
     node.flags["dir"] = node.work / "repaired"
     assert "standalone" in node.refusal()
+
+
+@case(quick=True)
+def a_backup_follows_reassignments_and_outlasts_a_lost_replica(cluster):
+    node, topic = with_a_replica(cluster)
+    moved = cluster.topic([[1, node.id]])
+    cluster.admin.produce(moved, 0, [b"one"])
+    cluster.wait_until_equal(moved, node)
+    copy, old = node.work / "copy", node.work / "old"
+    back_up = ("backup", "--quiet", node.data, copy)
+    cluster.command(*back_up)
+    assert node.stop() == 0
+    cluster.command(*back_up)
+    shutil.copytree(node.data, old)
+    node.start()
+    cluster.admin.move(moved, [[1, 2]])
+    lib.wait_until(lambda: not node.folder(moved).exists(), "the replica to go")
+    cluster.command(*back_up)
+    assert not (copy / f"{moved}-0").exists()
+    assert node.stop() == 0
+    before = replicas.tree_hash(copy)
+    assert "__cluster_metadata-0 ends at" in refusal(cluster, "backup", old, copy)
+    shutil.rmtree(node.folder(topic))
+    assert f"{topic}-0 is missing" in refusal(cluster, *back_up)
+    assert replicas.tree_hash(copy) == before
+    assert "cluster leave" in cluster.command("restore", copy, node.work / "restored")
+    node.start()
+    cluster.wait_until_equal(topic, node)
+    assert node.stop() == 0
+    cluster.command(*back_up)
+    assert replicas.batches(copy / f"{topic}-0") == replicas.batches(node.folder(topic))
 
 
 @case(quick=True)

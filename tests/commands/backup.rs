@@ -1,5 +1,9 @@
 //! `uringlog backup` of a server that runs, was stopped or was killed. Each copy is verified, and
-//! restored by serving it.
+//! restored.
+
+mod refusals;
+mod restore;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +22,7 @@ const MANIFEST: &str = "uringlog-backup.json";
 /// `data` and `copy`, side by side.
 struct Place(tempfile::TempDir);
 
-/// A throttled backup, killed with the test.
+/// A throttled backup or a server, killed with the test.
 struct Running(Child);
 
 impl Place {
@@ -40,6 +44,7 @@ impl Place {
         said(self.command(line), b"")
     }
 
+    /// `name` may be followed by further options.
     fn serve(&self, name: &str) -> Serving {
         let line = format!(
             "serve --listen 127.0.0.1:0 --dir {name} --set offsets.topic.num.partitions=1 --set \
@@ -69,17 +74,38 @@ impl Place {
     fn begin_backup(&self, rate: &str) -> Running {
         let mut command = self.command(&format!("backup data copy --quiet --rate {rate}"));
         let running = Running(command.stdout(Stdio::null()).spawn().expect("it is built"));
-        let (pieces, began) = (self.path("copy.uringlog-partial/pieces"), Instant::now());
-        while fs::read_dir(&pieces).map_or(0, Iterator::count) < 2 {
-            assert!(began.elapsed() < Duration::from_secs(60), "it copies nothing");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let pieces = self.path("copy.uringlog-partial/pieces");
+        wait_until("the copy", || 2 <= fs::read_dir(&pieces).map_or(0, Iterator::count));
         running
     }
 
-    /// The records of `t` on a server that runs on the backup.
+    /// The records of `t` after a restore of the backup.
     fn restored(&self) -> String {
-        self.serve("copy").fine("consume t")
+        self.say("restore copy restored").fine();
+        let records = self.serve("restored").fine("consume t");
+        self.shell("rm -r restored");
+        records
+    }
+
+    /// Kills a server, and leaves its directory as a stop in order does.
+    fn stop(&self, server: Serving, name: &str) {
+        drop(server);
+        self.say(&format!("recover {name} --shards 1")).fine();
+    }
+
+    /// Makes `copy` a backup by release a3dc8b2. Its server had `log.retention.ms=-1`, and the
+    /// two records of `t` have times in 2020.
+    fn unpack_released_backup(&self) {
+        let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/backup-1");
+        let file = fs::File::open(sample.join("a3dc8b2.tar.zst")).expect("it is there");
+        let mut archive = tar::Archive::new(zstd::Decoder::new(file).expect("zstd"));
+        archive.unpack(self.0.path()).expect("a whole archive");
+    }
+
+    fn shell(&self, script: &str) {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).current_dir(self.0.path());
+        said(shell, b"").fine();
     }
 
     /// Every file below a directory, with its bytes. Sparse indexes count by their length.
@@ -115,6 +141,14 @@ impl Drop for Running {
         // It may have ended.
         let _ = self.0.kill();
         self.0.wait().expect("it ends");
+    }
+}
+
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < Duration::from_secs(60), "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
@@ -221,8 +255,7 @@ fn a_killed_backup_leaves_the_previous_one_and_holds_nothing_up() {
     assert!(place.tree("copy") == before);
     server.fine("topic create after --partitions 1");
     assert_eq!(place.restored(), lines("a", 100));
-    let warnings = place.back_up("")["warnings"].to_string();
-    assert!(warnings.contains("a server had run on"), "{warnings}");
+    place.back_up("");
     assert_eq!(place.restored(), lines("a", 100) + &lines("b", 900));
 }
 
@@ -336,15 +369,27 @@ fn a_users_files_are_told_from_the_servers_by_more_than_their_look() {
 fn a_restored_directory_is_not_replaced_by_its_own_backup() {
     let place = Place::new();
     drop(place.filled(1));
-    place.say("backup data restored").fine();
-    let server = place.serve("restored");
-    place.say("backup restored copy").fine();
+    place.say("backup data served").fine();
+    let server = place.serve("served");
+    place.say("backup served copy").fine();
     produce(&server, "t", "newer\n");
     drop(server);
-    for _ in ["before the backup was served", "after"] {
-        assert!(place.say("backup copy restored").failed().contains("comes first"));
-        assert_eq!(place.restored(), lines("a", 1));
-    }
-    place.say("backup restored copy").fine();
+    assert!(place.say("backup copy served").failed().contains("comes first"));
+    assert_eq!(place.restored(), lines("a", 1));
+    place.say("backup served copy").fine();
     assert_eq!(place.restored(), lines("a", 1) + "newer\n");
+}
+
+#[test]
+fn a_missing_parent_is_named_and_a_lost_summary_is_no_failure() {
+    let place = Place::new();
+    let _server = place.filled(1);
+    let mut backup = place.command("backup data typo/nightly/copy --quiet");
+    let output = backup.stdout(fs::File::create("/dev/full").expect("Linux has it")).output();
+    let output = output.expect("it is built");
+    let warnings = String::from_utf8(output.stderr).expect("text");
+    assert!(output.status.success(), "{warnings}");
+    assert!(warnings.contains("typo did not exist"), "{warnings}");
+    assert!(warnings.contains("cannot write the summary"), "{warnings}");
+    place.say("verify typo/nightly/copy").fine();
 }

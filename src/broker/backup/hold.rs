@@ -211,6 +211,7 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
             offline,
             log_start: cursors.log_start.0,
             high_watermark: cursors.high_watermark.0,
+            log_end: cursors.log_end.0,
             segment: segment.0,
             position: position.0,
             unwritten: 0,

@@ -60,6 +60,9 @@ pub struct PartitionPoint {
     pub offline: Option<String>,
     pub log_start: u64,
     pub high_watermark: u64,
+    /// 0 from an earlier release.
+    #[serde(default)]
+    pub log_end: u64,
     /// The base of the segment that the high watermark is in.
     pub segment: u64,
     /// Its position there.

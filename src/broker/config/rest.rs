@@ -1,8 +1,8 @@
 //! The settings of the REST port, and which listener's locks it takes.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
+use super::access::is_loopback;
 use super::server_settings::of;
 use super::table::Setting;
 use super::value::{Kind, items};
@@ -230,9 +230,7 @@ impl ServerConfig {
         let (has_tls, has_sasl) = (listener.protocol.has_tls, listener.protocol.has_sasl);
         let wants_certificate =
             has_tls && self.of_listener(&listener.name).tls(has_sasl).requires_certificate();
-        let host = &listener.address.host;
-        let is_local = host.eq_ignore_ascii_case("localhost")
-            || host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback());
+        let is_local = is_loopback(&listener.address);
         [has_sasl || wants_certificate, has_tls, !is_local, has_sasl, wants_certificate]
     }
 }

@@ -108,6 +108,13 @@ pub(super) const SECURITY: &[Setting] = &[
         "TLS on the HTTP port, with the `ssl.*` of a listener named HTTP.",
     ),
     of(
+        super::access::ALLOW_LESS,
+        Kind::Boolean,
+        Some("false"),
+        "Whether the first start on restored data may have less security than the backup has \
+         recorded: `--allow-less-security`.",
+    ),
+    of(
         "max.connections.per.ip",
         Kind::INT_NOT_NEGATIVE,
         INT_MAX,

@@ -59,6 +59,11 @@ impl Checkpoints {
         files.into_iter().flat_map(HashMap::keys).map(|(topic, _)| topic)
     }
 
+    /// The partitions that have had records, according to their recovery points.
+    pub fn filled(&self) -> impl Iterator<Item = &PartitionKey> {
+        self.recovery_points.iter().filter(|(_, point)| Offset(0) < **point).map(|(key, _)| key)
+    }
+
     /// First offset of the partition that may not be durable.
     pub fn recovery_point(&self, key: &PartitionKey) -> Option<Offset> {
         self.recovery_points.get(key).copied()

@@ -29,7 +29,7 @@ use crate::log::Mismatch;
 use crate::log::recovery::has_records;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
 
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 
 /// The file systems that Linux has put `lost+found` on; not worth a warning.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -83,6 +83,12 @@ pub enum DirectoryError {
         .0.display()
     )]
     Member(PathBuf),
+    /// A restore is under way, or was interrupted.
+    #[error(
+        "{}: `uringlog restore` has not finished this directory; wait for it, or run it again",
+        .0.display()
+    )]
+    UnfinishedRestore(PathBuf),
 }
 
 impl From<LockError> for DirectoryError {
@@ -261,7 +267,7 @@ impl DataDirectory {
 
     /// Reads `replication-offset-checkpoint`. If that fails, replicas show nothing until their
     /// leaders have answered.
-    pub(super) fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
+    pub(crate) fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
         self.read_checkpoint(&Known::load(&self.path), HIGH_WATERMARKS).0
     }
 
@@ -494,6 +500,9 @@ pub(crate) fn read_identity(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(DirectoryError::File { path, error }),
     };
+    if bytes == properties::UNFINISHED_RESTORE.as_bytes() {
+        return Err(DirectoryError::UnfinishedRestore(directory.to_owned()));
+    }
     let error = match properties::parse(&bytes) {
         Ok(it) if it.directory_id.is_none() && has_garbled_directory_id(&bytes) => {
             MetaPropertiesError::Missing("directory.id")

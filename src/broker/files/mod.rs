@@ -22,6 +22,8 @@ pub mod founding;
 
 pub mod member;
 
+pub mod settings_record;
+
 pub mod metadata_segments;
 
 pub mod recovery_checkpoints;

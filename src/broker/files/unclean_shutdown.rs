@@ -11,7 +11,7 @@ use crate::format::loss_report::{Loss, LossKind};
 use crate::log::{Durability, JournalReplay};
 use crate::shard::losses::{LossReport, Tally};
 
-pub(super) const FILE_NAME: &str = "boot-id";
+pub(crate) const FILE_NAME: &str = "boot-id";
 const KERNELS: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Stands in the file from the replay of a damaged journal until all epochs are raised.

@@ -22,6 +22,13 @@ pub enum StartError {
     /// The data directory can't be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The first start on restored data would let in more clients than the backed-up server did.
+    #[error(
+        "the data was restored from a backup of a server with more security: {}. Start with that \
+         server's configuration, or add --allow-less-security to serve the data as configured here",
+        .0.join("; ")
+    )]
+    LessSecurity(Vec<String>),
     /// A listener's certificates, users or limits can't be had.
     #[error(transparent)]
     Listener(#[from] Box<ConfigFault>),

@@ -16,6 +16,8 @@ mod shards;
 
 mod ready_lines;
 
+mod restored;
+
 pub mod in_process;
 
 pub mod server;

@@ -10,6 +10,7 @@ use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::{capacity, member};
 use crate::broker::start::memory;
 use crate::broker::start::ports::Ports;
+use crate::broker::start::restored::Recorded;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
 use crate::broker::state::commands::Opened;
 use crate::disk::lock::DirectoryLock;
@@ -129,6 +130,10 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     let chosen = server::choose(options.engine)?;
     options.config.fit_memory(memory::cgroup_limit(), options.shards);
     capacity::fit(&mut options.config, chosen.kind, options.shards);
+    // The cleanup policy decides whether a gap between segments is a loss.
+    let recorded = Recorded::read(&options.directory);
+    recorded.keep_retention(&mut options.config);
+    options.config.coordinators.groups.retention_ms = i64::MAX;
     options.config.first_task_delay_ms = NEVER_MS;
     options.config.retention_check_ms = NEVER_MS;
     options.config.cleaner.is_enabled = false;
@@ -141,6 +146,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     if directory.metadata_log().map_err(StartError::from)?.is_none() {
         return Err(RecoverError::NoMetadata(options.directory));
     }
+    recorded.mark_backup(root).map_err(StartError::from)?;
     directory.begin().map_err(StartError::from)?;
     // They stay, empty, for the next server, however many shards it has.
     let replayed = replay_journals(root, id, u32::MAX).map_err(StartError::from)?;

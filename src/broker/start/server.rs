@@ -29,6 +29,7 @@ pub use crate::broker::start::error::{StartError, StopError};
 use crate::broker::start::in_process::InProcess;
 use crate::broker::start::ports::{Listen, Ports};
 use crate::broker::start::ready_lines::{durability_line, ready_lines};
+use crate::broker::start::restored::Recorded;
 use crate::broker::start::shards::{Shards, Starting};
 use crate::broker::start::{memory, write_cache};
 use crate::broker::state::Shared;
@@ -129,9 +130,13 @@ impl Server {
         check(&options)?;
         let chosen = choose(options.engine)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
+        let recorded = Recorded::read(&options.directory);
+        recorded.check_access(&options.config)?;
+        recorded.keep_retention(&mut options.config);
         let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
+        recorded.mark_backup(directory.path())?;
         let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
         let recovers = !directory.was_clean && directory.metadata_log()?.is_some();
         let wanted = options.config.journal;
@@ -149,6 +154,7 @@ impl Server {
         };
         let member = member.map(|it| (it, gives_up));
         let server = Server::open(options, chosen, (directory, replay, member), ports)?;
+        recorded.replace(&server.shared);
         let backups =
             backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
         Ok(Server { recovers, backups, ..server })

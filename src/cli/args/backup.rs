@@ -1,4 +1,4 @@
-//! `uringlog backup`'s arguments.
+//! The arguments of `uringlog backup` and `uringlog restore`.
 
 use std::path::PathBuf;
 
@@ -26,6 +26,30 @@ pub struct Backup {
     pub recheck: bool,
     /// Go on when records are damaged or a partition is offline, and keep what is sound.
     #[arg(long, alias = "keep-going")]
+    pub allow_damage: bool,
+    /// Replace DEST even if it has records that DIR lacks, which are then lost for good. Implies
+    /// --allow-damage. Meant for a single run, never for a scheduled one.
+    #[arg(long)]
+    pub accept_loss: bool,
+    /// Show no progress.
+    #[arg(short, long, alias = "no-progress")]
+    pub quiet: bool,
+    /// Print the summary as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// `uringlog restore`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Restore {
+    /// A directory that `uringlog backup` has made. It is only read.
+    #[arg(value_name = "BACKUP")]
+    pub backup: PathBuf,
+    /// The new data directory: absent or empty.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Copy a backup that fails its checks, and name the damage in warnings.
+    #[arg(long)]
     pub allow_damage: bool,
     /// Show no progress.
     #[arg(short, long, alias = "no-progress")]

@@ -9,6 +9,7 @@ const EXAMPLES: &[&str] = &[
     "uringlog recover /var/lib/uringlog/data",
     "uringlog backup /var/lib/uringlog/data /mnt/backup/uringlog",
     "uringlog backup data backup --rate 50MB --json",
+    "uringlog restore /mnt/backup/uringlog /var/lib/uringlog/data",
     "uringlog topic create flights --partitions 3",
     "uringlog topic create users --config cleanup.policy=compact",
     "uringlog topic list",

@@ -41,7 +41,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::acl::Acl;
 pub use self::admin::{Cluster, Config, Health, Offsets};
-pub use self::backup::Backup;
+pub use self::backup::{Backup, Restore};
 pub use self::bench::Bench;
 pub use self::clients::{Acks, Bootstrap, Consume, Input, Produce, Server, Topic};
 pub use self::group::Group;
@@ -110,10 +110,16 @@ pub enum Command {
     Recover(Recover),
     /// Copy a data directory as of one moment, whether its server runs or not.
     ///
-    /// DEST becomes a cleanly stopped Kafka directory; `uringlog serve --dir DEST` restores it. Run
-    /// again, it copies only what is new, and DEST stays the previous backup until the next one is
-    /// complete. Run it on the server's host, as the server's user or as root.
+    /// DEST becomes a cleanly stopped Kafka directory, for `uringlog restore`. Run again, it copies
+    /// only what is new, and DEST stays the previous backup until the next one is complete. It
+    /// refuses if DIR has lost records that DEST has. Run it on the server's host, as the server's
+    /// user or as root.
     Backup(Backup),
+    /// Verify a backup and copy it into a new data directory.
+    ///
+    /// The backup stays as it is. Serve DIR with the configuration of the server that was backed
+    /// up.
+    Restore(Restore),
     /// List, create, describe, alter and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(Topic),

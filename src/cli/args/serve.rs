@@ -64,6 +64,9 @@ pub struct Serve {
     /// port; a port alone is on 127.0.0.1.
     #[arg(long, value_name = "[HOST:]PORT")]
     pub rest: Option<String>,
+    /// On restored data: start with less security than the backup has recorded.
+    #[arg(long)]
+    pub allow_less_security: bool,
     /// What is logged to standard error [default: the filter in RUST_LOG, or warn].
     #[arg(long, value_name = "LEVEL", env = "URINGLOG_LOG_LEVEL", ignore_case = true,
           value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
@@ -169,6 +172,8 @@ impl Serve {
         flags.extend(self.join.clone().map(|value| ("--join", value)));
         flags.extend(self.node_id.map(|id| ("--node-id", id.to_string())));
         flags.extend(self.rack.clone().map(|value| ("--rack", value)));
+        let allowed = self.allow_less_security.then(|| "true".to_owned());
+        flags.extend(allowed.map(|value| ("--allow-less-security", value)));
         let durability = self.durability.map(Durability::from);
         Sources { flags, durability, ..self.overrides.sources(self.config.clone()) }
     }

@@ -1,0 +1,76 @@
+//! Compares two copies of a log at the last offset that both have.
+//!
+//! An old copy of a data directory gives out the same offsets again, so its ends alone say nothing
+//! once it has run. Logs only grow, so one batch that both have vouches for those before it.
+
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::path::Path;
+
+use super::{files, source};
+use crate::format::batch::{BatchHeader, HEADER_BYTES};
+
+/// How a log relates to an earlier copy of it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Overlap {
+    /// It has the last batch of the earlier copy.
+    Continues,
+    /// It has another batch at this offset.
+    DiffersAt(u64),
+    /// Retention, compaction or damage have left nothing that would tell.
+    #[default]
+    Unknown,
+}
+
+/// Compares the folder `later` with the folder `earlier`, whose records count up to `end`.
+pub fn compare(earlier: &Path, later: &Path, end: u64) -> Overlap {
+    // Compaction only removes batches, so the earlier copy has each one that the later still has.
+    let Some(batch) = last_batch_before(later, end) else { return Overlap::Unknown };
+    let base = batch.base().unwrap_or_default().0;
+    let original = last_batch_before(earlier, base + 1).filter(|it| base < next_offset(it));
+    match original {
+        Some(original) if !is_same_batch(&original, &batch) => Overlap::DiffersAt(base),
+        Some(_) if end <= next_offset(&batch) => Overlap::Continues,
+        Some(_) | None => Overlap::Unknown,
+    }
+}
+
+/// The offset after a folder's last batch; `None` if it has none that can be read.
+pub fn end_of(folder: &Path) -> Option<u64> {
+    last_batch_before(folder, u64::MAX).as_ref().map(next_offset)
+}
+
+/// Compaction keeps a batch's offsets and producer. It changes the checksum only by removing
+/// records, or by setting the time at which tombstones go.
+fn is_same_batch(one: &BatchHeader, other: &BatchHeader) -> bool {
+    let identity =
+        |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id, it.base_sequence);
+    let is_compacted = one.record_count != other.record_count
+        || one.has_delete_horizon() != other.has_delete_horizon();
+    identity(one) == identity(other) && (one.crc == other.crc || is_compacted)
+}
+
+fn next_offset(header: &BatchHeader) -> u64 {
+    header.last_offset().map_or(0, |it| it.0 + 1)
+}
+
+/// The header of the last batch that begins before `end`.
+fn last_batch_before(folder: &Path, end: u64) -> Option<BatchHeader> {
+    let segments = source::logs(folder, &files::names(folder).ok()?);
+    let mut newest_first = segments.iter().rev().filter(|(base, _)| base.0 < end);
+    newest_first.find_map(|(_, path)| {
+        headers(path).take_while(|it| it.base().is_some_and(|base| base.0 < end)).last()
+    })
+}
+
+/// Ends at the first bytes that are no header of message format 2.
+fn headers(segment: &Path) -> impl Iterator<Item = BatchHeader> {
+    let mut reader = File::open(segment).ok().map(BufReader::new);
+    std::iter::from_fn(move || {
+        let (reader, mut bytes) = (reader.as_mut()?, [0; HEADER_BYTES]);
+        reader.read_exact(&mut bytes).ok()?;
+        let header = BatchHeader::decode(&bytes).ok()?;
+        let rest = i64::try_from(header.size.0).ok()? - i64::try_from(HEADER_BYTES).ok()?;
+        reader.seek_relative(rest).ok().map(|()| header)
+    })
+}

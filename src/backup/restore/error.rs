@@ -1,0 +1,61 @@
+//! Why nothing is restored.
+
+use std::path::PathBuf;
+
+use crate::backup::error::{BackupError, listed};
+use crate::inspect::verify::VerifyError;
+
+/// Why a restore ends early. The backup is as it was.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The source has no manifest.
+    #[error(
+        "{} is no backup: it has no uringlog-backup.json. The backup comes first, then the new \
+         directory; `uringlog backup` copies a data directory", .0.display()
+    )]
+    NoBackup(PathBuf),
+    /// A backup was killed between its two renames.
+    #[error("an interrupted run has left the backup in {}: restore that directory", .0.display())]
+    MovedAside(PathBuf),
+    /// Somebody may write to the backup.
+    #[error(
+        "{} is in use: wait for the backup to it, or stop the server that runs on it", .0.display()
+    )]
+    InUse(PathBuf),
+    /// The backup's newest records may be in commit journals.
+    #[error(
+        "a server has run on {path} and was not stopped cleanly: `uringlog backup {path} COPY` \
+         recovers a copy with all its records, which can be restored", path = .0.display()
+    )]
+    Crashed(PathBuf),
+    /// The new directory would lie in the backup.
+    #[error("{} lies inside the backup: name a place apart from it", .0.display())]
+    Nested(PathBuf),
+    /// The new directory has somebody's files.
+    #[error(
+        "{} is not empty (it has {name}), so it is left alone: name a new directory, or rename \
+         this one. It may have newer records than the backup", directory.display()
+    )]
+    NotEmpty {
+        /// The new directory.
+        directory: PathBuf,
+        /// One of the things in it.
+        name: String,
+    },
+    /// Another process writes to the new directory.
+    #[error("{} is in use by a server or another restore: name a new directory", .0.display())]
+    Busy(PathBuf),
+    /// The backup fails its checks.
+    #[error(
+        "the backup in {} is damaged, and nothing was restored:{}\nRestore another backup if \
+         there is one. --allow-damage copies this one as it is, for `uringlog repair`; damaged or \
+         missing records are then lacking", .0.display(), listed(.1)
+    )]
+    Damaged(PathBuf, Vec<String>),
+    /// The backup can't be checked at all.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    /// A file or folder.
+    #[error(transparent)]
+    File(#[from] BackupError),
+}

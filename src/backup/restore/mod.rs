@@ -1,0 +1,304 @@
+//! `uringlog restore`: verifies a backup and copies it into an empty directory. The backup is only
+//! read, so it may lie on a read-only mount.
+//!
+//! `verify` checks the batches, indexes and checkpoints. The manifest shows what that can't: that
+//! no folder or segment is missing, and that each segment has the bytes it was written with.
+
+mod error;
+
+mod target;
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
+use serde_json::Value;
+
+use super::error::{BackupError, failed};
+use super::manifest::{self, Manifest, Piece};
+use super::meter::Meter;
+use super::{comparison, destination, files, in_parallel, inventory, served};
+use crate::broker::files::directory::topic_id_in;
+use crate::broker::files::member;
+use crate::broker::files::settings_record::{self, SettingsRecord};
+use crate::disk::lock::LOCK_FILE;
+use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
+use crate::format::{clean_shutdown, id, journal_count, properties};
+use crate::inspect::verify::{self, VerifyOptions};
+use crate::ring::affinity;
+use crate::units::{Timestamp, u64_of, usize_of};
+pub use error::RestoreError;
+use target::Target;
+
+/// Files at the root that are not copied as they are.
+const NOT_COPIED: [&str; 4] =
+    [LOCK_FILE, properties::FILE_NAME, settings_record::FILE_NAME, "uringlog-reserve"];
+
+/// What the command line says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoreOptions {
+    /// The backup.
+    pub backup: PathBuf,
+    /// The new data directory.
+    pub directory: PathBuf,
+    /// Whether damage in the backup is only a warning.
+    pub allows_damage: bool,
+    /// Whether progress goes to standard error.
+    pub shows_progress: bool,
+}
+
+/// A finished restore.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// The instant that the backup shows; `None` if its manifest is damaged.
+    pub time: Option<Timestamp>,
+    /// Whether the backup is that of a cluster's broker.
+    pub is_member: bool,
+    /// Those of internal topics and the metadata log included.
+    pub partitions: usize,
+    /// Of all files.
+    pub bytes: u64,
+    /// The settings of the backed-up server.
+    pub settings: SettingsRecord,
+    /// What is damaged or left out.
+    pub warnings: Vec<String>,
+}
+
+/// What there is to copy, by paths below the backup.
+#[derive(Default)]
+struct Listing {
+    folders: Vec<String>,
+    files: Vec<PathBuf>,
+    bytes: u64,
+    left_out: Vec<String>,
+}
+
+struct Job<'a> {
+    options: &'a RestoreOptions,
+    /// `None` unless it describes the files: it may be damaged, or a server may have run since.
+    manifest: Option<&'a Manifest>,
+    meter: Meter,
+}
+
+/// Restores a backup.
+///
+/// # Errors
+/// [`RestoreError`]; what was copied is removed again.
+pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
+    let root = &options.backup;
+    let _unchanging = lock_shared(root)?;
+    let manifest = Manifest::read(root)?;
+    let sign = served::sign(root, manifest.as_ref());
+    let has = |name: &str| root.join(name).exists();
+    if sign.is_some() && (!has(clean_shutdown::FILE_NAME) || has(journal_count::FILE_NAME)) {
+        return Err(RestoreError::Crashed(root.clone()));
+    }
+    let (listing, target) = (list(root)?, Target::check(&options.directory, root)?);
+    let meter = Meter::new("restore", None, options.shows_progress);
+    let job = Job { options, manifest: manifest.as_ref().filter(|_| sign.is_none()), meter };
+    job.meter.say("verifying the backup");
+    let mut damage = [job.missing(), job.findings(&listing)?].concat();
+    let settings = SettingsRecord::read(root).unwrap_or_else(|unreadable| {
+        damage.push(unreadable.to_string());
+        None
+    });
+    damage.extend(manifest.is_none().then(|| format!("{} is damaged", manifest::FILE_NAME)));
+    job.refuse(&damage)?;
+    let (settings, unfinished) = (SettingsRecord::of_backup(settings), target.begin()?);
+    damage.extend(job.copy(&listing, unfinished.path())?);
+    job.refuse(&damage)?;
+    unfinished.finish(&settings)?;
+    let mut warnings = [damage, listing.left_out].concat();
+    warnings.extend(sign.map(|it| {
+        format!("a server has run on the backup ({it}); what it has written is restored too")
+    }));
+    Ok(Restored {
+        time: manifest.as_ref().map(|it| Timestamp(it.time_ms)),
+        is_member: member::is_member(root),
+        partitions: listing.folders.len(),
+        bytes: listing.bytes,
+        settings,
+        warnings,
+    })
+}
+
+/// Keeps servers and `uringlog backup` out, without writing anything. A copy of a backup may lack
+/// the lock's file.
+fn lock_shared(root: &Path) -> Result<Option<File>, RestoreError> {
+    let path = root.join(LOCK_FILE);
+    if let Some(aside) = destination::moved_aside(root) {
+        return Err(RestoreError::MovedAside(aside));
+    }
+    fs::read_dir(root).map_err(failed("read", root))?;
+    if !root.join(manifest::FILE_NAME).is_file() {
+        return Err(RestoreError::NoBackup(root.to_owned()));
+    }
+    let identity = root.join(properties::FILE_NAME);
+    identity.metadata().map_err(failed("read", &identity))?;
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(failed("read", &path))?,
+    };
+    let is_held = matches!(
+        fcntl_lock(&file, FlockOperation::NonBlockingLockShared),
+        Err(Errno::ACCESS | Errno::AGAIN)
+    );
+    // A new backup may just have taken the place of the one whose file is open.
+    let inode = |found: std::io::Result<fs::Metadata>| found.ok().map(|it| it.ino());
+    match is_held || inode(file.metadata()) != inode(path.metadata()) {
+        true => Err(RestoreError::InUse(root.to_owned())),
+        false => Ok(Some(file)),
+    }
+}
+
+/// Kafka refuses a directory with a folder that is no partition's, so those stay behind.
+fn list(root: &Path) -> Result<Listing, BackupError> {
+    let mut listing = Listing::default();
+    let mut paths = Vec::new();
+    for name in files::names(root)? {
+        match PartitionDirectory::parse(&name).map(|it| it.state) {
+            Ok(DirectoryState::Deleted(_)) => {}
+            Ok(_) if root.join(&name).is_dir() => {
+                let inside = files::names(&root.join(&name))?;
+                paths.extend(inside.iter().map(|it| Path::new(&name).join(it)));
+                listing.folders.push(name);
+            }
+            _ if NOT_COPIED.contains(&name.as_str()) || name == target::LOST_AND_FOUND => {}
+            _ => paths.push(name.into()),
+        }
+    }
+    for path in paths {
+        match root.join(&path).metadata() {
+            Ok(found) if found.is_file() => {
+                listing.bytes += found.len();
+                listing.files.push(path);
+            }
+            _ => listing
+                .left_out
+                .push(format!("{} is no file of a server, and is left out", path.display())),
+        }
+    }
+    Ok(listing)
+}
+
+impl Job<'_> {
+    fn refuse(&self, damage: &[String]) -> Result<(), RestoreError> {
+        match damage.is_empty() || self.options.allows_damage {
+            true => Ok(()),
+            false => Err(RestoreError::Damaged(self.options.backup.clone(), damage.to_vec())),
+        }
+    }
+
+    /// What the manifest lists, and the backup lacks.
+    fn missing(&self) -> Vec<String> {
+        let (root, mut found) = (&self.options.backup, Vec::new());
+        for (name, entry) in self.manifest.iter().flat_map(|it| &it.partitions) {
+            let folder = root.join(name);
+            if !folder.is_dir() {
+                found.push(format!("{} is missing", folder.display()));
+                continue;
+            }
+            if topic_id_in(&folder).map(|it| id::encode(it.0)) != entry.topic_id {
+                found.push(format!("{} has lost its topic id", folder.display()));
+            }
+            for piece in &entry.pieces {
+                let path = folder.join(piece.name(FileKind::Log));
+                match path.metadata().map(|it| it.len()) {
+                    Ok(bytes) if bytes == piece.bytes => {}
+                    Ok(bytes) => {
+                        found.push(format!(
+                            "{} has {bytes} of {} bytes",
+                            path.display(),
+                            piece.bytes
+                        ));
+                    }
+                    Err(error) => found.push(format!("{}: {error}", path.display())),
+                }
+            }
+        }
+        // The manifest does not list the snapshot that stands for a running member's metadata log.
+        if member::is_member(root) && inventory::image_in(root).is_none() {
+            found.push(format!("{} cannot be read", comparison::metadata_name()));
+        }
+        found
+    }
+
+    /// What `uringlog verify` finds in the files that are copied.
+    fn findings(&self, listing: &Listing) -> Result<Vec<String>, RestoreError> {
+        let (root, threads) = (&self.options.backup, affinity::allowed_cores().len());
+        let options =
+            VerifyOptions { directory: root.clone(), threads, is_deep: false, json: true };
+        let mut lines = Vec::new();
+        verify::run(&options, &mut lines)?;
+        let is_left_out = |path: &Path| {
+            let name = path.strip_prefix(root).ok().and_then(|it| it.iter().next());
+            name.is_some_and(|name| {
+                root.join(name).is_dir() && !listing.folders.iter().any(|it| name == it.as_str())
+            })
+        };
+        let finding = |line: Value| {
+            let (file, what) = (line["file"].as_str()?, line["what"].as_str()?);
+            let counts = line["kind"] != "note" && !is_left_out(Path::new(file));
+            counts.then(|| format!("{file}: {what}"))
+        };
+        let lines = serde_json::Deserializer::from_slice(&lines).into_iter::<Value>();
+        Ok(lines.map(|it| it.expect("verify prints JSON")).filter_map(finding).collect())
+    }
+
+    /// Returns the segments whose checksums differ from the manifest's.
+    fn copy(&self, listing: &Listing, to: &Path) -> Result<Vec<String>, BackupError> {
+        let root = &self.options.backup;
+        self.meter.expect(listing.bytes);
+        for name in &listing.folders {
+            fs::create_dir(to.join(name)).map_err(failed("make", &to.join(name)))?;
+        }
+        let damaged = in_parallel(Vec::from_iter(&listing.files), |path| {
+            let crc = self.copy_file(&root.join(path), &to.join(path))?;
+            let is_changed = self.piece_at(path).is_some_and(|it| it.crc != crc);
+            Ok(is_changed.then(|| {
+                format!(
+                    "{} has another checksum than it was written with",
+                    root.join(path).display()
+                )
+            }))
+        })?;
+        in_parallel(Vec::from_iter(&listing.folders), |name| {
+            let (from, to) = (root.join(name), to.join(name));
+            let original = from.metadata().map_err(failed("read", &from))?;
+            let folder = File::open(&to).map_err(failed("read", &to))?;
+            files::set_access(&folder, &original, original.mode() | 0o700);
+            folder.sync_all().map_err(failed("sync", &to))
+        })?;
+        Ok(damaged.into_iter().flatten().collect())
+    }
+
+    fn piece_at(&self, path: &Path) -> Option<&Piece> {
+        let (folder, name) = path.to_str()?.split_once('/')?;
+        let base: u64 = name.strip_suffix(".log")?.parse().ok()?;
+        let pieces = &self.manifest?.partitions.get(folder)?.pieces;
+        pieces.binary_search_by_key(&base, |it| it.base).ok().map(|number| &pieces[number])
+    }
+
+    /// Returns the CRC-32C of the bytes. A served backup has journals and indexes that are mostly
+    /// zeros, which are not written.
+    fn copy_file(&self, from: &Path, to: &Path) -> Result<u32, BackupError> {
+        let mut source = File::open(from).map_err(failed("read", from))?;
+        let (original, target) =
+            (source.metadata().map_err(failed("read", from))?, files::create(to)?);
+        let (mut at, mut crc, mut buffer) = (0, 0, Vec::new());
+        while at < original.len() {
+            buffer.resize(usize_of(self.meter.read_bytes().min(original.len() - at)), 0);
+            source.read_exact(&mut buffer).map_err(failed("read", from))?;
+            if buffer.iter().any(|byte| *byte != 0) {
+                target.write_all_at(&buffer, at).map_err(failed("write", to))?;
+            }
+            self.meter.count(&buffer);
+            (at, crc) = (at + u64_of(buffer.len()), crc32c::crc32c_append(crc, &buffer));
+        }
+        let finished = target.set_len(at).and_then(|()| files::finish(&target, &original));
+        finished.map(|()| crc).map_err(failed("write", to))
+    }
+}

@@ -1,0 +1,152 @@
+//! The directory that a restore fills.
+//!
+//! It may be a mount point, so it can't be put together elsewhere and renamed. Instead its
+//! `meta.properties` is a placeholder until all else is durable. No server starts on that, and the
+//! next restore knows from it that the files beside it are its own to remove.
+
+use std::fs::{self, File, Metadata};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::RestoreError;
+use crate::backup::error::{BackupError, failed};
+use crate::backup::{destination, files};
+use crate::broker::files::directory::sync_directory;
+use crate::broker::files::settings_record::{self, SettingsRecord};
+use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
+use crate::format::names::PartitionDirectory;
+use crate::format::properties::{self, UNFINISHED_RESTORE};
+
+/// A new file system has this folder.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
+/// A directory that is absent, empty, or left by an interrupted restore.
+pub struct Target<'a> {
+    /// Without links.
+    path: PathBuf,
+    backup: &'a Path,
+}
+
+/// The directory while it is filled. Dropping it removes what was copied.
+pub struct Unfinished<'a> {
+    target: Target<'a>,
+    /// The backup's owner and mode.
+    access: Metadata,
+    was_absent: bool,
+    is_finished: bool,
+    _lock: DirectoryLock,
+}
+
+impl<'a> Target<'a> {
+    /// Refuses a directory that holds anything. Changes nothing.
+    pub fn check(path: &Path, backup: &'a Path) -> Result<Target<'a>, RestoreError> {
+        let resolved = std::path::absolute(path).and_then(|it| destination::resolve(&it));
+        let target = Target { path: resolved.map_err(failed("find", path))?, backup };
+        if target.path.starts_with(backup.canonicalize().map_err(failed("find", backup))?) {
+            return Err(RestoreError::Nested(target.path));
+        }
+        target.leftovers().map(|_| target)
+    }
+
+    /// Locks the directory, and makes it one that no server starts on.
+    pub fn begin(self) -> Result<Unfinished<'a>, RestoreError> {
+        let (path, was_absent) = (self.path.clone(), !self.path.exists());
+        let access = self.backup.metadata().map_err(failed("read", self.backup))?;
+        files::make_folders(&path, &access).map_err(failed("make", &path))?;
+        let _lock = DirectoryLock::acquire(&path).map_err(|error| match error {
+            LockError::Held { directory, .. } => RestoreError::Busy(directory),
+            LockError::File { directory, error } => failed("write to", &directory)(error).into(),
+        })?;
+        // A server may have come and gone since the first look.
+        self.remove_leftovers()?;
+        let unfinished = Unfinished { target: self, access, was_absent, is_finished: false, _lock };
+        let placeholder = path.join(properties::FILE_NAME);
+        let written = File::create(&placeholder).and_then(|mut file| {
+            file.write_all(UNFINISHED_RESTORE.as_bytes()).and_then(|()| file.sync_all())
+        });
+        written.map_err(failed("write", &placeholder))?;
+        let folder = File::open(&path).map_err(failed("read", &path))?;
+        let mode = folder.metadata().map_err(failed("read", &path))?.mode();
+        files::set_access(&folder, &unfinished.access, (mode & unfinished.access.mode()) | 0o700);
+        folder.sync_all().map_err(failed("sync", &path))?;
+        Ok(unfinished)
+    }
+
+    /// What an interrupted restore has left, without the placeholder.
+    fn leftovers(&self) -> Result<Vec<String>, RestoreError> {
+        let mut names = if self.path.exists() { files::names(&self.path)? } else { Vec::new() };
+        names.retain(|it| it != LOCK_FILE && it != LOST_AND_FOUND);
+        let identity = fs::read(self.path.join(properties::FILE_NAME));
+        // A kill may come between the creation of the placeholder and its first byte.
+        let is_interrupted = identity.is_ok_and(|it| {
+            it == UNFINISHED_RESTORE.as_bytes() || (it.is_empty() && names.len() == 1)
+        });
+        let is_copied = |name: &&String| {
+            is_interrupted
+                && (destination::is_own(name)
+                    || PartitionDirectory::parse(name).is_ok()
+                    || self.backup.join(name).is_file())
+        };
+        if let Some(name) = names.iter().find(|it| !is_copied(it)) {
+            return Err(RestoreError::NotEmpty {
+                directory: self.path.clone(),
+                name: name.clone(),
+            });
+        }
+        names.retain(|it| it != properties::FILE_NAME);
+        Ok(names)
+    }
+
+    fn remove_leftovers(&self) -> Result<(), RestoreError> {
+        for path in self.leftovers()?.iter().map(|it| self.path.join(it)) {
+            match path.is_dir() {
+                true => files::remove_folder(&path)?,
+                false => fs::remove_file(&path).map_err(failed("remove", &path))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Unfinished<'_> {
+    pub fn path(&self) -> &Path {
+        &self.target.path
+    }
+
+    /// Puts the backup's `meta.properties` in the place of the placeholder, durably.
+    pub fn finish(mut self, settings: &SettingsRecord) -> Result<(), BackupError> {
+        let (path, name) = (self.target.path.clone(), properties::FILE_NAME);
+        let temporary = path.join(format!("{name}.tmp"));
+        // The backup may have such a file of its own.
+        let _ = fs::remove_file(&temporary);
+        files::copy(&self.target.backup.join(name), &temporary)?;
+        // This syncs the directory, and with it the names of all that was copied.
+        settings.write(&path)?;
+        files::share(&path.join(settings_record::FILE_NAME), &self.access);
+        files::give(&path.join(LOCK_FILE), &self.access);
+        fs::rename(&temporary, path.join(name)).map_err(failed("write to", &path))?;
+        self.is_finished = true;
+        sync_directory(&path)?;
+        Ok(path.parent().filter(|_| self.was_absent).map_or(Ok(()), sync_directory)?)
+    }
+}
+
+impl Drop for Unfinished<'_> {
+    /// The placeholder goes last, and stays if anything else does.
+    fn drop(&mut self) {
+        let path = &self.target.path;
+        if self.is_finished
+            || self.target.remove_leftovers().is_err()
+            || sync_directory(path).is_err()
+        {
+            return;
+        }
+        for name in [properties::FILE_NAME, LOCK_FILE] {
+            let _ = fs::remove_file(path.join(name));
+        }
+        if self.was_absent {
+            let _ = fs::remove_dir(path);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The settings that decide how long records are kept, as a backup records them, and the rule that
+//! a default never deletes what an earlier configuration kept.
+//!
+//! Only the server's own settings are concerned. Topic configs and what was set at run time are in
+//! the metadata log, and beat these as usual.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::source::Origin;
+use super::value::items;
+use super::{CoordinatorConfig, ServerConfig, Value, Values, table, topic};
+
+const TIME: &str = "log.retention.ms";
+const OFFSETS: &str = "offsets.retention.minutes";
+const LAG_MIN: &str = "log.cleaner.min.compaction.lag.ms";
+const LAG_MAX: &str = "log.cleaner.max.compaction.lag.ms";
+const CLEANER: &str = "log.cleaner.enable";
+
+/// The origin of a value that stands in for a default.
+const KEPT: Origin = Origin::Flag("the backup");
+
+/// One setting that decides what is deleted.
+struct Rule {
+    name: &'static str,
+    /// Other settings by which the operator decides the same.
+    synonyms: &'static [&'static str],
+    /// Whether the first value keeps records that the second one deletes.
+    keeps_more: fn(&str, &str) -> bool,
+}
+
+const RULES: [Rule; 7] = [
+    Rule {
+        name: TIME,
+        synonyms: &["log.retention.minutes", "log.retention.hours"],
+        keeps_more: is_higher_limit,
+    },
+    Rule { name: "log.retention.bytes", synonyms: &[], keeps_more: is_higher_limit },
+    Rule { name: "log.cleanup.policy", synonyms: &[], keeps_more: lacks_a_policy },
+    Rule { name: "log.cleaner.delete.retention.ms", synonyms: &[], keeps_more: is_higher_limit },
+    Rule { name: LAG_MIN, synonyms: &[LAG_MAX], keeps_more: is_higher_limit },
+    Rule {
+        name: CLEANER,
+        synonyms: &["log.cleaner.threads"],
+        keeps_more: |one, other| (one, other) == ("false", "true"),
+    },
+    Rule { name: OFFSETS, synonyms: &[], keeps_more: is_higher_limit },
+];
+
+/// Values of the settings that decide what is deleted, by name.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub struct Retention(BTreeMap<String, String>);
+
+impl Retention {
+    /// Stands for a configuration that nobody has recorded: neither records nor offsets expire.
+    pub fn unlimited() -> Retention {
+        let values = [(TIME, "-1".to_owned()), (OFFSETS, i32::MAX.to_string())];
+        Retention(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+
+    /// The values that differ from the defaults, each as `NAME=VALUE`.
+    pub fn changes(&self) -> Vec<String> {
+        let defaults = ServerConfig::defaults().retention();
+        let changed = self.0.iter().filter(|(name, value)| defaults.0.get(*name) != Some(*value));
+        changed.map(|(name, value)| format!("{name}={value}")).collect()
+    }
+}
+
+impl ServerConfig {
+    /// The values in force, defaults included.
+    pub fn retention(&self) -> Retention {
+        Retention(RULES.iter().map(|it| (it.name.to_owned(), self.value_of(it))).collect())
+    }
+
+    /// Replaces each default that would delete what `earlier` kept by the earlier value. A setting
+    /// that the operator has given stays as it is.
+    pub fn keep_retention(&mut self, earlier: &Retention) {
+        for rule in &RULES {
+            let setting = table::server(rule.name).expect("the rules name settings of the table");
+            let value = earlier.0.get(rule.name).and_then(|it| setting.kind.check(it).ok());
+            if let Some(text) = value.filter(|it| self.should_keep(rule, it)) {
+                self.given.insert(rule.name, Value { text, origin: KEPT });
+            }
+        }
+        let values = Values(&self.given);
+        self.cleaner.is_enabled &= values.cleaner().is_enabled;
+        self.coordinators.groups.retention_ms =
+            CoordinatorConfig::from_values(&values).groups.retention_ms;
+    }
+
+    /// The earlier values that stand in for defaults, each as `NAME=VALUE`.
+    pub fn kept_retention(&self) -> Vec<String> {
+        let kept = self.given.iter().filter(|(_, value)| value.origin == KEPT);
+        kept.map(|(name, value)| format!("{name}={}", value.text)).collect()
+    }
+
+    fn should_keep(&self, rule: &Rule, earlier: &str) -> bool {
+        let decides = |name: &&str| match self.given.get(*name) {
+            // An upper bound decides only if the earlier value would contradict it.
+            Some(bound) if *name == LAG_MAX => is_higher_limit(earlier, &bound.text),
+            given => given.is_some(),
+        };
+        !rule.synonyms.iter().chain([&rule.name]).any(decides)
+            && (rule.keeps_more)(earlier, &self.value_of(rule))
+    }
+
+    fn value_of(&self, rule: &Rule) -> String {
+        let value = match rule.name {
+            TIME => topic::server_value(self, "retention.ms"),
+            CLEANER => Some(Values(&self.given).cleaner().is_enabled.to_string()),
+            name => self.value(name).map(str::to_owned),
+        };
+        value.expect("each of these settings has a default")
+    }
+}
+
+/// A negative number means that there is no limit.
+fn is_higher_limit(one: &str, other: &str) -> bool {
+    let limit = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
+    limit(other) < limit(one)
+}
+
+fn lacks_a_policy(one: &str, other: &str) -> bool {
+    items(other).any(|policy| items(one).all(|it| it != policy))
+}

@@ -1,0 +1,172 @@
+//! The settings that a backup records, and what a start on restored data makes of them.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Stdio;
+
+use super::{Place, Running, wait_until};
+use crate::serving::Serving;
+
+const QUICK: &str = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=20";
+const WARNING: &str = "the default retention could delete records";
+const SETTINGS: &str = "uringlog-settings.json";
+
+const SASL: &str = "--set listeners=SASL_PLAINTEXT://127.0.0.1:0 --set \
+                    sasl.enabled.mechanisms=SCRAM-SHA-256,PLAIN --config secrets.properties";
+const AUTHORIZER: &str =
+    "--set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+impl Place {
+    /// Starts a server and kills it. Returns its log: as `Ok` if it got ready, as `Err` if not.
+    fn start(&self, arguments: &str) -> Result<String, String> {
+        let (path, small) = (self.path("log"), "--set journal.bytes=1048576 --shards 1");
+        let mut serve = self
+            .command(&format!("serve {small} --set uringlog.reserve.bytes=0 --dir {arguments}"));
+        if !arguments.contains("listeners=") {
+            serve.args(["--listen", "127.0.0.1:0"]);
+        }
+        let log = File::create(&path).expect("ours");
+        serve.stdin(Stdio::null()).stdout(log.try_clone().expect("a descriptor")).stderr(log);
+        let mut server = Running(serve.spawn().expect("it is built"));
+        let read = || fs::read_to_string(&path).expect("text");
+        let is_ready = || read().lines().any(|it| it.starts_with("ready: "));
+        wait_until("the start", || is_ready() || server.0.try_wait().expect("ours").is_some());
+        if is_ready() { Ok(read()) } else { Err(read()) }
+    }
+}
+
+/// Writes two records to `topic` whose times are years ago.
+fn produce_old(server: &Serving, topic: &str) {
+    let records = "{\"t\":\"2020-03-01\"}\n{\"t\":\"2020-03-02\"}\n";
+    server.feed(&format!("produce {topic} --time-field t"), records.as_bytes());
+}
+
+/// The number of records in `t` after retention has had the chance to delete them.
+fn left_after_retention(server: &Serving) -> usize {
+    for _ in 0..2 {
+        server.fine("topic create probe --config retention.ms=1 --config cleanup.policy=delete");
+        server.feed("produce probe", b"gone\n");
+        wait_until("retention", || server.fine("consume probe").is_empty());
+        server.fine("topic delete probe");
+    }
+    server.fine("consume t").lines().count()
+}
+
+#[test]
+fn no_default_deletes_what_was_kept_until_retention_is_set() {
+    let place = Place::new();
+    let server = place.serve("data --set log.retention.hours=-1");
+    produce_old(&server, "t");
+    place.stop(server, "data");
+    place.say("backup data served").fine();
+    assert_eq!(left_after_retention(&place.serve(&format!("served {QUICK}"))), 2);
+    let log = place.start("served").expect("it starts");
+    assert!(log.contains(WARNING) && log.contains("log.retention.ms=-1"), "{log}");
+
+    place.say("backup served copy").fine();
+    assert!(place.say("restore copy new").fine().contains("log.retention.ms=-1"));
+    assert_eq!(left_after_retention(&place.serve(&format!("new {QUICK}"))), 2);
+    let explicit = format!("new {QUICK} --set log.retention.hours=168");
+    assert_eq!(left_after_retention(&place.serve(&explicit)), 0);
+    assert!(!place.start("new").expect("it starts").contains(WARNING));
+
+    let server = place.serve(&format!("served {QUICK}"));
+    server.fine("config set broker/1 log.retention.ms=1000");
+    assert_eq!(left_after_retention(&server), 0);
+    drop(server);
+    assert!(!place.start("served").expect("it starts").contains(WARNING));
+    // The original directory follows its configuration, as Kafka's does.
+    assert_eq!(left_after_retention(&place.serve(&format!("data {QUICK}"))), 0);
+}
+
+#[test]
+fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
+    let place = Place::new();
+    let kept = [
+        "log.cleanup.policy=compact",
+        "offsets.retention.minutes=500000",
+        "log.cleaner.enable=false",
+        "log.cleaner.delete.retention.ms=999999999",
+        "log.cleaner.min.compaction.lag.ms=5000",
+    ];
+    let options = kept.map(|it| format!("--set {it}")).join(" ");
+    let server = place.serve(&format!("data {options} --set log.retention.ms=3600000"));
+    server.feed("produce t --time-field t --key-field t", b"{\"t\":\"2020-03-01\"}\n");
+    place.back_up("");
+    let restored = place.serve(&format!("copy {QUICK}"));
+    assert_eq!(left_after_retention(&restored), 1);
+    drop(restored);
+    let log = place.start("copy").expect("it starts");
+    assert!(kept.iter().all(|it| log.contains(it)) && !log.contains("log.retention.ms"), "{log}");
+}
+
+#[test]
+fn a_backup_without_settings_keeps_everything_until_retention_is_set() {
+    let place = Place::new();
+    place.unpack_released_backup();
+    for _ in 0..2 {
+        assert_eq!(left_after_retention(&place.serve(&format!("copy {QUICK}"))), 2);
+    }
+    let log = place.start("copy").expect("it starts");
+    assert!(log.contains(WARNING) && log.contains("offsets.retention.minutes"), "{log}");
+    let explicit = format!("copy {QUICK} --set log.retention.hours=168");
+    assert_eq!(left_after_retention(&place.serve(&explicit)), 0);
+}
+
+#[test]
+fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
+    let place = Place::new();
+    let secrets = "uringlog.first.user=admin\nuringlog.first.password=first-s3cret\n\
+                   listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+                   org.apache.kafka.common.security.plain.PlainLoginModule required \
+                   user_ada=\"plain-s3cret\";\n";
+    fs::write(place.path("secrets.properties"), secrets).expect("ours");
+    fs::write(place.path("token"), "token-s3cret").expect("ours");
+    let acls = format!("{AUTHORIZER} --set super.users=User:admin");
+    let locked = format!("{SASL} {acls} --http 127.0.0.1:0 --http-token-file token");
+    place.start(&format!("data {locked}")).expect("it starts");
+    place.back_up("");
+    place.shell("! grep -r s3cret copy");
+
+    let (before, open) = (place.tree("copy"), "PLAINTEXT://127.0.0.1:0");
+    for (options, reason) in [
+        (String::new(), "ACLs were enforced"),
+        (acls.clone(), "had SASL without TLS, and listener PLAINTEXT has neither"),
+        (SASL.to_owned(), "ACLs were enforced"),
+        (locked.replace("listeners=", &format!("listeners={open},")), "listener PLAINTEXT has"),
+        (locked.replace("User:admin", "User:admin;User:eve"), "User:eve was not among"),
+        (format!("{locked} --set allow.everyone.if.no.acl.found=true"), "allow.everyone"),
+        (locked.replace("--http-token-file token", ""), "the HTTP port had a token"),
+    ] {
+        let refusal = place.start(&format!("copy {options}")).expect_err(reason);
+        assert!(refusal.contains(reason) && refusal.contains("--allow-less-security"), "{refusal}");
+    }
+    assert!(place.tree("copy") == before);
+
+    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
+    place.start("new").expect_err("the copy has the record too");
+    assert!(!place.start(&format!("new {locked}")).expect("it starts").contains("security"));
+    let log = place.start("copy --allow-less-security").expect("it is allowed");
+    assert!(log.contains("less security than the backup's"), "{log}");
+    place.start("copy").expect("only the first start is compared");
+}
+
+#[test]
+fn settings_of_version_1_are_read_however_they_were_saved_unless_they_are_damaged() {
+    let place = Place::new();
+    place.unpack_released_backup();
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/settings-1");
+    let sample = fs::read_to_string(sample.join(SETTINGS)).expect("it is there");
+    let save = |text: &str| fs::write(place.path("copy").join(SETTINGS), text).expect("ours");
+    for saved in [sample.clone(), format!("\u{feff}{}", sample.replace('\n', "\r\n"))] {
+        save(&saved);
+        assert!(place.start("copy").expect_err("it is open").contains("ACLs were enforced"));
+    }
+    save(&sample.replace("2592000000", "2592000"));
+    assert!(place.start("copy").expect_err("nothing is known").contains("it is damaged"));
+    let log = place.start("copy --allow-less-security").expect("it is allowed");
+    assert!(log.contains("log.retention.ms=-1"), "{log}");
+    save(&sample);
+    let log = place.start("copy --allow-less-security").expect("it is allowed");
+    assert!(log.contains("log.retention.ms=2592000000"), "{log}");
+}

@@ -166,9 +166,9 @@ fn a_released_directory_comes_back_from_a_founding_with_all_that_it_had() {
     assert!(BTreeSet::from_iter(read.lines()) == BTreeSet::from_iter(wanted.lines()));
     assert!(server.fine("group list").contains("readers"));
     assert!(server.fine("user list").contains("ada"));
-    place.refuses("cluster leave controller", "no data directory");
     assert!(place.say("cluster found data").failed().contains("is held by process"));
     drop(server);
+    place.refuses("cluster leave controller", "no data directory");
     place.say("recover data --set node.id=7").fine();
     place.say("cluster found data").fine();
     assert!(first < next_producer_id(&place.records(FILE)));

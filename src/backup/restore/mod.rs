@@ -22,8 +22,8 @@ use super::manifest::{self, Manifest, Piece};
 use super::meter::Meter;
 use super::{comparison, destination, files, in_parallel, inventory, served};
 use crate::broker::files::directory::topic_id_in;
-use crate::broker::files::member;
 use crate::broker::files::settings_record::{self, SettingsRecord};
+use crate::broker::files::{founding, member};
 use crate::disk::lock::LOCK_FILE;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
 use crate::format::{clean_shutdown, id, journal_count, properties};
@@ -220,7 +220,9 @@ impl Job<'_> {
             }
         }
         // The manifest does not list the snapshot that stands for a running member's metadata log.
-        if member::is_member(root) && inventory::image_in(root).is_none() {
+        // A broker that has founded a cluster has no such log until it has joined.
+        let has_joined = member::is_member(root) && !root.join(founding::FILE_NAME).exists();
+        if has_joined && inventory::image_in(root).is_none() {
             found.push(format!("{} cannot be read", comparison::metadata_name()));
         }
         found

@@ -157,3 +157,16 @@ fn a_backup_of_an_earlier_release_is_restored_protected_and_continued() {
     place.shell("cp -a unchanged worse; rm -r worse/t-0");
     assert!(place.say("backup worse unchanged").failed().contains("t-0 is missing"));
 }
+
+#[test]
+fn founding_and_leaving_a_cluster_keep_the_backup_usable() {
+    let place = Place::new();
+    place.stop(place.filled(3), "data");
+    place.back_up("");
+    place.say("cluster found data").fine();
+    place.say("backup data copy").fine();
+    assert!(place.say("restore copy new").fine().contains("uringlog cluster leave"));
+    place.say("cluster leave new").fine();
+    assert_eq!(place.serve("new").fine("consume t"), lines("a", 3));
+    place.say("backup new copy").fine();
+}

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
 
+use crate::ring::set_unsent_max;
 use crate::units::{ByteCount, u64_of, usize_of};
 
 /// At most this much of a response is gathered in memory at a time.
@@ -29,6 +30,10 @@ const SPLICED_BYTES_MAX: u64 = 8 << 20;
 const SOCKET_BUFFER_BYTES_MIN: u64 = 128 << 10;
 /// The kernel lets a socket buffer grow to about this size by itself.
 const SOCKET_BUFFER_BYTES_MAX: u64 = 4 << 20;
+
+/// Bytes that the peer has no room for may take this fraction of a send buffer. Only those are left
+/// in it when a consumer stops reading.
+const UNSENT_FRACTION: u64 = 8;
 
 /// A shard's shares of the memory budget.
 #[derive(Clone, Copy, Debug)]
@@ -136,5 +141,6 @@ impl SocketBuffers {
         let bytes = usize_of(self.0 / 2);
         let _ = set_socket_recv_buffer_size(&socket, bytes);
         let _ = set_socket_send_buffer_size(&socket, bytes);
+        let _ = set_unsent_max(socket.as_fd(), usize_of(self.0 / UNSENT_FRACTION));
     }
 }

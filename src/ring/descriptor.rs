@@ -3,6 +3,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
+use libc::c_int;
+
 /// A descriptor of one's own for the same open file.
 ///
 /// # Errors
@@ -23,10 +25,23 @@ pub(crate) fn duplicate(raw: RawFd) -> io::Result<OwnedFd> {
 /// # Errors
 /// As setsockopt(2).
 pub(crate) fn set_receive_low_water(socket: &OwnedFd, bytes: u16) -> io::Result<()> {
-    let (socket, bytes) = (socket.as_raw_fd(), libc::c_int::from(bytes));
-    let (value, length) = ((&raw const bytes).cast(), libc::c_int::BITS / 8);
+    set_option(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, bytes.into())
+}
+
+/// A TCP socket takes no more while so many of its bytes are not sent yet (`TCP_NOTSENT_LOWAT`).
+///
+/// # Errors
+/// As setsockopt(2).
+#[cfg(feature = "server")]
+pub(crate) fn set_unsent_max(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    let bytes = c_int::try_from(bytes).unwrap_or(c_int::MAX);
+    set_option(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes)
+}
+
+fn set_option(socket: RawFd, level: c_int, name: c_int, number: c_int) -> io::Result<()> {
+    let (value, length) = ((&raw const number).cast(), c_int::BITS / 8);
     // SAFETY: the kernel reads one `int`, which outlives the call; the socket is borrowed.
-    match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, length) } {
+    match unsafe { libc::setsockopt(socket, level, name, value, length) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }

@@ -62,6 +62,8 @@ pub mod limits;
 pub mod probe;
 
 pub(crate) use descriptor::peer_of;
+#[cfg(feature = "server")]
+pub(crate) use descriptor::set_unsent_max;
 pub(crate) use descriptor::{duplicate, set_receive_low_water};
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};

@@ -129,7 +129,8 @@ impl MemoryUse {
             MemoryUse::Openings => Share { unit_bytes: 4 * MIB, ..whole(8) },
             MemoryUse::Connections => Share { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::RestConnections => Share { unit_bytes: 128 << 10, ..whole(16) },
-            MemoryUse::Partitions => Share { unit_bytes: 8 << 10, ..whole(16) },
+            // Half of that is the kernel's memory for a partition's open files.
+            MemoryUse::Partitions => Share { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::Producers => Share { unit_bytes: 512, ..per_shard(16) },
             MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },
             MemoryUse::TransactionalIds => Share { unit_bytes: 1 << 10, ..whole(16) },

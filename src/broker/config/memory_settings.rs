@@ -249,7 +249,7 @@ impl Deriving<'_> {
     fn rest(&mut self) {
         let copies = u64_of(COPIES_OF_A_BODY);
         let share = self.memory.share(MemoryUse::Rest);
-        let room = share.map_or(u64::MAX, |it| self.given(rest::IN_FLIGHT).unwrap_or(it));
+        let room = share.map_or(u64::MAX, |it| it.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
         let decoded = default_of(rest::DECODED).min(room.div_ceil(copies));
         let decoded = self.set(rest::DECODED, decoded.max(self.given(rest::BODY).unwrap_or(0)));
         self.lower(rest::BODY, share.map_or(u64::MAX, |_| decoded));

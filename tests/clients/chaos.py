@@ -15,6 +15,7 @@ readers see it, stands exactly the same, in the same order for each key.
 """
 
 import argparse
+import contextlib
 import json
 import multiprocessing
 import os
@@ -30,6 +31,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 import lib
 import server
+import small_memory
 
 PARTITIONS = 6
 PRODUCERS, COPIERS, READERS = 2, 3, 3
@@ -329,12 +331,13 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--binary")
     parser.add_argument("--stock", action="store_true")
+    parser.add_argument("--memory", type=int, metavar="MIB", help="see small_memory.py")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--shards", type=int, default=4)
     arguments = parser.parse_args()
     report = lib.Report("chaos")
-    with tempfile.TemporaryDirectory() as work:
+    with tempfile.TemporaryDirectory() as work, contextlib.ExitStack() as undo:
         work = Path(work)
         settings = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4")
         if arguments.stock:
@@ -342,11 +345,16 @@ def main():
         else:
             broker = server.Uringlog(work / "uringlog", arguments.binary, "auto", "device",
                                      arguments.shards, settings)
+        pressure = arguments.memory and small_memory.Pressure(broker, arguments.memory, undo)
         broker.start()
+        if pressure:
+            pressure.start()
         chaos = Chaos(broker, arguments, work)
         try:
             chaos.start()
             chaos.kill_until_the_end()
+            if pressure:
+                pressure.check(report)
             report.equal("records that the copiers have not copied", chaos.drain(), 0)
             report.step(f"killed: {chaos.kills}")
             chaos.check(report)

@@ -34,6 +34,9 @@ impl Service for BrokerShard {
         if !login::passes(&frame, connection) {
             return login::answer(self, frame, connection);
         }
+        if self.stopping.is_paused() && !is_served_in_pause(&frame) {
+            return after_pause(self.clone(), connection.clone(), frame);
+        }
         if self.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
             let (broker, connection) = (self.clone(), connection.clone());
             return Reply::Later(Box::pin(api::forwarded::answer(broker, connection, frame)));
@@ -132,6 +135,37 @@ fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {
         }),
         Some(_) | None => Ok(()),
     }
+}
+
+/// Whether a request is of an API that other brokers need, or that names the leaders. These go on
+/// while the broker hands its leaderships over.
+fn is_served_in_pause(frame: &[u8]) -> bool {
+    /// The first version of AddPartitionsToTxn that brokers send, and clients don't.
+    const OF_BROKERS_FROM: i16 = 4;
+    match frame::peek(frame) {
+        Some((key::ADD_PARTITIONS_TO_TXN, version)) => OF_BROKERS_FROM <= version,
+        Some((api, _)) => matches!(
+            api,
+            key::API_VERSIONS
+                | key::METADATA
+                | key::FETCH
+                | key::LIST_OFFSETS
+                | key::OFFSET_FOR_LEADER_EPOCH
+                | key::WRITE_TXN_MARKERS
+        ),
+        None => false,
+    }
+}
+
+/// The connection is not read until the pause is over. If the leaderships have not moved by the
+/// time that it closes, the request has no effect and no answer.
+fn after_pause(broker: Rc<BrokerShard>, connection: ConnectionInfo, frame: BytesMut) -> Reply {
+    Reply::Blocking(Box::pin(async move {
+        match broker.stopping.resumed().await {
+            true => broker.call(frame, &connection),
+            false => Reply::Ready(Answer::Nothing),
+        }
+    }))
 }
 
 /// Ends the connection of a client that can't be answered.

@@ -4,10 +4,10 @@
 //! their answers are sent in the order of the requests. Every other request is a barrier: it is
 //! handed on when all answers before it have left, and the next one when its own has, as Kafka's
 //! muted channels do. Between two frames, when nothing is in flight, it may move to another shard.
+//! [`super::closing`] describes its end at a stop.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -15,10 +15,9 @@ use bytes::BytesMut;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
-use crate::net::LOGGER;
-use crate::net::accept::Arrival;
 use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
 use crate::net::budget::Held;
+use crate::net::closing::Closing;
 use crate::net::frames::{FrameError, FrameReader};
 use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
@@ -26,6 +25,7 @@ use crate::net::listener_policy::Admission;
 use crate::net::memory::SocketBuffers;
 use crate::net::server::{Server, Service};
 use crate::net::transport::Transport;
+use crate::net::{LOGGER, moving};
 use crate::shard::runtime;
 use crate::units::byte_count;
 
@@ -43,9 +43,9 @@ const EARLY_MAX: usize = 1024;
 
 pub(crate) struct Connection {
     pub info: ConnectionInfo,
-    transport: Transport,
+    pub(super) transport: Transport,
     /// Gone when it has ended, or moved on.
-    permit: Cell<Option<Permit>>,
+    pub(super) permit: Cell<Option<Permit>>,
     queue: RefCell<VecDeque<Pending>>,
     /// Answers that have not left yet, the one being sent included.
     unsent: Cell<usize>,
@@ -62,11 +62,16 @@ pub(crate) struct Connection {
     /// An answer could not be sent, or the service gave the connection up.
     broken: Cell<bool>,
     /// It goes on on another shard.
-    has_moved: Cell<bool>,
+    pub(super) has_moved: Cell<bool>,
     last_progress: Cell<Instant>,
     in_frame: Cell<bool>,
     /// Whether the answer to a pipelined request is being sent.
     pub is_acknowledging: Cell<bool>,
+    /// Whether the service has a request whose reply is not in the queue yet.
+    is_calling: Cell<bool>,
+    /// Told when the task that receives is to end wherever it waits.
+    interrupted: Notify,
+    closing: Closing,
 }
 
 /// Answers that leave with the one before them, at most.
@@ -99,7 +104,22 @@ impl Connection {
             last_progress: Cell::new(Instant::now()),
             in_frame: Cell::new(false),
             is_acknowledging: Cell::new(false),
+            is_calling: Cell::new(false),
+            interrupted: Notify::new(),
+            closing: Closing::default(),
         }
+    }
+
+    /// Takes no further request, because the server stops. What has come of one is discarded.
+    pub fn stop_reading(self: &Rc<Self>) {
+        // A request that may have taken effect has to be answered; its task ends by itself then.
+        if !self.is_calling.get() {
+            self.interrupted.notify_one();
+        }
+        let (connection, is_working) = (self.clone(), self.is_working() || self.is_calling.get());
+        runtime::spawn(async move {
+            connection.closing.discard(&connection.transport.socket, is_working).await;
+        });
     }
 
     /// Ends the connection: whatever waits on its socket completes.
@@ -125,6 +145,11 @@ impl Connection {
     /// Whether a request is being worked on, as a long poll is.
     pub fn is_working(&self) -> bool {
         self.unsent.get() != 0
+    }
+
+    /// Waits until all answers have left; says whether nothing is in flight then.
+    pub async fn comes_to_rest(&self) -> bool {
+        self.below(1).await && self.early.get() == 0
     }
 
     /// Adds the answers that follow and are due by now, as long as they are bytes alone: one plan
@@ -206,31 +231,25 @@ pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection
 }
 
 async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
+    // A receive that is dropped may swallow bytes, which would be discarded anyway.
+    tokio::select! {
+        biased;
+        () = connection.interrupted.notified() => {}
+        () = receive(&server, &connection, head) => {}
+    }
+    connection.ended.set(true);
+    connection.arrived.notify_one();
+}
+
+async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: Vec<u8>) {
     let limit = server.options.frame_bytes_max;
     let mut reader = FrameReader::new(&connection.transport, head, limit);
-    while connection.info.admission() != Admission::Refused {
+    while connection.info.admission() != Admission::Refused && !server.is_stopping() {
         connection.info.unmuted().await;
-        if let Some((shard, stream)) = better_shard(&server, &connection).await {
-            let (peer, service_state) =
-                (connection.info.peer, server.service.pack(&connection.info));
-            connection.has_moved.set(true);
-            server.forget(&connection);
-            server.engine.core.stats.connections_moved.add(1);
-            server.dispatcher.dispatch(
-                shard,
-                Arrival {
-                    stream,
-                    peer,
-                    head: reader.into_head(),
-                    tls: connection.transport.depart(),
-                    peer_state: connection.info.state.peer_state.borrow_mut().depart(),
-                    permit: connection.permit.take().expect("it has not ended"),
-                    service_state: Some(service_state),
-                },
-            );
-            break;
+        if let Some(way) = moving::better_shard(server, connection).await {
+            return moving::depart(server, connection, way, reader.into_head());
         }
-        let frame = match next_frame(&server, &connection, &mut reader).await {
+        let frame = match next_frame(server, connection, &mut reader).await {
             Ok(Some(frame)) => frame,
             Ok(None) => break,
             Err(error) => {
@@ -241,12 +260,10 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
             }
         };
         connection.in_frame.set(false);
-        if !take(&server, &connection, frame).await {
+        if !take(server, connection, frame).await {
             break;
         }
     }
-    connection.ended.set(true);
-    connection.arrived.notify_one();
 }
 
 /// Before its login a client gets little memory, and for large frames not that of the others.
@@ -273,23 +290,6 @@ async fn next_frame<S: Service>(
     reader.frame(length, (budget, is_pipelined), progress).await.map(Some)
 }
 
-/// The shard that the connection is to move to, and its socket for the way. Everything that it has
-/// asked for is over by then, so nothing that it asks for there can overtake.
-async fn better_shard<S>(
-    server: &Server<S>,
-    connection: &Connection,
-) -> Option<(usize, TcpStream)> {
-    let affinity = &connection.info.state.affinity;
-    let shard =
-        affinity.get().shard().filter(|it| server.options.follows && *it != server.shard)?;
-    affinity.take();
-    let is_idle = connection.below(1).await && connection.early.get() == 0;
-    if !is_idle || !server.dispatcher.is_alive(shard) {
-        return None;
-    }
-    Some((shard, connection.transport.socket.descriptor().try_clone().ok()?.into()))
-}
-
 /// Hands one frame to the service; `false` when the connection broke.
 async fn take<S: Service>(
     server: &Server<S>,
@@ -303,18 +303,23 @@ async fn take<S: Service>(
     if pipelined {
         held.join_backlog();
     }
+    if connection.is_working() {
+        connection.closing.note_pipelining();
+    }
     if !connection.below(if pipelined { server.options.pipeline_max } else { 1 }).await {
         return false;
     }
     connection.transport.memory.release_spliced();
     connection.transport.coalescing.request_taken(frame.len());
     let started = Instant::now();
+    connection.is_calling.set(true);
     let reply = server.service.call(frame, &connection.info);
     held.add_overhead(connection.info.state.request_memory.take());
     if pipelined {
         stats.parse.record(started.elapsed());
     }
     connection.push(reply.unblocked().await, held);
+    connection.is_calling.set(false);
     pipelined || connection.below(1).await
 }
 
@@ -363,6 +368,10 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
     }
     if connection.has_moved.get() {
         return;
+    }
+    // A socket pair is never reset.
+    if server.is_stopping() && !connection.broken.get() && !connection.info.policy().is_in_process {
+        connection.closing.linger(&connection.transport, connection.last_progress()).await;
     }
     server.forget(&connection);
     server.engine.core.stats.connections_closed.add(1);

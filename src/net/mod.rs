@@ -29,7 +29,11 @@ mod sendfile;
 
 mod info;
 
+mod closing;
+
 mod connection;
+
+mod moving;
 
 mod server;
 
@@ -39,7 +43,7 @@ pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
-pub use server::{NetworkOptions, Service, serve};
+pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
 
 /// Operators know connections under the logger of their shards.
 const LOGGER: &str = "uringlog::shard::net";

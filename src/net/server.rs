@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use tokio::sync::Notify;
 
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
@@ -85,7 +84,10 @@ impl Default for NetworkOptions {
 const STALLED_FRAME: Duration = Duration::from_secs(10);
 
 /// How long answers that are due may still leave after the order to stop.
-const STOP_GRACE: Duration = Duration::from_millis(250);
+pub const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// How often a stop looks whether all connections have ended.
+const STOP_LOOK_EVERY: Duration = Duration::from_millis(2);
 
 const LOGIN_FRAMES_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 
@@ -109,30 +111,47 @@ pub(crate) struct Server<S> {
     stopping: Cell<bool>,
 }
 
-/// Serves the connections that are dispatched to this shard until `stop` is told, then lets due
-/// answers leave and closes the rest.
-pub async fn serve<S: Service>(
+/// The connections of a shard, while they are served.
+pub struct Serving<S>(Rc<Server<S>>);
+
+/// Serves the connections that are dispatched to this shard.
+pub fn serve<S: Service>(
     engine: &Engine,
     Arrivals { shard, dispatcher, mut receiver }: Arrivals,
     service: Rc<S>,
-    (options, stop): (NetworkOptions, Rc<Notify>),
-) {
+    options: NetworkOptions,
+) -> Serving<S> {
     let server = Server::new(engine.clone(), (shard, dispatcher), service, options);
     let admitting = server.clone();
     runtime::spawn(async move {
-        while let Some(arrival) = receiver.recv().await.filter(|_| !admitting.stopping.get()) {
+        while let Some(arrival) = receiver.recv().await {
             admitting.admit(arrival);
         }
     });
     runtime::spawn(sweep(server.clone()));
-    stop.notified().await;
-    server.stopping.set(true);
-    let deadline = Instant::now() + STOP_GRACE;
-    while server.is_working() && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    for connection in server.all() {
-        connection.shut_down();
+    Serving(server)
+}
+
+impl<S: Service> Serving<S> {
+    /// Takes no further request, answers those that were taken, and closes all connections. What is
+    /// left after `grace` is cut off.
+    pub async fn stop(self, grace: Duration) {
+        let (Serving(server), deadline) = (self, Instant::now() + grace);
+        server.stopping.set(true);
+        server.all().iter().for_each(Connection::stop_reading);
+        while !server.connections.borrow().is_empty() && Instant::now() < deadline {
+            tokio::time::sleep(STOP_LOOK_EVERY).await;
+        }
+        let left = server.all();
+        left.iter().for_each(|it| it.shut_down());
+        let mut unanswered = left.iter().filter(|it| it.is_working() && !grace.is_zero());
+        if let Some(first) = unanswered.next() {
+            let (peer, others, seconds) = (first.info.peer, unanswered.count(), grace.as_secs());
+            tracing::warn!(
+                target: LOGGER, %peer, others,
+                "connection closed: the stop could not send its responses within {seconds} s"
+            );
+        }
     }
 }
 
@@ -194,7 +213,15 @@ impl<S: Service> Server<S> {
         }
         self.connections.borrow_mut().insert(id, connection.clone());
         self.size_socket_buffers(&connection);
+        // One that has moved here may still have answers on their way to its client.
+        if self.is_stopping() {
+            connection.stop_reading();
+        }
         connection::start(self.clone(), connection, head);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.get()
     }
 
     /// Divides the share for socket buffers anew, now that there is one more connection.
@@ -226,16 +253,12 @@ impl<S: Service> Server<S> {
     fn all(&self) -> Vec<Rc<Connection>> {
         self.connections.borrow().values().cloned().collect()
     }
-
-    fn is_working(&self) -> bool {
-        self.connections.borrow().values().any(|it| it.is_working())
-    }
 }
 
 /// Closes connections that nothing moves on.
 async fn sweep<S: Service>(server: Rc<Server<S>>) {
     let idle = Duration::from_millis(server.options.idle_ms);
-    while !server.stopping.get() {
+    while !server.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
         let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
         server.engine.core.stats.connections_refused.add(refused);
@@ -316,7 +339,7 @@ mod tests {
             let mut answer = [0; 4];
             client.read_exact(&mut answer).await.expect("answered");
             assert_eq!(answer, [1, 2, 3, 4]);
-            while server.is_working() {
+            while server.all().iter().any(|it| it.is_working()) {
                 tokio::task::yield_now().await;
             }
             assert_eq!(server.budget.used(), ByteCount(4), "the answer has left, the bytes stay");

@@ -92,6 +92,19 @@ impl Transport {
         Ok(())
     }
 
+    /// Ends the sending half, after TLS's closing word. The peer still gets all that was sent.
+    pub async fn end_sending(&self) {
+        let closing_word = self.tls.borrow_mut().as_mut().and_then(|tls| {
+            tls.connection.send_close_notify();
+            tls.encrypt(&[]).ok()
+        });
+        // Either fails only if the peer is gone, which the receiving half sees as well.
+        if let Some(records) = closing_word {
+            let _ = self.socket.send(records.into()).await;
+        }
+        let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write);
+    }
+
     /// Ends the connection, with TLS's closing word if that can leave at once.
     pub fn shut_down(&self) {
         if let Some(tls) = self.tls.borrow_mut().as_mut().filter(|it| !it.is_sending) {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
 use axum::body::Body;
@@ -30,9 +31,27 @@ pub(super) struct Peer {
     pub identity: Result<Arc<Login>, RestError>,
 }
 
+/// Counts a request until it is dropped.
+struct InProgress<'a>(&'a AtomicUsize);
+
+impl InProgress<'_> {
+    fn begin(count: &AtomicUsize) -> InProgress<'_> {
+        count.fetch_add(1, Ordering::SeqCst);
+        InProgress(count)
+    }
+}
+
+impl Drop for InProgress<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
 impl Peer {
     pub async fn answer(&self, request: Request<Incoming>) -> Response<AnswerBody> {
-        let Shared { browsers, logins, traffic, .. } = &*self.gateway.shared;
+        let Shared { browsers, logins, traffic, in_progress, .. } = &*self.gateway.shared;
+        // Before the stage is read, so that a stop either sees the request or has refused it.
+        let _in_progress = InProgress::begin(in_progress);
         self.activity.state().enter(Phase::Busy);
         let (parts, body) = request.into_parts();
         let body = Body::new(RequestBody::new(body, self.activity.clone(), traffic.clone()));

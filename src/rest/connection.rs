@@ -27,6 +27,8 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// How long the rest of a refused request is waited for between two pieces.
 const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How long a stop waits for input that crosses the last response.
+const STOP_SILENCE_MAX: Duration = Duration::from_millis(200);
 const DRAIN_PIECE_BYTES: usize = 64 << 10;
 
 /// Serves the connection to its end.
@@ -73,10 +75,16 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         tracing::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
     }
     let has_unread_body = peer.activity.state().has_unread_body;
-    if outcome.map_or_else(|error| error.is_parse(), |()| has_unread_body) {
-        peer.activity.state().enter(Phase::Idle);
-        let _ = timeout(peer.gateway.limits.receive_timeout, drain(&mut watched.stream)).await;
-    }
+    let first_silence_max = if outcome.map_or_else(|it| it.is_parse(), |()| has_unread_body) {
+        DRAIN_SILENCE_MAX
+    } else if *peer.gateway.shared.stage.borrow() == Stage::Stopping {
+        STOP_SILENCE_MAX
+    } else {
+        return;
+    };
+    peer.activity.state().enter(Phase::Idle);
+    let draining = drain(&mut watched.stream, first_silence_max);
+    let _ = timeout(peer.gateway.limits.receive_timeout, draining).await;
 }
 
 /// Answers requests until either side ends. At a stop the request in progress is the last.
@@ -106,10 +114,12 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Closing a socket with unread bytes resets the connection, and a client that is still sending
-/// would never see why it was refused.
-async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
+/// would never see its last response.
+async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), mut silence_max: Duration) {
     // It may have been shut down already.
     let _ = stream.shutdown().await;
     let mut piece = vec![0; DRAIN_PIECE_BYTES];
-    while let Ok(Ok(1..)) = timeout(DRAIN_SILENCE_MAX, stream.read(&mut piece)).await {}
+    while let Ok(Ok(1..)) = timeout(silence_max, stream.read(&mut piece)).await {
+        silence_max = DRAIN_SILENCE_MAX;
+    }
 }

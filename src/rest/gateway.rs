@@ -1,16 +1,19 @@
 //! What all requests of the port share.
 
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 
 use super::browser::Browsers;
 use super::budget::Reservation;
 use super::error::RestError;
 use super::links::Links;
 use super::login::Logins;
+use super::producers::Producers;
 pub use crate::broker::config::RestLimits as Limits;
 use crate::broker::monitor::rest::RestTraffic;
 use crate::broker::start::in_process::InProcess;
@@ -22,6 +25,9 @@ pub(super) const COMPUTE_THREADS_MAX: usize = 4;
 /// Answers of the broker that are being received, and not counted yet, may have this part of the
 /// bytes in flight besides.
 const RECEIVING_PARTS: usize = 16;
+
+/// How long after the order to stop a write may still begin to store its records.
+const STOP_RECEIVE_MAX: Duration = Duration::from_secs(2);
 
 /// Where the server is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,8 +52,13 @@ pub(super) struct Shared {
     pub browsers: Browsers,
     pub logins: Logins,
     pub links: Links,
+    pub producers: Producers,
     pub traffic: Arc<RestTraffic>,
     pub stage: watch::Receiver<Stage>,
+    /// When the port noticed the stop.
+    stop_began: OnceLock<Instant>,
+    /// The requests that have no response yet, and so may need the broker.
+    pub in_progress: Arc<AtomicUsize>,
     threads: Arc<Semaphore>,
     followers: Arc<Semaphore>,
     /// The bytes in flight that readers hold.
@@ -71,8 +82,11 @@ impl Gateway {
             browsers,
             logins: Logins::new(broker.clone()),
             links: Links::new(config.limits.in_flight_bytes_max / RECEIVING_PARTS),
+            producers: Producers::default(),
             traffic: broker.traffic(),
             stage,
+            stop_began: OnceLock::new(),
+            in_progress: Arc::default(),
             threads: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
             followers: Arc::new(Semaphore::new(
                 config.limits.followers_max.min(Semaphore::MAX_PERMITS),
@@ -126,6 +140,30 @@ impl Gateway {
         async move {
             // A sender that is gone means stop as well.
             let _ = stage.wait_for(|it| *it == Stage::Stopping).await;
+        }
+    }
+
+    /// The time from which the limits of a stop count; ask after [`Gateway::stopping`].
+    pub(super) fn stop_began(&self) -> Instant {
+        *self.shared.stop_began.get_or_init(Instant::now)
+    }
+
+    /// Runs the part of a write that stores nothing. A stop gives it a limit, so that the rest has
+    /// time to be stored and answered.
+    pub(super) async fn before_storing<T>(
+        &self,
+        work: impl Future<Output = Result<T, RestError>>,
+    ) -> Result<T, RestError> {
+        let too_late = async {
+            self.stopping().await;
+            tokio::time::sleep_until(self.stop_began() + STOP_RECEIVE_MAX).await;
+        };
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            () = too_late => {
+                Err(RestError::unavailable("the server is stopping; nothing was stored"))
+            }
         }
     }
 

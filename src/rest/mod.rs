@@ -19,6 +19,8 @@ mod budget;
 
 mod links;
 
+mod producers;
+
 mod login;
 
 mod browser;

@@ -2,7 +2,8 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -21,15 +22,15 @@ use crate::broker::config::MemoryUse;
 use crate::broker::listeners::Bound;
 use crate::broker::start::in_process::InProcess;
 use crate::client::Security;
-use crate::net::SocketBuffers;
+use crate::net::{STOP_GRACE, SocketBuffers};
 use crate::security::principal::ANONYMOUS;
 use crate::units::ByteCount;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// How long answers that are due may take after the order to stop.
-const STOP_GRACE: Duration = Duration::from_secs(5);
+/// How often a stop looks whether the requests in progress have their responses.
+const STOP_LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Connections beyond the limit that are told 503; further ones are just closed.
 const REFUSED_CONNECTIONS_MAX: usize = 128;
@@ -44,6 +45,7 @@ const LOGIN_THREADS: usize = 2;
 /// The port while it is served. Dropping it ends the thread, too.
 pub struct RestPort {
     stage: watch::Sender<Stage>,
+    in_progress: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
 
@@ -71,11 +73,12 @@ impl RestPort {
         }
         let (stage, told) = watch::channel(Stage::Starting);
         let gateway = Gateway::new(broker, to_brokers, told);
+        let in_progress = gateway.shared.in_progress.clone();
         let (router, tasks) = (router(gateway.clone()), JoinSet::new());
         let connections = Connections { gateway, router, tasks, open: Vec::new() };
         let work = move || runtime.block_on(connections.serve(arrivals));
         let thread = std::thread::Builder::new().name("rest".to_owned()).spawn(work)?;
-        Ok(RestPort { stage, thread })
+        Ok(RestPort { stage, in_progress, thread })
     }
 
     /// Requests are served from here on.
@@ -83,9 +86,19 @@ impl RestPort {
         self.stage.send_replace(Stage::Serving);
     }
 
-    /// Ends the streams and lets the answers that are due leave. The broker must still serve.
-    pub fn stop(self) {
+    /// Refuses new requests, ends the streams, and returns when no request needs the broker, which
+    /// must serve until then. A client that is slow to read holds up only [`RestPort::stop`].
+    pub fn drain(&self) {
         self.stage.send_replace(Stage::Stopping);
+        // The thread ends at its deadline.
+        while self.in_progress.load(Ordering::SeqCst) != 0 && !self.thread.is_finished() {
+            std::thread::sleep(STOP_LOOK_EVERY);
+        }
+    }
+
+    /// Waits until the last responses have left, or their time is over.
+    pub fn stop(self) {
+        self.drain();
         if self.thread.join().is_err() {
             tracing::warn!("the thread of the REST port had panicked");
         }
@@ -126,7 +139,7 @@ impl Connections {
             tokio::select! {
                 biased;
                 () = &mut stopping, if deadline.is_none() => {
-                    deadline = Some(Instant::now() + STOP_GRACE);
+                    deadline = Some(self.gateway.stop_began().into_std() + STOP_GRACE);
                 }
                 _ = sweeps.tick() => self.sweep(),
                 Some(_) = self.tasks.join_next() => self.open.retain(|it| !it.task.is_finished()),

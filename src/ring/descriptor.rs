@@ -47,6 +47,19 @@ fn set_option(socket: RawFd, level: c_int, name: c_int, number: c_int) -> io::Re
     }
 }
 
+/// The bytes that a TCP socket has taken and its peer has not acknowledged (`SIOCOUTQ`).
+///
+/// # Errors
+/// As ioctl(2).
+pub(crate) fn undelivered_bytes(socket: &OwnedFd) -> io::Result<libc::c_int> {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the kernel writes one `int`, which outlives the call; the socket is borrowed.
+    match unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
+        0 => Ok(bytes),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// Who is at the other end of a Unix socket. The process id is 0 if it is in another namespace,
 /// which the type that rustix returns cannot hold.
 ///

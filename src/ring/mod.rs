@@ -64,7 +64,7 @@ pub mod probe;
 pub(crate) use descriptor::peer_of;
 #[cfg(feature = "server")]
 pub(crate) use descriptor::set_unsent_max;
-pub(crate) use descriptor::{duplicate, set_receive_low_water};
+pub(crate) use descriptor::{duplicate, set_receive_low_water, undelivered_bytes};
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
 pub use inline::Writes;

@@ -6,7 +6,7 @@
 //! empty socket by epoll, where the thread sleeps anyway: a receive of the ring would be a detour.
 //!
 //! tokio-uring 0.5 has no maintainer, which is why it ends here. Two of its traits shape the
-//! callers: a dropped receive may swallow bytes, so none is ever raced in a `select`; and a
+//! callers: a dropped receive may swallow bytes, so only a stop races one in a `select`; and a
 //! connection is ended by `shutdown(2)`, which completes whatever waits on it.
 
 use std::cell::Cell;
@@ -23,7 +23,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{Interest, Ready};
 use tokio_uring::buf::BoundedBuf;
 
-use crate::ring::set_receive_low_water;
+use crate::ring::{set_receive_low_water, undelivered_bytes};
 
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
@@ -332,6 +332,11 @@ impl Socket {
                     .map_err(io::Error::from)
             }
         };
+    }
+
+    /// The bytes that were sent and that the peer has not acknowledged; 0 if the kernel won't say.
+    pub fn undelivered_bytes(&self) -> i32 {
+        undelivered_bytes(&self.descriptor).unwrap_or(0)
     }
 
     /// Waits until the socket has room again.

@@ -17,6 +17,7 @@ mod commits;
 mod compaction;
 mod counts;
 mod damaged_reads;
+mod draining;
 mod faults;
 mod flipped_bits;
 mod flips;

@@ -6,8 +6,8 @@
 //! - Partitions are read in the request's order, each within its own limit and what is left of the
 //!   request's; the first one with anything to read gives at least one whole batch.
 //! - The answer leaves when there are `min_bytes`, any partition has an error or is read in an
-//!   older segment, or `max_wait` is over. In between the request sleeps on the ends of its
-//!   partitions; whatever moves one has that shard's share read again.
+//!   older segment, `max_wait` is over, or the server stops. In between the request sleeps on the
+//!   ends of its partitions; whatever moves one has that shard's share read again.
 //! - Each shard reads its `share`, all at the same time; here they are joined and cut to the limit.
 //! - The end is the high watermark, or the last stable offset for readers of committed records.
 //!   They are also told of the aborted transactions in what they get.
@@ -104,7 +104,9 @@ pub async fn answer(
         (round, waits) = (Round::of(&asker, caller, &request), false);
         round.read(true).await;
     }
-    let is_late = waits && round.is_late(deadline, &unconfirmed).await;
+    let is_late = waits
+        && broker.stopping.unless_closing(round.is_late(deadline, &unconfirmed)).await
+            != Some(false);
     if is_late || round.readings.iter().any(|it| it.records.is_none() && it.length().0 != 0) {
         round.read(true).await;
     }

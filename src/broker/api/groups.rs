@@ -52,6 +52,19 @@ pub(super) async fn ask_named(
     ask(broker, group, request).await
 }
 
+/// Like [`ask_named`], for requests that wait for the group's other members.
+///
+/// # Errors
+/// As [`ask_named`]; NOT_COORDINATOR when the server stops, after which the member joins again.
+pub(super) async fn ask_and_await_members(
+    broker: &BrokerShard,
+    group: &str,
+    request: Request,
+) -> Result<Answer, ErrorCode> {
+    let answer = broker.stopping.unless_closing(ask_named(broker, group, request)).await;
+    answer.unwrap_or(Err(ErrorCode::NotCoordinator))
+}
+
 /// The code of what a group coordinator refuses.
 pub(super) fn code(error: GroupError) -> ErrorCode {
     match error {

@@ -9,7 +9,7 @@
 use kafka_protocol::messages::join_group_request::JoinGroupRequest;
 use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 
-use crate::broker::api::groups::{ask_named, code, kept, own};
+use crate::broker::api::groups::{ask_and_await_members, code, kept, own};
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::Joined;
@@ -31,7 +31,7 @@ pub async fn answer(
     let member = request.member_id.clone();
     let join = join(request, version, client);
     let group = join.group.clone();
-    match ask_named(broker, &group, Request::Join(join)).await {
+    match ask_and_await_members(broker, &group, Request::Join(join)).await {
         Ok(Answer::Join(joined)) => describe(joined),
         Ok(_) => unreachable!("a join is answered as one"),
         Err(code) => refused(code).with_member_id(member),

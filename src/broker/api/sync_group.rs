@@ -7,7 +7,7 @@
 use kafka_protocol::messages::sync_group_request::SyncGroupRequest;
 use kafka_protocol::messages::sync_group_response::SyncGroupResponse;
 
-use crate::broker::api::groups::{ask_named, code, identity, kept, own};
+use crate::broker::api::groups::{ask_and_await_members, code, identity, kept, own};
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::Sync;
@@ -46,7 +46,7 @@ pub async fn answer(
         assignments: assignments.collect(),
     };
     let refused = |code: ErrorCode| SyncGroupResponse::default().with_error_code(code.to_wire());
-    match ask_named(broker, &group, Request::Sync(sync)).await {
+    match ask_and_await_members(broker, &group, Request::Sync(sync)).await {
         Ok(Answer::Sync(Ok(synced))) => SyncGroupResponse::default()
             .with_protocol_type(synced.protocol_type.as_deref().map(text))
             .with_protocol_name(synced.protocol.as_deref().map(text))

@@ -29,4 +29,6 @@ mod isr_changes;
 
 mod hung_shards;
 
+pub(super) mod handover;
+
 pub mod member;

@@ -131,6 +131,7 @@ impl BrokerShard {
             }
             Phase::Show => {
                 self.show_with_listeners(image.clone());
+                self.update_pause();
                 replicas::follow(self, &before, &image).await;
             }
         }

@@ -14,6 +14,7 @@ use crate::broker::background::threads::{self, BackgroundTasks};
 use crate::broker::backup;
 use crate::broker::clients::copies::Copies;
 use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::cluster::handover;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
 use crate::broker::config::{MemoryUse, ServerConfig};
 use crate::broker::files::directory::DataDirectory;
@@ -299,12 +300,17 @@ impl Server {
         InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.clone())
     }
 
-    /// Stops in order: a node of a cluster leaves the ISRs, answers that are due leave, every
-    /// partition is closed, checkpoints and the clean marker are written.
+    /// Stops in order: a node of a cluster hands its leaderships over and leaves the ISRs, the
+    /// requests that were taken are answered, every partition is closed, checkpoints and the clean
+    /// marker are written.
     ///
     /// # Errors
     /// What could not be closed; the next start then recovers.
     pub fn stop(mut self) -> Result<(), StopError> {
+        // After a fault the node has begun to leave already.
+        if self.member.as_ref().is_some_and(|it| !it.has_failed()) {
+            handover::prepare(&self.shards.mailboxes);
+        }
         let Some(mut departure) = self.member.take().map(Member::leave) else {
             return self.close(None);
         };

@@ -4,6 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
@@ -230,11 +231,16 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     if let Some(control) = start.control {
         runtime::spawn(control.run(broker.clone()));
     }
-    net::serve(&engine, start.arrivals, broker.clone(), (options, stop)).await;
+    let serving = net::serve(&engine, start.arrivals, broker.clone(), options);
+    stop.notified().await;
+    broker.stopping.close();
+    // After a start that has failed, requests would wait in vain for the shard to serve.
+    serving.stop(if broker.is_serving() { net::STOP_GRACE } else { Duration::ZERO }).await;
     if broker.is_serving() {
         // What any connection has handed over is appended before a log closes.
         broker.peers.caught_up(0..broker.shared.shards).await;
-        let _ = tokio::time::timeout(peers::SILENCE_MAX, start.deserted.wait()).await;
+        let _ =
+            tokio::time::timeout(net::STOP_GRACE + peers::SILENCE_MAX, start.deserted.wait()).await;
         // The reserve has made room, and a read-only log can't be closed in order.
         engine.core.resume_now();
     }

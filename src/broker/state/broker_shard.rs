@@ -36,6 +36,7 @@ use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
 use crate::broker::state::replicas::Replicas;
 use crate::broker::state::replication::Replication;
+use crate::broker::state::stopping::Stopping;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
 use crate::log::LogConfig;
@@ -79,6 +80,8 @@ pub struct BrokerShard {
     pub replication: Replication,
     /// The partitions that it leads in a cluster.
     pub(super) leaderships: Leaderships,
+    /// How far the stop has come.
+    pub stopping: Stopping,
     image: RefCell<Arc<Image>>,
     /// The settings with what was changed at run time.
     config: RefCell<Arc<ServerConfig>>,
@@ -140,6 +143,7 @@ impl BrokerShard {
             replication: Replication::new(&shared.config),
             leaderships: Leaderships::default(),
             fetch_memory: FetchMemory::new(shared.config.memory.share(MemoryUse::FetchPartitions)),
+            stopping: Stopping::default(),
             shard,
             config,
             shared,

@@ -129,6 +129,17 @@ impl BrokerShard {
         now
     }
 
+    /// Whether all records of the partitions that are led here are committed. Left out are those
+    /// whose high watermark can't move: for too few replicas, or because the log has failed.
+    pub(crate) fn is_all_committed(&self) -> bool {
+        self.leaderships.led.borrow().values().all(|it| {
+            let Cursors { high_watermark, next, .. } = it.partition.cursors();
+            next <= high_watermark
+                || it.leadership.check_min_isr().is_err()
+                || !it.partition.is_intact()
+        })
+    }
+
     /// The epoch in which a partition is led here.
     pub(crate) fn led_epoch(&self, id: Id) -> Option<LeaderEpoch> {
         self.leaderships.led.borrow().get(&id).map(|it| it.leadership.leader_epoch())

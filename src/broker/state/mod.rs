@@ -30,6 +30,8 @@ pub mod replicas;
 
 pub mod leadership;
 
+pub mod stopping;
+
 pub mod write_rules;
 
 pub use broker_shard::{BrokerShard, CONTROLLER_WAIT_MAX, Links, OnEffect};

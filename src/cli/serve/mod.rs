@@ -143,10 +143,12 @@ fn stop(
     if let Some(http) = http {
         http.stop();
     }
+    rest.iter().for_each(RestPort::drain);
+    let stopped = server.stop();
     if let Some(rest) = rest {
         rest.stop();
     }
-    match server.stop() {
+    match stopped {
         Ok(()) => say("stopped: all data is safe on disk"),
         Err(left @ StopError::Unrecovered(_)) => {
             say(&format!("stopped: {left}; the next start goes on"))

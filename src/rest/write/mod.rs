@@ -1,7 +1,7 @@
 //! Writing records over HTTP: plain bodies, and the produce calls of Confluent's REST Proxy.
 //!
 //! ```text
-//! destination -> body -> encoding -> plain | v2 | v3 -> batches -> send -> answer
+//! destination -> body -> encoding -> plain | v2 | v3 -> batches -> send | resend -> answer
 //! ```
 //!
 //! Log shippers look only at the status. So 200 means that every record is acknowledged, a 4xx that
@@ -31,6 +31,8 @@ mod v3;
 
 mod send;
 
+mod resend;
+
 mod answer;
 
 mod convert;
@@ -45,13 +47,14 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use self::answer::Answer;
+use self::batches::Batch;
 use self::convert::{Conversion, Converted, Head};
 use self::destination::{Destination, no_partition};
 use self::encoding::Encoding;
 use self::media::Media;
 use self::memory::{Counted, Memory};
 use self::parameters::Parameters;
-use self::send::BROKER_WAIT_MAX;
+use self::send::{BROKER_WAIT_MAX, Stored};
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
@@ -102,7 +105,52 @@ async fn write(
 ) -> Result<Response, RestError> {
     let agent = request.headers().get(USER_AGENT);
     let is_short = agent.is_some_and(|it| it.as_bytes().starts_with(b"Fluent-Bit"));
-    let conversion = receive(gateway, caller, (topic, head), request.into_body()).await?;
+    let preparing = prepare(gateway, caller, (topic, head), request.into_body());
+    let Prepared { conversion, converted, client, cluster_id, deadline } =
+        gateway.before_storing(preparing).await?;
+    let (Conversion { body, mut memory, to, .. }, Converted { batches, form }) =
+        (conversion, converted);
+    memory.free(body);
+    let now = crate::shard::now();
+    let has_expired = batches.iter().any(|it| to.has_expired(it.max_timestamp, now));
+
+    // Memory for the answer is taken first: once the records are stored, nothing may fail.
+    let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short, has_expired };
+    let answer_bytes = answer.bytes_max(batches.len());
+    let share = memory.split_off(answer_bytes)?;
+    let stored = match gateway.is_in_cluster() {
+        true => store_in_cluster(gateway, (caller, &client), topic, (batches, memory)).await?,
+        false => send::store(&client, topic.as_str(), (batches, memory), deadline).await?,
+    };
+    drop(client);
+    gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
+
+    let content_type = [(CONTENT_TYPE, answer.content_type())];
+    let render = move || answer.render(&stored).into_bytes();
+    let is_light = answer_bytes <= INLINE_ANSWER_BYTES_MAX;
+    let bytes = if is_light { render() } else { gateway.compute(render).await };
+    let body = Body::from(Bytes::from_owner(Counted { bytes, _share: share }));
+    Ok((content_type, body).into_response())
+}
+
+/// A body as batches for a topic that exists.
+struct Prepared {
+    conversion: Conversion,
+    converted: Converted,
+    /// It knows the topic's leaders.
+    client: Client,
+    cluster_id: String,
+    /// For the first acknowledgement.
+    deadline: Instant,
+}
+
+async fn prepare(
+    gateway: &Gateway,
+    caller: &Caller,
+    (topic, head): (&TopicName, Head),
+    body: Body,
+) -> Result<Prepared, RestError> {
+    let conversion = receive(gateway, caller, (topic, head), body).await?;
     // Before a topic is created, so that a bad body leaves none behind.
     let (mut conversion, mut converted) = conversion.run(gateway).await?;
 
@@ -116,30 +164,30 @@ async fn write(
         (conversion, converted) = conversion.run(gateway).await?;
         deadline = Instant::now() + BROKER_WAIT_MAX;
     }
-    let (Conversion { body, mut memory, to, .. }, Converted { batches, form }) =
-        (conversion, converted);
-    memory.free(body);
-    let now = crate::shard::now();
-    let has_expired = batches.iter().any(|it| to.has_expired(it.max_timestamp, now));
+    Ok(Prepared { conversion, converted, client, cluster_id, deadline })
+}
 
-    // Memory for the answer is taken first: once the records are stored, nothing may fail.
-    let answer = Answer { form, topic: topic.to_string(), cluster_id, is_short, has_expired };
-    let answer_bytes = answer.bytes_max(batches.len());
-    let share = memory.split_off(answer_bytes)?;
-    if gateway.is_in_cluster() {
-        send::reach_leaders(&client, topic.as_str(), &batches).await?;
-        deadline = Instant::now() + BROKER_WAIT_MAX;
-    }
-    let stored = send::store(&client, topic.as_str(), (batches, memory), deadline).await?;
-    drop(client);
-    gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
-
-    let content_type = [(CONTENT_TYPE, answer.content_type())];
-    let render = move || answer.render(&stored).into_bytes();
-    let is_light = answer_bytes <= INLINE_ANSWER_BYTES_MAX;
-    let bytes = if is_light { render() } else { gateway.compute(render).await };
-    let body = Body::from(Bytes::from_owner(Counted { bytes, _share: share }));
-    Ok((content_type, body).into_response())
+/// While no controller gives out producer ids, each batch is sent once.
+async fn store_in_cluster(
+    gateway: &Gateway,
+    (caller, client): (&Caller, &Client),
+    topic: &TopicName,
+    (batches, memory): (Vec<Batch>, Memory),
+) -> Result<Vec<Stored>, RestError> {
+    let producers = &gateway.shared.producers;
+    let reaching = async {
+        send::reach_leaders(client, topic.as_str(), &batches).await?;
+        // On a link of its own, where a request that is given up holds up no other.
+        let new_id = async { caller.client().await.ok()?.init_producer_id().await.ok() };
+        Ok(producers.take(new_id).await)
+    };
+    let Some(mut producer) = gateway.before_storing(reaching).await? else {
+        let deadline = Instant::now() + BROKER_WAIT_MAX;
+        return send::store(client, topic.as_str(), (batches, memory), deadline).await;
+    };
+    let stored = resend::store(client, (topic, &mut producer), batches, memory).await;
+    producers.give_back(producer, stored.is_ok());
+    stored
 }
 
 /// Reads the body, unless the head of the request is enough to refuse it.

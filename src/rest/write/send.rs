@@ -1,7 +1,8 @@
 //! Sends the batches of a request, each once, and waits until all are acknowledged.
 //!
 //! Nothing is sent again: without idempotence a batch whose answer is missing may be stored. The
-//! HTTP client decides on another try, which may store records twice but loses none.
+//! HTTP client decides on another try, which may store records twice but loses none. In a cluster
+//! [`super::resend`] does better as long as the port has a producer id.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,8 +38,22 @@ pub struct Stored {
     pub log_append_time: i64,
 }
 
+/// A batch that is ready to be sent. Its bytes stay counted for as long as any clone has them.
+#[derive(Clone)]
+pub struct Outgoing {
+    partition: i32,
+    records: i32,
+    bytes: Bytes,
+}
+
+impl Outgoing {
+    pub fn new(Batch { partition, records, bytes, .. }: Batch, memory: Arc<Memory>) -> Outgoing {
+        Outgoing { partition, records, bytes: Bytes::from_owner(Counted { bytes, _share: memory }) }
+    }
+}
+
 /// A batch that has been sent.
-struct Sent {
+pub struct Sent {
     partition: i32,
     records: i32,
     version: i16,
@@ -74,7 +89,7 @@ pub async fn store(
     while stored.len() < count {
         let step = async {
             for batch in unsent.by_ref().take(IN_FLIGHT_MAX - sent.len()) {
-                sent.push_back(send(client, topic, batch, memory.clone()).await?);
+                sent.push_back(send(client, topic, Outgoing::new(batch, memory.clone())).await?);
             }
             receive(sent.pop_front().expect("a batch is unacknowledged")).await
         };
@@ -96,21 +111,21 @@ pub fn timed_out() -> RestError {
     ))
 }
 
-async fn send(
+/// Sends a batch to its partition's leader.
+pub async fn send(
     client: &Client,
     topic: &str,
-    Batch { partition, records, bytes, .. }: Batch,
-    memory: Arc<Memory>,
+    Outgoing { partition, records, bytes }: Outgoing,
 ) -> Result<Sent, ClientError> {
     let connection = client.leader(topic, partition).await?;
-    let bytes = Bytes::from_owner(Counted { bytes, _share: memory });
     let how = (Acks::All, PRODUCE_TIMEOUT_MS);
     let request = encode_produce(&connection, (topic, partition), bytes, how)?;
     let version = request.header.version;
     Ok(Sent { partition, records, version, answer: connection.send(request).await? })
 }
 
-async fn receive(sent: Sent) -> Result<Stored, ClientError> {
+/// Waits for the acknowledgement of a batch.
+pub async fn receive(sent: Sent) -> Result<Stored, ClientError> {
     let Sent { partition, records, version, answer } = sent;
     let connection = answer.connection().clone();
     let produced = decode_produced(&connection, version, answer.body().await?)?;
@@ -120,7 +135,7 @@ async fn receive(sent: Sent) -> Result<Stored, ClientError> {
 
 /// A 4xx says that nothing is stored, which is certain only of a single batch. If the topic has
 /// changed since it was looked at, the next try is told why before any append.
-fn failure(error: ClientError, batches: usize) -> RestError {
+pub fn failure(error: ClientError, batches: usize) -> RestError {
     let may_pass = error.is_retriable();
     let refusal = RestError::from(error);
     match batches == 1 && !may_pass && refusal.status.is_client_error() {
@@ -129,6 +144,7 @@ fn failure(error: ClientError, batches: usize) -> RestError {
     }
 }
 
-fn in_doubt(cause: &str) -> RestError {
+/// The answer when some batches may be stored, and some not.
+pub fn in_doubt(cause: &str) -> RestError {
     RestError::unavailable(format!("send the body again; some of it may be stored: {cause}"))
 }

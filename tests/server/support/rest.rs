@@ -107,6 +107,11 @@ impl Http {
         self.0.get_mut().write_all(bytes).expect("the server takes the request");
     }
 
+    /// Waits for the next answer; `false` at the regular end of the connection.
+    pub fn has_answer(&mut self) -> std::io::Result<bool> {
+        self.0.fill_buf().map(|bytes| !bytes.is_empty())
+    }
+
     /// The next answer with its whole body.
     pub fn answer(&mut self) -> Answer {
         let mut answer = self.head();

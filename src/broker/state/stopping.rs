@@ -1,0 +1,87 @@
+//! How far a shard has come in the server's stop, for the requests that wait.
+//!
+//! A leader that loses a partition can't say whether its uncommitted records will survive. Their
+//! producers send them again, which doubles them unless the producer is idempotent, and records
+//! that were acknowledged with acks=1 may be lost. So before a controlled shutdown the shards pause
+//! their clients, and the followers catch up. Once the leaderships have moved, the paused requests
+//! are refused with the names of the new leaders, and nothing of them is stored.
+
+use std::cell::Cell;
+
+use tokio::sync::Notify;
+
+use crate::broker::metadata::registration::Role;
+use crate::broker::state::BrokerShard;
+
+/// One shard's stage, and the wake-up of those who wait for the next.
+#[derive(Default)]
+pub struct Stopping {
+    stage: Cell<Stage>,
+    changed: Notify,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Stage {
+    #[default]
+    Serving,
+    /// The broker is about to leave its cluster, and still leads partitions.
+    Paused,
+    /// The broker is leaving its cluster, and leads nothing.
+    HandedOver,
+    /// The connections take no further request.
+    Closing,
+}
+
+impl Stopping {
+    /// Whether the requests of clients have to wait for [`Stopping::resumed`].
+    pub fn is_paused(&self) -> bool {
+        self.stage.get() == Stage::Paused
+    }
+
+    /// Waits for the end of the pause; `false` if the connections are closing by then.
+    pub async fn resumed(&self) -> bool {
+        while self.is_paused() {
+            self.changed.notified().await;
+        }
+        self.stage.get() != Stage::Closing
+    }
+
+    /// The outcome of a wait that a stop ends, such as a long poll; `None` if it has done so.
+    pub async fn unless_closing<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        let closing = async {
+            while self.stage.get() != Stage::Closing {
+                self.changed.notified().await;
+            }
+        };
+        tokio::select! { biased; outcome = wait => Some(outcome), () = closing => None }
+    }
+
+    /// Ends all waits. The connections must take no request from here on.
+    pub fn close(&self) {
+        self.enter(Stage::Closing);
+    }
+
+    fn enter(&self, stage: Stage) {
+        if self.stage.replace(stage) != stage {
+            self.changed.notify_waiters();
+        }
+    }
+}
+
+impl BrokerShard {
+    /// Pauses the clients for as long as the image makes this broker the leader of a partition.
+    pub(crate) fn pause_clients(&self) {
+        let (image, node) = (self.image(), self.shared.node);
+        let leads = image.topics().any(|topic| {
+            topic.partitions().any(|number| image.role(topic, number, node) == Role::Leader)
+        });
+        self.stopping.enter(if leads { Stage::Paused } else { Stage::HandedOver });
+    }
+
+    /// Has a pause follow the image that was just shown.
+    pub(crate) fn update_pause(&self) {
+        if matches!(self.stopping.stage.get(), Stage::Paused | Stage::HandedOver) {
+            self.pause_clients();
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! How a stop closes a connection without destroying its last answers.
+//!
+//! The kernel resets a socket that is closed with unread input, or that gets input afterwards. That
+//! drops what was not delivered, and a client whose write fails does not read what was. A producer
+//! would then send stored batches again. So a stop takes no further request, discards all input,
+//! sends the answers that are due, closes its own half, and waits for the client to close the
+//! other: the "lingering close" of HTTP servers.
+//!
+//! Many idle clients never look at their sockets. A connection that shows no sign of an unread
+//! answer is therefore closed after a short silence.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use crate::net::transport::Transport;
+use crate::shard::runtime::Socket;
+
+/// The silence after which a client that has always waited for its answer counts as idle.
+const SILENCE: Duration = Duration::from_millis(200);
+
+/// The same for a client that has sent requests ahead of their answers, and so may write before it
+/// reads.
+const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(1);
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// Every connection has such a buffer, also in a server with little memory.
+const DISCARD_BYTES: usize = 4 << 10;
+
+/// What decides when one connection may be closed.
+#[derive(Default)]
+pub(super) struct Closing {
+    /// Whether a request has ever come while another was unanswered.
+    has_pipelined: Cell<bool>,
+    /// Whether the client was sending at the stop or after it. Only its end closes the connection.
+    is_sending: Cell<bool>,
+    has_peer_ended: Cell<bool>,
+}
+
+impl Closing {
+    /// Notes that a request has come while another was unanswered.
+    pub fn note_pipelining(&self) {
+        self.has_pipelined.set(true);
+    }
+
+    /// Discards input until the client's end. `is_working` says whether answers are due. TLS
+    /// records are not decrypted, since nothing more is read from the session.
+    pub async fn discard(&self, socket: &Socket, is_working: bool) {
+        self.is_sending.set(is_working && self.has_pipelined.get());
+        let mut buffer = Vec::with_capacity(DISCARD_BYTES);
+        while let (Ok(1..), mut filled) = socket.receive(buffer).await {
+            self.is_sending.set(true);
+            filled.clear();
+            buffer = filled;
+        }
+        self.has_peer_ended.set(true);
+    }
+
+    /// Closes the sending half after the last answer, and returns when the socket may be closed.
+    pub async fn linger(&self, transport: &Transport, last_progress: Instant) {
+        transport.end_sending().await;
+        let silence = if self.has_pipelined.get() { SILENCE_OF_PIPELINING } else { SILENCE };
+        // The FIN counts as one byte, which a host that is gone never acknowledges.
+        let is_delivered = || transport.socket.undelivered_bytes() <= 1;
+        loop {
+            // First, so that input which is already there has been seen.
+            tokio::time::sleep(LOOK_EVERY).await;
+            let is_idle = !self.is_sending.get() && silence <= last_progress.elapsed();
+            if self.has_peer_ended.get() || (is_idle && is_delivered()) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The idempotent producers as which the port writes in a cluster, so that it can send a batch
+//! again after a change of leader without storing it twice.
+//!
+//! A write borrows one for itself. Partitions remember every producer id for a day, so the ids are
+//! used again: there are as many as there have been writes at a time.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::client::ProducerIdentity;
+use crate::format::batch::{self, BatchHeader};
+use crate::format::names::TopicName;
+use crate::units::{ProducerEpoch, Sequence};
+
+/// Partitions whose sequence numbers an idle producer keeps; beyond that it begins a new epoch.
+const SEQUENCES_KEPT_MAX: usize = 128;
+
+/// How long a write waits for a producer id, which may have to come from a controller.
+const ID_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// After a wait in vain, writes do without a new id for so long.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// The producers that no write has; at most one for each connection.
+#[derive(Default)]
+pub(super) struct Producers(Mutex<Pool>);
+
+#[derive(Default)]
+struct Pool {
+    idle: Vec<Producer>,
+    asked_in_vain: Option<Instant>,
+}
+
+/// A producer id, its epoch, and the next sequence number of each partition in that epoch.
+pub(super) struct Producer {
+    identity: ProducerIdentity,
+    sequences: HashMap<(TopicName, i32), Sequence>,
+}
+
+impl Producers {
+    /// An idle producer, or one with the id that `new_id` brings. `None` if there is no id in time.
+    pub async fn take(
+        &self,
+        new_id: impl Future<Output = Option<ProducerIdentity>>,
+    ) -> Option<Producer> {
+        let idle = self.pool().idle.pop();
+        let rests = self.pool().asked_in_vain.is_some_and(|it| it.elapsed() < ASK_AGAIN_AFTER);
+        if idle.is_some() || rests {
+            return idle;
+        }
+        let identity = tokio::time::timeout(ID_WAIT_MAX, new_id).await.ok().flatten();
+        self.pool().asked_in_vain = identity.is_none().then(Instant::now);
+        Some(Producer { identity: identity?, sequences: HashMap::new() })
+    }
+
+    /// Takes a producer back. Unless all its batches were acknowledged, its sequence numbers are
+    /// unknown. A new epoch then begins them anew, and fences batches that are still on their way.
+    pub fn give_back(&self, mut producer: Producer, is_acknowledged: bool) {
+        if !is_acknowledged || SEQUENCES_KEPT_MAX < producer.sequences.len() {
+            let Some(epoch) = producer.identity.epoch.0.checked_add(1) else { return };
+            producer.identity.epoch = ProducerEpoch(epoch);
+            producer.sequences = HashMap::new();
+        }
+        self.pool().idle.push(producer);
+    }
+
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Producer {
+    /// Makes an encoded batch this producer's next one for the partition.
+    pub fn stamp(&mut self, topic: &TopicName, partition: i32, bytes: &mut [u8]) {
+        let next = self.sequences.entry((topic.clone(), partition)).or_insert(Sequence(0));
+        let header = BatchHeader {
+            producer_id: self.identity.id,
+            producer_epoch: self.identity.epoch,
+            base_sequence: *next,
+            ..BatchHeader::decode(bytes).expect("the port has made the batch")
+        };
+        *next = header.sequence_at(header.record_count);
+        batch::encode_in_place(&header, bytes);
+    }
+}

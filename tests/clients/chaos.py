@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
-"""Producers, transactional copiers and readers in groups, while everything is killed.
+"""Producers, transactional copiers and readers in groups, while everything is killed or stopped.
 
-  chaos.py --binary PATH [--minutes M] [--seed N] [--shards N]     against uringlog
-  chaos.py --stock [--minutes M]                                   against stock Kafka
+  chaos.py --binary PATH [--minutes M] [--seed N] [--shards N] [--stops SHARE]     against uringlog
+  chaos.py --stock [--minutes M]                                                   against stock Kafka
 
 Two idempotent producers write numbered records for a hundred keys each into `in`. Three copiers in one
 group read `in`, write each record to `out` and commit their offsets in the same transaction
 (consume-transform-produce). A group of three readers counts what arrives in `out`. Meanwhile the
-server is killed (-9) and started again, and now and then a copier or a reader is.
+server is killed (-9) and started again, and now and then a copier or a reader is. Or the server is
+stopped in order a few times, while Java's producer and librdkafka write as fast as they can
+(full_load.py).
 
 At the end everything is read back. In `in`, each key has its numbers from 0 without a gap and
 without one twice, and nothing that was acknowledged is missing. In `out`, as read_committed
@@ -29,6 +31,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import full_load
 import lib
 import server
 import small_memory
@@ -42,6 +45,8 @@ RATE = 400
 # Seconds between two kills of the server, and the share of kills that hit a client instead.
 LIFE_S = (4, 20)
 CLIENT_SHARE = 0.4
+# Orderly stops under one full load.
+STOPS = 3
 DRAIN_S = 180
 # A copier that has done nothing for so long is killed, too: librdkafka's send_offsets_to_transaction
 # sometimes never returns when its brokers went away, with no request under way and against any
@@ -218,6 +223,7 @@ class Chaos:
         self.minutes, self.random = arguments.minutes, random.Random(arguments.seed)
         self.bootstrap = broker.bootstrap
         self.clients, self.kills = {}, {"server": 0, "client": 0, "stuck client": 0}
+        self.stop_share, self.stops = 0 if arguments.stock else arguments.stops, 0
 
     def spawn(self, name, main, *arguments):
         process = multiprocessing.Process(target=main, args=(self.bootstrap, *arguments))
@@ -261,7 +267,9 @@ class Chaos:
         while time.time() < self.ends_at:
             self.restart_stuck()
             time.sleep(min(self.random.uniform(*LIFE_S), max(self.ends_at - time.time(), 0)))
-            if self.random.random() < CLIENT_SHARE:
+            if self.random.random() < self.stop_share:
+                self.stop_under_full_load()
+            elif self.random.random() < CLIENT_SHARE:
                 names = [it for it in self.clients if not it.startswith("producer")]
                 self.restart(self.random.choice(names))
                 self.kills["client"] += 1
@@ -270,6 +278,20 @@ class Chaos:
                 time.sleep(self.random.uniform(0, 1))
                 self.broker.start()
                 self.kills["server"] += 1
+
+    def stop_under_full_load(self):
+        admin = AdminClient({"bootstrap.servers": self.bootstrap, **QUIET})
+        topic = lib.topic_name("full")
+        admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(DRAIN_S)
+        with full_load.FullLoad(self.bootstrap, topic) as load:
+            load.wait_for_progress()
+            for _ in range(STOPS):
+                status, _ = self.broker.stop()
+                assert status == 0, f"the stop has ended with status {status}"
+                self.broker.start()
+                self.stops += 1
+                load.wait_for_progress()
+        admin.delete_topics([topic])[topic].result(DRAIN_S)
 
     def drain(self):
         """Waits for the producers, and until the copiers have committed all of `in`."""
@@ -335,6 +357,7 @@ def main():
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--shards", type=int, default=4)
+    parser.add_argument("--stops", type=float, default=0.25, help="share of orderly stops")
     arguments = parser.parse_args()
     report = lib.Report("chaos")
     with tempfile.TemporaryDirectory() as work, contextlib.ExitStack() as undo:
@@ -356,7 +379,7 @@ def main():
             if pressure:
                 pressure.check(report)
             report.equal("records that the copiers have not copied", chaos.drain(), 0)
-            report.step(f"killed: {chaos.kills}")
+            report.step(f"killed: {chaos.kills}; stopped in order: {chaos.stops}")
             chaos.check(report)
         finally:
             for process, _, _ in chaos.clients.values():

@@ -141,7 +141,7 @@ class Run:
     def play(self, steps):
         """Unless a replica loses its data, the next round may meet others that catch up."""
         is_lossy = steps[0].fault in faults.LOSSES
-        if is_lossy:
+        if is_lossy or steps[0].fault == "restart_under_load":
             self.heal()
         self.side_by_side(steps)
         self.counts.update(it.fault for it in steps)

@@ -12,6 +12,7 @@ from collections import namedtuple
 import lib
 from admin import checked, patiently
 from cluster import LAG_MS, OFFSETS, SESSION_MS, TRANSACTIONS
+from full_load import IDEMPOTENT, JAVA, PLAIN, FullLoad
 from hosts import CLIENTS
 from nodes import Uringlog
 from workload import LARGE_ONE_IN
@@ -24,7 +25,7 @@ FACTOR = 3
 # A cancelled reassignment that has ended already, or whose end would need an unclean election.
 NOT_CANCELLED = (85, 39)
 
-OF_ALL_BROKERS = ("kill_all", "rolling_restart")
+OF_ALL_BROKERS = ("kill_all", "rolling_restart", "restart_under_load")
 OF_A_PROCESS = ("kill", "restart", "pause", "wipe", "lose_folders", "full_disk")
 OF_THE_NETWORK = ("isolate", "unplug", "cut_from_brokers", "cut_from_controllers", "one_way")
 OF_THE_ROLES = ("reassign", "cancel", "elect", "diverge")
@@ -38,6 +39,9 @@ Step = namedtuple("Step", "fault broker delay seed")
 
 
 def may_overlap(one, other):
+    # After a timeout, which other faults cause, client libraries may send a stored batch anew.
+    if "restart_under_load" in (one, other):
+        return False
     if one in OF_ALL_BROKERS or other in OF_ALL_BROKERS:
         return not {one, other} <= {*OF_ALL_BROKERS, *OF_A_PROCESS}
     if one in LOSSES or other in LOSSES:
@@ -132,6 +136,19 @@ class Fault:
             self.workload.hurry(0.3)
             self.restart(node)
             self.until(node.has_started, f"{node} to start")
+
+    def restart_under_load(self):
+        """Client libraries write to a topic of their own, whose partitions the broker leads."""
+        topic = self.cluster.topic(self.first_everywhere())
+        self.admin.wait_for_isr(topic)
+        is_ours = all(isinstance(it, Uringlog) for it in self.cluster.brokers)
+        kinds = (JAVA, IDEMPOTENT, PLAIN) if is_ours else (JAVA, IDEMPOTENT)
+        with FullLoad(self.cluster.bootstrap, topic, kinds) as load:
+            load.wait_for_progress()
+            self.workload.hurry(1)
+            self.restart()
+            load.wait_for_progress()
+        self.admin.delete_topic(topic)
 
     def pause(self, node=None):
         node = node or self.broker

@@ -4,6 +4,7 @@ mod http_port;
 pub(super) mod listeners;
 mod rest_port;
 mod signals;
+mod stop;
 mod systemd;
 
 use std::io::{self, IsTerminal, Write};
@@ -13,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use self::http_port::HttpPort;
-use self::signals::{Order, Orders};
+use self::signals::Orders;
+use self::stop::stop;
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
@@ -128,35 +130,6 @@ pub fn run(
         announce(&server, &config, is_new);
     }
     stop(server, (http, rest), orders.next())
-}
-
-fn stop(
-    server: Server,
-    (http, rest): (Option<HttpPort>, Option<RestPort>),
-    order: Order,
-) -> Result<(), ServeError> {
-    systemd::notify("STOPPING=1\nSTATUS=closing partitions");
-    match order {
-        Order::Signal(signal) => tracing::info!(signal, "stopping"),
-        Order::Fault => tracing::info!("stopping after a fault"),
-    }
-    if let Some(http) = http {
-        http.stop();
-    }
-    rest.iter().for_each(RestPort::drain);
-    let stopped = server.stop();
-    if let Some(rest) = rest {
-        rest.stop();
-    }
-    match stopped {
-        Ok(()) => say("stopped: all data is safe on disk"),
-        Err(left @ StopError::Unrecovered(_)) => {
-            say(&format!("stopped: {left}; the next start goes on"))
-        }
-        Err(StopError::Cluster(fault)) => return Err(ServeError::Left(fault)),
-        Err(error) => return Err(error.into()),
-    }
-    Ok(())
 }
 
 /// The data directory in full: `--dir`, or the configuration's, or `data`.

@@ -1,0 +1,41 @@
+//! The order of a stop: first the ports that need the broker, then the broker.
+
+use super::http_port::HttpPort;
+use super::signals::Order;
+use super::{ServeError, systemd};
+use crate::broker::{Server, StopError};
+use crate::cli::logging::say;
+use crate::rest::RestPort;
+
+/// Operators know these lines under the logger of the command.
+const LOGGER: &str = "uringlog::cli::serve";
+
+/// Stops everything, and says how that went.
+pub fn stop(
+    server: Server,
+    (http, rest): (Option<HttpPort>, Option<RestPort>),
+    order: Order,
+) -> Result<(), ServeError> {
+    systemd::notify("STOPPING=1\nSTATUS=closing partitions");
+    match order {
+        Order::Signal(signal) => tracing::info!(target: LOGGER, signal, "stopping"),
+        Order::Fault => tracing::info!(target: LOGGER, "stopping after a fault"),
+    }
+    if let Some(http) = http {
+        http.stop();
+    }
+    rest.iter().for_each(RestPort::drain);
+    let stopped = server.stop();
+    if let Some(rest) = rest {
+        rest.stop();
+    }
+    match stopped {
+        Ok(()) => say("stopped: all data is safe on disk"),
+        Err(left @ StopError::Unrecovered(_)) => {
+            say(&format!("stopped: {left}; the next start goes on"))
+        }
+        Err(StopError::Cluster(fault)) => return Err(ServeError::Left(fault)),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}

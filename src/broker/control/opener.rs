@@ -55,9 +55,10 @@ async fn open_queued<F>(broker: &Rc<BrokerShard>, open: fn(Rc<BrokerShard>, Id) 
 where
     F: Future<Output = ()> + 'static,
 {
-    let most = capacity::openings_max(&broker.shared.config, broker.shared.shards);
+    let most = capacity::openings_max(broker.shared.shards);
+    let old_most = capacity::old_openings_max(&broker.shared.config, broker.shared.shards);
     loop {
-        while let Some(id) = broker.openings.next(most) {
+        while let Some(id) = broker.openings.next(most, old_most) {
             runtime::spawn(open(broker.clone(), id));
         }
         broker.engine.core.background.is_opening.set(broker.openings.running.get() != 0);

@@ -63,10 +63,15 @@ pub fn lent_files_max(shards: usize) -> usize {
 }
 
 /// Partitions that one shard opens at a time.
-pub fn openings_max(config: &ServerConfig, shards: usize) -> usize {
+pub fn openings_max(shards: usize) -> usize {
     let descriptors = limits::read().nofile.map_or(usize::MAX, usize_of);
-    let most = config.memory.limit(MemoryUse::Openings, OPENINGS_MAX);
-    ((descriptors / OPENING_SHARE).min(most) / shards).max(OPENINGS_MIN)
+    ((descriptors / OPENING_SHARE).min(OPENINGS_MAX) / shards).max(OPENINGS_MIN)
+}
+
+/// Partitions with files that one shard opens at a time, which the memory budget may limit.
+pub fn old_openings_max(config: &ServerConfig, shards: usize) -> usize {
+    let share = config.memory.limit(MemoryUse::Openings, OPENINGS_MAX) / shards;
+    share.clamp(OPENINGS_MIN, openings_max(shards))
 }
 
 /// Sealed segments whose files one shard may keep open.

@@ -119,18 +119,21 @@ impl Openings {
         self.changed.notify_one();
     }
 
-    pub(crate) fn next(&self, most: usize) -> Option<Id> {
+    /// The next partition to open, while fewer than `most` are running. One that may have files
+    /// needs memory for their indexes, and waits until fewer than `old_most` are.
+    pub(crate) fn next(&self, most: usize, old_most: usize) -> Option<Id> {
         let (running, mut pending) = (self.running.get(), self.pending.borrow_mut());
         for (priority, queue) in self.queues.borrow_mut().iter_mut() {
-            let room = match priority {
+            let room = |most: usize| match priority {
                 Priority::Asked => most,
                 // Long recoveries leave room for whoever is asked for.
                 Priority::Due => most * 3 / 4,
                 Priority::Upkeep => 1,
             };
-            while running < room
-                && let Some(id) = queue.pop_front()
+            while let Some(&id) = queue.front()
+                && (running < room(old_most) || (running < room(most) && !self.is_old(id)))
             {
+                queue.pop_front();
                 if let Some(it) = pending.get_mut(&id).filter(|it| !it.is_begun) {
                     it.is_begun = true;
                     self.running.set(running + 1);

@@ -159,6 +159,7 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
     let broker = cgroup.around(Launch::new("auto")).start();
     let mut client = broker.connect();
     client.create("topic", PARTITIONS, &[]);
+    wait::until("all partitions are made", || broker.gauge("partitions_unopened") == 0);
     let mut request = fetch_request("topic", 0, 0, 1000).with_min_bytes(1).with_max_wait_ms(50_000);
     let wanted = &mut request.topics[0].partitions;
     *wanted = (0..PARTITIONS).map(|index| wanted[0].clone().with_partition(index)).collect();

@@ -224,6 +224,8 @@ class Chaos:
         self.bootstrap = broker.bootstrap
         self.clients, self.kills = {}, {"server": 0, "client": 0, "stuck client": 0}
         self.stop_share, self.stops = 0 if arguments.stock else arguments.stops, 0
+        # A disk that stalls for longer than a stop responds leaves other producers in doubt.
+        self.kinds = full_load.IDEMPOTENT_KINDS if arguments.memory else full_load.ALL_KINDS
 
     def spawn(self, name, main, *arguments):
         process = multiprocessing.Process(target=main, args=(self.bootstrap, *arguments))
@@ -283,7 +285,7 @@ class Chaos:
         admin = AdminClient({"bootstrap.servers": self.bootstrap, **QUIET})
         topic = lib.topic_name("full")
         admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(DRAIN_S)
-        with full_load.FullLoad(self.bootstrap, topic) as load:
+        with full_load.FullLoad(self.bootstrap, topic, self.kinds) as load:
             load.wait_for_progress()
             for _ in range(STOPS):
                 status, _ = self.broker.stop()

@@ -24,6 +24,7 @@ from confluent_kafka import (
 )
 
 JAVA, IDEMPOTENT, PLAIN = "java", "idempotent", "plain"
+IDEMPOTENT_KINDS, ALL_KINDS = (JAVA, IDEMPOTENT), (JAVA, IDEMPOTENT, PLAIN)
 PADDING = b"x" * 1000
 # Small batches keep all five requests in flight.
 COMMON = {"acks": "all", "linger.ms": 0, "batch.size": 16384, "reconnect.backoff.max.ms": 200}
@@ -78,7 +79,7 @@ class FullLoad:
     # More lines than a pipe and a producer's buffer hold, so some have been acknowledged.
     PROGRESS = 3000
 
-    def __init__(self, bootstrap, topic, kinds=(JAVA, IDEMPOTENT, PLAIN)):
+    def __init__(self, bootstrap, topic, kinds=ALL_KINDS):
         self.bootstrap, self.topic = bootstrap, topic
         self.senders = [Sender(it, bootstrap, topic) for it in kinds]
 

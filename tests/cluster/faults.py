@@ -12,7 +12,7 @@ from collections import namedtuple
 import lib
 from admin import checked, patiently
 from cluster import LAG_MS, OFFSETS, SESSION_MS, TRANSACTIONS
-from full_load import IDEMPOTENT, JAVA, PLAIN, FullLoad
+from full_load import ALL_KINDS, IDEMPOTENT_KINDS, FullLoad
 from hosts import CLIENTS
 from nodes import Uringlog
 from workload import LARGE_ONE_IN
@@ -142,7 +142,7 @@ class Fault:
         topic = self.cluster.topic(self.first_everywhere())
         self.admin.wait_for_isr(topic)
         is_ours = all(isinstance(it, Uringlog) for it in self.cluster.brokers)
-        kinds = (JAVA, IDEMPOTENT, PLAIN) if is_ours else (JAVA, IDEMPOTENT)
+        kinds = ALL_KINDS if is_ours else IDEMPOTENT_KINDS
         with FullLoad(self.cluster.bootstrap, topic, kinds) as load:
             load.wait_for_progress()
             self.workload.hurry(1)

@@ -13,7 +13,7 @@ use uringlog::shard::runtime::{self, RuntimeKind};
 use crate::starts::append;
 use crate::support::batch::{large, now, of};
 use crate::support::files::{contents, names};
-use crate::support::process::Launch;
+use crate::support::process::{Launch, Stopped};
 use crate::support::wait;
 
 const TOPIC: &str = "events";
@@ -59,13 +59,20 @@ fn log_starts(root: &Path) -> String {
     fs::read_to_string(root.join(LOG_STARTS)).expect("it is there")
 }
 
+/// Kafka refuses a directory as long as uringlog's journals may hold records.
+fn assert_kafka_may_start(launch: &Launch) {
+    assert_eq!(names(launch.place(), |it| it.contains("RUN_uringlog_recover")), [""; 0]);
+}
+
 fn assert_refused(launch: &Launch, start: u64) {
     let broker = launch.start();
     let mut client = broker.connect();
     assert_eq!(client.list_offset(TOPIC, 0, EARLIEST).0, KAFKA_STORAGE_ERROR);
     assert_eq!(client.produce(TOPIC, 0, of(&["new"])).error_code, KAFKA_STORAGE_ERROR);
     client.accepted("local", 0, of(&["new"]));
-    let output = broker.stop().0.output;
+    let Stopped { status, output } = broker.stop().0;
+    assert!(status.success(), "{output}");
+    assert_kafka_may_start(launch);
     let cause = format!("the offsets {start} to before 4 are in tiered storage");
     assert!(output.contains(&cause), "{output}");
 }
@@ -82,6 +89,20 @@ fn a_folder_with_remote_records_stays_offline_and_unchanged() {
         }
         assert!(contents(&launch.place().join(FOLDER)) == before, "the folder has changed");
     }
+}
+
+#[test]
+fn after_a_kill_recover_hands_the_folder_back_to_kafka() {
+    let launch = tiered(&[], 0);
+    keep_only_remotely(&launch);
+    let before = contents(&launch.place().join(FOLDER));
+    let launch = launch.journal(true).start().kill();
+    let recover = launch.command(&["recover"]).arg(launch.place()).output().expect("it runs");
+    assert!(recover.status.success(), "{recover:?}");
+    assert_kafka_may_start(&launch);
+    assert!(!launch.place().join(".kafka_cleanshutdown").exists(), "the folder is not recovered");
+    assert!(contents(&launch.place().join(FOLDER)) == before, "the folder has changed");
+    assert_refused(&launch, 0);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
-use crate::broker::control::{replicas, roles};
+use crate::broker::control::{log_loader, replicas, roles};
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
 use crate::broker::files::{deletion, tiered};
@@ -349,15 +349,20 @@ pub async fn close(broker: &BrokerShard) -> Closed {
     let failed = broker.engine.close().await;
     let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
     syncs::write_checkpoints(broker, closing.collect()).await;
-    let unrecovered =
-        if 0 < pending && broker.shared.log_dir().startup_state().was_clean { 0 } else { pending };
     let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
-    let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered };
+    let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered: 0 };
+    let (log_dir, mut untouched) = (broker.shared.log_dir(), pending);
     for topic in broker.image().topics() {
         for number in topic.partitions().filter(|number| broker.owns(topic.id, *number)) {
-            let reason = broker.unopened(&(topic.name.clone(), number));
-            closed.failed.extend(reason.map(|it| format!("{}-{number}: {it}", topic.name)));
+            let key = (topic.name.clone(), number);
+            let Some(reason) = broker.unopened(&key) else { continue };
+            // A tiered folder is as Kafka has left it, and must not keep Kafka from starting.
+            match log_loader::remote_records(log_dir, &key, &topic.overrides) {
+                Ok(Some(_)) => untouched += 1,
+                Ok(None) | Err(_) => closed.failed.push(format!("{}-{number}: {reason}", key.0)),
+            }
         }
     }
+    closed.unrecovered = if log_dir.startup_state().was_clean { 0 } else { untouched };
     closed
 }

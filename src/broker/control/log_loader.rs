@@ -8,7 +8,7 @@ use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
-use crate::broker::files::tiered;
+use crate::broker::files::tiered::{self, RemoteRecords};
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::state::Shared;
 use crate::disk::plain::PlainDisk;
@@ -235,9 +235,16 @@ pub(super) fn refuse_tiered(
     key: &PartitionKey,
     configs: &Overrides,
 ) -> Result<(), LoadFailure> {
+    remote_records(log_dir, key, configs)?.map_or(Ok(()), |it| Err(it.to_string().into()))
+}
+
+pub(super) fn remote_records(
+    log_dir: &LogDir,
+    key: &PartitionKey,
+    configs: &Overrides,
+) -> Result<Option<RemoteRecords>, DirectoryError> {
     let folder = log_dir.path().join(format!("{}-{}", key.0, key.1));
-    let lines = log_dir.startup_state().checkpoints.lines(key);
-    tiered::remote_records(&folder, configs, lines)?.map_or(Ok(()), |it| Err(it.to_string().into()))
+    tiered::remote_records(&folder, configs, log_dir.startup_state().checkpoints.lines(key))
 }
 
 pub(super) fn create(

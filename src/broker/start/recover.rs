@@ -164,7 +164,11 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     let nobody = Ports::default();
     let server = Server::open(options, chosen, (directory, |_: &_| Ok(journals), None), nobody)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
-    server.stop()?;
+    match server.stop() {
+        // Only tiered folders are left unrecovered. Kafka recovers those, and can start now.
+        Ok(()) | Err(StopError::Unrecovered(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
     Ok(Recovery::Done { journals: replayed, partitions })
 }
 

@@ -21,7 +21,7 @@ use crate::broker::config::ServerConfig;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, HIGH_WATERMARKS, topic_id_in};
 use crate::broker::files::settings_record::SettingsRecord;
-use crate::broker::files::{offset_copies, unclean_shutdown};
+use crate::broker::files::{offset_copies, tiered, unclean_shutdown};
 use crate::broker::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
@@ -70,6 +70,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
     let read_checkpoints = || open().map(|it| it.checkpoints());
     let (checkpoints, keys) = (read_checkpoints()?, keys(root, |name| job.warn(left_out(name)))?);
+    check_tiered(job, &keys, &checkpoints)?;
     let has = |name: &str| root.join(name).exists();
     let mut partitions = Vec::new();
     let state = if has(clean_shutdown::FILE_NAME) && !has(journal_count::FILE_NAME) {
@@ -109,6 +110,24 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
         metadata: None,
         checkpointed: filled.collect(),
     })
+}
+
+/// The copy of a folder with remote records would pass for the whole partition.
+fn check_tiered(
+    job: &Job<'_>,
+    keys: &[PartitionKey],
+    checkpoints: &Checkpoints,
+) -> Result<(), BackupError> {
+    let root = &job.options.directory;
+    let Some(image) = super::inventory::image_in(root) else { return Ok(()) };
+    for key in keys {
+        let Some(topic) = image.topic(key.0.as_str()) else { continue };
+        let folder = folder_in(root, key);
+        if tiered::remote_records(&folder, &topic.overrides, checkpoints.lines(key))?.is_some() {
+            job.damage(format!("the first records of {} are in tiered storage", folder.display()))?;
+        }
+    }
+    Ok(())
 }
 
 fn left_out(name: &str) -> String {

@@ -128,6 +128,21 @@ fn a_repair_keeps_the_start_of_a_tiered_partition() {
 }
 
 #[test]
+fn a_backup_does_not_pass_the_local_records_off_as_all() {
+    let launch = tiered(&[], 0);
+    keep_only_remotely(&launch);
+    let outside = tempfile::tempdir().expect("a temporary directory");
+    let mut backup = launch.command(&["backup"]);
+    let backup = backup.arg(launch.place()).arg(outside.path().join("copy")).output();
+    let backup = backup.expect("it runs");
+    assert_eq!(backup.status.code(), Some(1));
+    assert!(
+        String::from_utf8_lossy(&backup.stderr).contains("are in tiered storage"),
+        "{backup:?}"
+    );
+}
+
+#[test]
 fn a_folder_with_all_records_is_served_and_stays_so_after_retention() {
     let launch = tiered(&[("retention.bytes", "1000000"), ("file.delete.delay.ms", "0")], 0);
     let broker = launch.start();

@@ -9,6 +9,7 @@
 //!
 //! All connections that are receiving can each take a frame before the budget notices, which a
 //! server with little memory can't afford. There a frame *reserves* its length before it is read.
+//! A few slow senders can then hold all of the budget, so small frames also have their own turn.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,6 +20,8 @@ use crate::units::{ByteCount, u64_of};
 
 /// Frames above are large: no batch of the default size is.
 const LARGE_BYTES: usize = 2 << 20;
+/// Frames up to this size are small, as nearly all requests but Produce are.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// The budget; cheap to clone.
 #[derive(Clone)]
@@ -36,6 +39,8 @@ struct Inner {
     overdraft: Semaphore,
     /// The same for large frames.
     large: Semaphore,
+    /// The turn of small frames, where frames reserve their length.
+    small: Semaphore,
     /// Told when bytes came free and the limit holds again.
     freed: Notify,
     /// The part of `used` that whole pipelined frames have.
@@ -63,6 +68,7 @@ impl Budget {
             used: Cell::new(0),
             overdraft: Semaphore::new(1),
             large: Semaphore::new(1),
+            small: Semaphore::new(1),
             freed: Notify::new(),
             backlog: Cell::new(0),
             drained: Notify::new(),
@@ -72,12 +78,12 @@ impl Budget {
 
     /// A charge of nothing yet, for one frame of so many bytes.
     pub fn open(&self, bytes: usize) -> Charge<'_> {
-        let is_large = LARGE_BYTES < bytes;
         Charge {
             held: self.held(),
             reserved: 0,
             permit: RefCell::new(None),
-            is_large,
+            is_large: LARGE_BYTES < bytes,
+            is_small: self.inner.reserves && bytes <= SMALL_BYTES,
             budget: self,
         }
     }
@@ -114,6 +120,7 @@ pub struct Charge<'a> {
     reserved: usize,
     permit: RefCell<Option<SemaphorePermit<'a>>>,
     is_large: bool,
+    is_small: bool,
     budget: &'a Budget,
 }
 
@@ -145,7 +152,11 @@ impl Charge<'_> {
     /// holds again. Whoever has the turn may be slow, and the others must not wait for it then.
     async fn admit(&self) {
         let inner = &self.budget.inner;
-        let turn = if self.is_large { &inner.large } else { &inner.overdraft };
+        let turn = match self {
+            Charge { is_large: true, .. } => &inner.large,
+            Charge { is_small: true, .. } => &inner.small,
+            _ => &inner.overdraft,
+        };
         while self.must_wait() {
             tokio::select! {
                 permit = turn.acquire() => {

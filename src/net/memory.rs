@@ -30,6 +30,9 @@ const SPLICED_BYTES_MAX: u64 = 8 << 20;
 const SOCKET_BUFFER_BYTES_MIN: u64 = 128 << 10;
 /// The kernel lets a socket buffer grow to about this size by itself.
 const SOCKET_BUFFER_BYTES_MAX: u64 = 4 << 20;
+/// A shard with so large a share leaves all sizes to the kernel. A size that is set ends the
+/// kernel's tuning and is capped at `net.core.rmem_max`, which slows clients that are far away.
+const SOCKET_SHARE_BYTES_AMPLE: u64 = 32 << 20;
 
 /// Bytes that the peer has no room for may take this fraction of a send buffer. Only those are left
 /// in it when a consumer stops reading.
@@ -132,7 +135,8 @@ impl SocketBuffers {
     /// so that it seldom changes.
     pub fn of(share: ByteCount, connections: usize) -> Option<SocketBuffers> {
         let bytes = (share.0 / u64_of(connections.max(1))).max(SOCKET_BUFFER_BYTES_MIN);
-        (bytes < SOCKET_BUFFER_BYTES_MAX).then(|| SocketBuffers(1 << bytes.ilog2()))
+        let is_short = share.0 < SOCKET_SHARE_BYTES_AMPLE && bytes < SOCKET_BUFFER_BYTES_MAX;
+        is_short.then(|| SocketBuffers(1 << bytes.ilog2()))
     }
 
     /// Gives both buffers of a socket this size.

@@ -32,7 +32,7 @@ fn affected(paths: &str) -> String {
 fn a_change_selects_the_tests_that_it_can_affect() {
     assert_eq!(affected("CHANGELOG.md\n"), "");
     assert_eq!(affected("tests/cluster/admin.py\n"), "cluster python");
-    assert_eq!(affected("src/cli/topic.rs\n"), "commands docs lib lint memory server");
+    assert_eq!(affected("src/cli/topic.rs\n"), "commands docs harness lib lint memory server");
     assert_eq!(affected("docs/tour.md\ntests/log/ring.rs\n"), "commands docs lint log");
 }
 

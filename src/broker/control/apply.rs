@@ -141,8 +141,37 @@ impl BrokerShard {
     fn show_with_listeners(&self, image: Arc<Image>) {
         if self.shard == 0 {
             self.shared.listeners.show(image.settings().clone());
+            self.warn_of_unreachable_batch_limits(&image);
         }
         self.show(image);
+    }
+
+    /// A request limit that the memory budget has lowered closes the connections that bring the
+    /// largest batches of a topic, so the operator hears of it when that topic is new or changes.
+    fn warn_of_unreachable_batch_limits(&self, image: &Image) {
+        const LIMIT: &str = "socket.request.max.bytes";
+        let (config, before) = (&self.shared.config, self.image());
+        if config.fitted_to_memory().all(|(name, _)| name != LIMIT) {
+            return;
+        }
+        let has_new_defaults = !Arc::ptr_eq(before.settings(), image.settings());
+        let is_changed = |topic: &&Arc<Topic>| {
+            has_new_defaults
+                || before.topic_by_id(topic.id).is_none_or(|it| it.overrides != topic.overrides)
+        };
+        let is_above =
+            |it: &&Arc<Topic>| config.request_bytes_max < self.config_of(it).batch_bytes_max;
+        let mut topics = image.topics().filter(is_changed).filter(is_above);
+        if let Some(first) = topics.next() {
+            tracing::warn!(
+                "max.message.bytes of topic {} and of {} more is above the largest request of {} \
+                 bytes, which the memory budget has set: a larger batch closes its connection. \
+                 Give the server more memory, or set {LIMIT}",
+                first.name,
+                topics.count(),
+                config.request_bytes_max.0
+            );
+        }
     }
 
     /// Makes the partitions that are new in the image. Those of the first image are only noted.

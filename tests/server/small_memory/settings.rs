@@ -9,6 +9,7 @@ use crate::support::batch::large;
 use crate::support::cgroup::Cgroup;
 use crate::support::client::{Outcome, PRODUCE, encode, produce_request, text};
 use crate::support::process::{Broker, Launch};
+use crate::support::wait;
 
 const BROKER_RESOURCE: i8 = 4;
 const REQUEST: &str = "socket.request.max.bytes";
@@ -96,4 +97,30 @@ fn given_settings_are_obeyed_and_named_if_they_exceed_the_limit() {
     let mut client = broker.connect();
     client.create("topic", 1, &[("max.message.bytes", "30000000")]);
     assert_eq!(client.accepted("topic", 0, large(1, 20 * MIB)), 0);
+}
+
+#[test]
+fn a_topic_whose_batches_may_exceed_the_largest_request_is_named() {
+    let broker = Launch::new("auto").set(&format!("{BUDGET}={}", 128 * MIB)).start();
+    broker.connect().create("fitting", 1, &[("max.message.bytes", "8000000")]);
+    broker.connect().create("videos", 1, &[("max.message.bytes", "20000000")]);
+    let said = "max.message.bytes of topic videos and of 0 more is above the largest request";
+    wait::until("the topic is named", || broker.output().contains(said));
+    assert!(!broker.output().contains("of topic fitting"), "{}", broker.output());
+}
+
+#[test]
+fn slow_senders_that_hold_the_budget_hold_no_small_request_up() {
+    let broker = Launch::new("auto").set(&format!("{BUDGET}={}", 64 * MIB)).start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    let request = encode(&produce_request("topic", 0, large(1, 1_000_000).into(), -1), PRODUCE, 1);
+    let mut senders = Vec::from_iter((0..8).map(|_| broker.connect()));
+    for sender in &mut senders {
+        sender.send(&request[..1_000]).expect("the server reads");
+    }
+    wait::until("senders wait for memory", || 0 < broker.gauge("memory_waiting_requests"));
+    assert_eq!(client.accepted("topic", 0, large(2, 2_000)), 0);
+    // Stalled senders are closed after a while, which would have freed the budget too.
+    assert_eq!(broker.count("connections_closed"), broker.count("connections_opened") - 9);
 }

@@ -53,8 +53,11 @@ pub enum Regression {
     /// A replica has the records, and does not know yet that they are committed.
     #[error("{0} has not caught up with its leader; try again when it has")]
     Lagging(String),
-    /// An old copy has given out the offsets again.
-    #[error("{0} has other records at offset {1} than the backup: the source is an old copy")]
+    /// The source has given out the offsets again.
+    #[error(
+        "{0} has other records at offset {1} than the backup: the source has lost records, or is \
+         an old copy, and has given out their offsets again"
+    )]
     Diverged(String, u64),
     /// The source was restored from an older backup.
     #[error("the source was restored from an older backup, in which {0} ended at offset {1}")]
@@ -122,9 +125,36 @@ impl Inventory {
         let named = PartitionDirectory::parse(name).ok()?;
         self.image.as_ref()?.topic(named.topic.as_str())?.registration(named.partition)
     }
+
+    /// A server that was killed in its first pass of compaction has noted nothing of that pass.
+    fn has_compact_policy(&self, name: &str) -> bool {
+        let topic = PartitionDirectory::parse(name).ok().zip(self.image.as_ref());
+        let topic = topic.and_then(|(named, image)| image.topic(named.topic.as_str()));
+        let policy = topic.and_then(|it| it.overrides.get("cleanup.policy"));
+        policy.is_some_and(|it| it.contains("compact"))
+    }
+
+    /// The names and ids of the topics that have a folder.
+    fn topics(&self) -> BTreeMap<String, Option<&str>> {
+        let topics = self.logs.iter().filter_map(|(name, log)| {
+            Some((PartitionDirectory::parse(name).ok()?.topic.to_string(), log.topic_id.as_deref()))
+        });
+        topics.filter(|(name, _)| name != CLUSTER_METADATA).collect()
+    }
 }
 
 impl Comparison<'_> {
+    /// The topics that only the previous backup has. After a snapshot of the source's metadata log,
+    /// nothing tells a deleted topic from one that an old copy never had.
+    pub fn dropped_topics(&self) -> Vec<String> {
+        let kept = self.next.topics();
+        let mut dropped = self.previous.topics();
+        dropped.retain(|name, id| {
+            kept.get(name).is_none_or(|now| now.is_some() && id.is_some() && *now != *id)
+        });
+        dropped.into_keys().collect()
+    }
+
     /// All that speaks against replacing the previous backup.
     pub fn regressions(&self) -> Vec<Regression> {
         let mut found = Vec::from_iter(self.of_cluster_metadata());
@@ -198,7 +228,9 @@ impl Comparison<'_> {
                 Some(Regression::RestoredFromOlder(own(), end))
             }
             Overlap::Unknown | Overlap::Continues => {
-                new_hole(before, now, observed).map(|it| Regression::Hole(own(), it))
+                let is_compacted = observed.is_compacted || self.next.has_compact_policy(name);
+                let observed = Observed { is_compacted, ..*observed };
+                new_hole(before, now, &observed).map(|it| Regression::Hole(own(), it))
             }
         }
     }
@@ -270,11 +302,10 @@ fn new_hole(before: &Log, now: &Log, observed: &Observed) -> Option<Range<u64>> 
     let offsets = |it: &Loss| Some(it.from?.0..it.to?.0);
     let repaired = now.losses.iter().skip(observed.reported_losses);
     let repaired = repaired.filter(|it| it.kind == LossKind::Quarantined).filter_map(offsets);
-    // Compaction may leave a gap too, but only after a file that it has written.
-    let is_unchanged = |piece: &Piece| before.pieces.iter().any(|it| it.origin == piece.origin);
+    // Compaction leaves gaps too. A log keeps its first dirty offset when its policy changes.
     let is_whole = !observed.is_compacted && now.losses.len() == observed.reported_losses;
     let gaps = now.pieces.windows(2).filter(|pair| is_whole && pair[0].next < pair[1].base);
-    let gaps = gaps.filter(|pair| is_unchanged(&pair[0])).map(|pair| pair[0].next..pair[1].base);
+    let gaps = gaps.map(|pair| pair[0].next..pair[1].base);
     let meet = |one: &Range<u64>, other: Range<u64>| one.start < other.end && other.start < one.end;
     repaired.chain(gaps).find(|hole| {
         before.pieces.iter().any(|it| meet(hole, it.base..it.next))

@@ -277,6 +277,9 @@ fn work_folder(path: &Path) -> PathBuf {
 
 /// Whether a server or a backup gives this name to something at the root.
 pub fn is_own(name: &str) -> bool {
+    if name.starts_with(journal_count::SETTINGS_MARKER_NAME) {
+        return true;
+    }
     let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
     let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
     OWN_NAMES.contains(&name) || ROOT_NAMES.contains(&name) || journal::shard_of(journal).is_some()

@@ -11,6 +11,7 @@ use super::error::BackupError;
 use super::manifest::{Entry, Manifest};
 use super::overlap::{self, Overlap};
 use super::{Job, files};
+use crate::broker::config::is_secret;
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::member;
 use crate::broker::metadata::image::Image;
@@ -30,7 +31,7 @@ pub struct Staged {
     pub checkpointed: BTreeSet<String>,
 }
 
-/// Compares the new backup with the previous one, if there is one.
+/// Compares the new backup with the previous one, if there is one, and warns of dropped topics.
 pub fn regressions(job: &Job<'_>, staged: Staged) -> Result<Vec<Regression>, BackupError> {
     let Staged { manifest, mut observed, checkpointed } = staged;
     let (destination, node) = (job.destination, job.identity.node_id);
@@ -55,7 +56,22 @@ pub fn regressions(job: &Job<'_>, staged: Staged) -> Result<Vec<Regression>, Bac
         |it: &&Manifest| lineage.is_some_and(|own| own.restored_ms != Some(it.time_ms));
     let restored_from = job.restored_from.filter(is_earlier);
     let (previous, next, observed, checkpointed) = (&previous, &next, &observed, &checkpointed);
-    Ok(Comparison { previous, next, observed, checkpointed, restored_from }.regressions())
+    let comparison = Comparison { previous, next, observed, checkpointed, restored_from };
+    for topic in comparison.dropped_topics() {
+        job.warn(format!(
+            "topic {topic} of the previous backup is dropped: the source has deleted it, has moved \
+             it to other brokers, or is an old copy that never had it"
+        ));
+    }
+    Ok(comparison.regressions())
+}
+
+/// The names of the passwords and keys that were set at run time, and so are in the metadata log.
+pub fn secrets_in(root: &Path) -> BTreeSet<String> {
+    let Some(image) = image_in(root) else { return BTreeSet::new() };
+    let settings = image.settings();
+    let names = settings.resources().filter_map(|it| settings.configs(it)).flat_map(|it| it.keys());
+    names.filter(|it| is_secret(it)).cloned().collect()
 }
 
 /// The image of a backup's metadata log; `None` if that is absent or can't be read.

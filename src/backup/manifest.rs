@@ -1,6 +1,6 @@
 //! `uringlog-backup.json`: marks a directory as a backup, and says where its segments came from.
-//! No server reads it. The next run reuses no segment on its word alone. A restored directory keeps
-//! the file, which then says where its logs ended at the restore.
+//! A server reads only `settings_crc`. The next run reuses no segment on its word alone. A restored
+//! directory keeps the file, which then says where its logs ended at the restore.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,6 +26,8 @@ pub struct Manifest {
     pub time_ms: i64,
     /// `None` from an earlier release.
     pub source: Option<Lineage>,
+    /// The checksum of the backup's `uringlog-settings.json`; `None` from an earlier release.
+    pub settings_crc: Option<u32>,
     /// By the name of the folder.
     pub partitions: BTreeMap<String, Entry>,
 }
@@ -81,7 +83,14 @@ pub struct Piece {
 impl Manifest {
     pub fn new(cluster_id: &str, time: Timestamp, source: Lineage) -> Manifest {
         let (cluster_id, partitions) = (cluster_id.to_owned(), BTreeMap::new());
-        Manifest { version: VERSION, cluster_id, time_ms: time.0, source: Some(source), partitions }
+        Manifest {
+            version: VERSION,
+            cluster_id,
+            time_ms: time.0,
+            source: Some(source),
+            settings_crc: None,
+            partitions,
+        }
     }
 
     /// `None` if it is damaged.

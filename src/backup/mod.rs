@@ -230,7 +230,7 @@ impl Job<'_> {
             None => stopped::open(self, &pool)?,
         };
         let Source { state, time, partitions, root_files, metadata, checkpointed } = source;
-        self.record_settings()?;
+        let settings = self.settings();
         partitions.iter().try_for_each(|it| self.destination.refuse_inside(&it.folder))?;
         let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
         if state == SourceState::Running
@@ -258,7 +258,10 @@ impl Job<'_> {
         let closed = in_parallel(folders, |it| folder::close(self, it))?;
         let partitions = closed.len() + usize::from(metadata.is_some());
         metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(self, name, bytes))?;
-        let (locked, staged) = self.finish_root(&root_files, closed, time)?;
+        self.write_settings(&settings)?;
+        let (locked, staged) =
+            self.finish_root(&root_files, closed, self.manifest(time, &settings))?;
+        self.warn_of_secrets();
         let regressions = inventory::regressions(self, Staged { checkpointed, ..staged })?;
         let accepted = accept(self.options, self.destination, regressions)?;
         accepted.into_iter().for_each(|it| self.warn(it));
@@ -277,10 +280,9 @@ impl Job<'_> {
         Ok((summary, locked))
     }
 
-    /// Gives the new backup the settings of the source's server.
-    fn record_settings(&self) -> Result<(), BackupError> {
-        let (root, stage) = (&self.options.directory, self.destination.stage());
-        let found = SettingsRecord::read(root).unwrap_or_else(|unreadable| {
+    /// The settings of the source's last server, as the new backup records them.
+    fn settings(&self) -> SettingsRecord {
+        let found = SettingsRecord::read(&self.options.directory).unwrap_or_else(|unreadable| {
             self.warn(unreadable.to_string());
             None
         });
@@ -292,10 +294,36 @@ impl Job<'_> {
                     .to_owned(),
             );
         }
-        record.write(&stage)?;
+        record
+    }
+
+    fn write_settings(&self, settings: &SettingsRecord) -> Result<(), BackupError> {
+        let (root, stage) = (&self.options.directory, self.destination.stage());
         let access = root.metadata().map_err(failed("read", root))?;
-        files::share(&stage.join(settings_record::FILE_NAME), &access);
+        settings.write(&stage)?;
+        settings_record::NAMES.iter().for_each(|it| files::share(&stage.join(it), &access));
         Ok(())
+    }
+
+    /// The metadata log is copied batch for batch, and a restored server needs these values.
+    fn warn_of_secrets(&self) {
+        for name in inventory::secrets_in(&self.destination.stage()) {
+            self.warn(format!(
+                "{name} was set at run time, so the backup's metadata log has its value in clear \
+                 text; protect the backup as you do the server's configuration"
+            ));
+        }
+    }
+
+    /// The new backup's manifest, still without partitions.
+    fn manifest(&self, time: Timestamp, settings: &SettingsRecord) -> Manifest {
+        let lineage = Lineage {
+            has_directory_id: self.identity.directory_id.is_some(),
+            restored_ms: self.restored_from.map(|it| it.time_ms),
+        };
+        let mut manifest = Manifest::new(&self.identity.cluster_id, time, lineage);
+        manifest.settings_crc = Some(settings.checksum());
+        manifest
     }
 
     /// Writes what a clean stop leaves at the root, and the manifest.
@@ -303,15 +331,10 @@ impl Job<'_> {
         &self,
         root_files: &[source::SmallFile],
         closed: Vec<folder::Closed>,
-        time: Timestamp,
+        mut manifest: Manifest,
     ) -> Result<(DataDirectory, Staged), BackupError> {
         let (stage, mut reports) = (self.destination.stage(), Vec::new());
         root_files.iter().try_for_each(|it| it.write_to(&stage))?;
-        let lineage = Lineage {
-            has_directory_id: self.identity.directory_id.is_some(),
-            restored_ms: self.restored_from.map(|it| it.time_ms),
-        };
-        let mut manifest = Manifest::new(&self.identity.cluster_id, time, lineage);
         let mut all_observed = BTreeMap::new();
         for folder::Closed { name, entry, observed, report } in closed {
             all_observed.insert(name.clone(), observed);

@@ -6,6 +6,9 @@ pub const FILE_NAME: &str = "commit-journals";
 /// An empty folder beside it, while acknowledged records may be in the journals alone. Kafka does
 /// not read journals. It refuses to start on a folder that is no partition, and prints its name.
 pub const KAFKA_GUARD_NAME: &str = "RUN_uringlog_recover_BEFORE_STARTING_KAFKA";
+/// The file that says that `uringlog-settings.json` is the last server's. Releases that record no
+/// settings take it for the leftover of a journal, and remove it when they start.
+pub const SETTINGS_MARKER_NAME: &str = "uringlog-settings.journal.tmp";
 /// A longer file is none of ours.
 pub const BYTES_MAX: u64 = 64;
 

@@ -305,7 +305,9 @@ fn a_disk_without_room_for_the_journal_makes_the_server_do_without() {
         let broker = launch.clone().wrapped(mount.wrapper()).start();
         assert_does_without(&broker);
         assert!(broker.output().contains("space"), "{}", broker.output());
-        let left = names(&mount.outside("data"), |name| name.contains("journal"));
+        let left = names(&mount.outside("data"), |name| {
+            name.contains("journal") && !name.starts_with("uringlog-settings.")
+        });
         assert_eq!(left, [""; 0], "{engine}: nothing of it takes space");
     }
 }

@@ -34,8 +34,13 @@ pub use error::RestoreError;
 use target::Target;
 
 /// Files at the root that are not copied as they are.
-const NOT_COPIED: [&str; 4] =
-    [LOCK_FILE, properties::FILE_NAME, settings_record::FILE_NAME, "uringlog-reserve"];
+const NOT_COPIED: [&str; 5] = [
+    LOCK_FILE,
+    properties::FILE_NAME,
+    settings_record::FILE_NAME,
+    journal_count::SETTINGS_MARKER_NAME,
+    "uringlog-reserve",
+];
 
 /// What the command line says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -101,22 +106,27 @@ pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let job = Job { options, manifest: manifest.as_ref().filter(|_| sign.is_none()), meter };
     job.meter.say("verifying the backup");
     let mut damage = [job.missing(), job.findings(&listing)?].concat();
-    let settings = SettingsRecord::read(root).unwrap_or_else(|unreadable| {
-        damage.push(unreadable.to_string());
-        None
-    });
+    let found = SettingsRecord::read(root);
+    damage.extend(found.as_ref().err().map(ToString::to_string));
     damage.extend(manifest.is_none().then(|| format!("{} is damaged", manifest::FILE_NAME)));
     job.refuse(&damage)?;
-    let (settings, unfinished) = (SettingsRecord::of_backup(settings), target.begin()?);
+    let settings = SettingsRecord::of_backup(found.clone().ok().flatten());
+    let unfinished = target.begin()?;
     damage.extend(job.copy(&listing, unfinished.path())?);
     job.refuse(&damage)?;
+    // A server that has run on the backup has changed the settings. Lost ones keep their checksum,
+    // so that the first start is refused.
+    let time = manifest.as_ref().map(|it| Timestamp(it.time_ms));
+    if let Some(manifest) = manifest.filter(|_| sign.is_some() && found.is_ok()) {
+        unfinished.renew_manifest(manifest, &settings)?;
+    }
     unfinished.finish(&settings)?;
     let mut warnings = [damage, listing.left_out].concat();
     warnings.extend(sign.map(|it| {
         format!("a server has run on the backup ({it}); what it has written is restored too")
     }));
     Ok(Restored {
-        time: manifest.as_ref().map(|it| Timestamp(it.time_ms)),
+        time,
         is_member: member::is_member(root),
         partitions: listing.folders.len(),
         bytes: listing.bytes,

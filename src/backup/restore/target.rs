@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::RestoreError;
 use crate::backup::error::{BackupError, failed};
+use crate::backup::manifest::{self, Manifest};
 use crate::backup::{destination, files};
 use crate::broker::files::directory::sync_directory;
 use crate::broker::files::settings_record::{self, SettingsRecord};
@@ -114,6 +115,18 @@ impl Unfinished<'_> {
         &self.target.path
     }
 
+    /// Replaces the copied manifest by one that has the checksum of these settings.
+    pub fn renew_manifest(
+        &self,
+        mut manifest: Manifest,
+        settings: &SettingsRecord,
+    ) -> Result<(), BackupError> {
+        manifest.settings_crc = Some(settings.checksum());
+        manifest.write(self.path())?;
+        files::share(&self.path().join(manifest::FILE_NAME), &self.access);
+        Ok(())
+    }
+
     /// Puts the backup's `meta.properties` in the place of the placeholder, durably.
     pub fn finish(mut self, settings: &SettingsRecord) -> Result<(), BackupError> {
         let (path, name) = (self.target.path.clone(), properties::FILE_NAME);
@@ -123,7 +136,7 @@ impl Unfinished<'_> {
         files::copy(&self.target.backup.join(name), &temporary)?;
         // This syncs the directory, and with it the names of all that was copied.
         settings.write(&path)?;
-        files::share(&path.join(settings_record::FILE_NAME), &self.access);
+        settings_record::NAMES.iter().for_each(|it| files::share(&path.join(it), &self.access));
         files::give(&path.join(LOCK_FILE), &self.access);
         fs::rename(&temporary, path.join(name)).map_err(failed("write to", &path))?;
         self.is_finished = true;

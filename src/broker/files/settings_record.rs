@@ -7,6 +7,11 @@
 //! ```
 //!
 //! `crc` is the CRC-32C of `settings`, written without blanks and with its keys sorted.
+//!
+//! The file outlasts a program that ignores it, so it counts only beside its *marker*,
+//! [`SETTINGS_MARKER_NAME`]. An earlier release removes the marker when it starts. Kafka leaves it,
+//! but writes a new epoch to `quorum-state`, whose checksum the marker has. In a backup the
+//! manifest has the `crc` too, because an earlier release's `backup` keeps both files.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -17,10 +22,17 @@ use serde_json::{Value, json};
 
 use crate::broker::config::{Access, Retention};
 use crate::broker::files::directory::{DirectoryError, replace};
+use crate::broker::files::member::BACKUP_MANIFEST_NAME;
+use crate::broker::files::unclean_shutdown;
+use crate::format::journal_count::SETTINGS_MARKER_NAME;
+use crate::format::names::CLUSTER_METADATA;
 use crate::format::text;
 
 /// Name of the file.
 pub const FILE_NAME: &str = "uringlog-settings.json";
+
+/// Names of the file and of its marker.
+pub const NAMES: [&str; 2] = [FILE_NAME, SETTINGS_MARKER_NAME];
 
 const VERSION: u64 = 1;
 
@@ -47,22 +59,49 @@ pub struct SettingsRecord {
     pub access: Option<Access>,
 }
 
-/// Why a file that is there says nothing.
+/// Why a file that is there, or should be, says nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{FILE_NAME} cannot be read: {0}")]
 pub struct Unreadable(String);
 
 impl SettingsRecord {
-    /// Reads the file; `None` if there is none.
+    /// Reads the file; `None` if there is none. The record has no settings unless they are
+    /// provably the last server's.
     ///
     /// # Errors
-    /// The file can't be read, is damaged, or has a later version.
+    /// The file can't be read, is damaged, has a later version, or is not the one that the
+    /// directory's manifest names.
     pub fn read(root: &Path) -> Result<Option<SettingsRecord>, Unreadable> {
-        match fs::read(root.join(FILE_NAME)) {
-            Ok(bytes) => SettingsRecord::parse(&bytes).map(Some),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Unreadable(error.to_string())),
-        }
+        let listed = Listed::in_manifest(root);
+        let (record, crc) = match fs::read(root.join(FILE_NAME)) {
+            Ok(bytes) => SettingsRecord::parse(&bytes)?,
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(Unreadable(error.to_string()));
+            }
+            Err(_) if listed.is_some_and(|it| it.settings_crc.is_some()) => {
+                return Err(Unreadable("the backup had it, and it is missing".to_owned()));
+            }
+            Err(_) => return Ok(None),
+        };
+        let is_backup = record.data == Provenance::Backup;
+        let is_current = match listed.filter(|_| is_backup).map(|it| it.settings_crc) {
+            Some(None) => false,
+            Some(Some(listed)) if listed != crc => {
+                return Err(Unreadable("it is not the one that the backup had".to_owned()));
+            }
+            // A copy of a backup may have skipped the marker, and must not start open for that.
+            _ if is_backup && !root.join(SETTINGS_MARKER_NAME).exists() => {
+                !root.join(unclean_shutdown::FILE_NAME).exists()
+            }
+            _ => is_marked(root),
+        };
+        let unrecorded = SettingsRecord { data: record.data, retention: None, access: None };
+        Ok(Some(if is_current { record } else { unrecorded }))
+    }
+
+    /// The `crc` that the file gets.
+    pub fn checksum(&self) -> u32 {
+        checksum(&json!(self))
     }
 
     /// The record that a backup, or a copy of one, gets from that of its source.
@@ -71,28 +110,58 @@ impl SettingsRecord {
         SettingsRecord { data: Provenance::Backup, retention, access }
     }
 
-    /// Replaces the file, durably.
+    /// Replaces the file and then its marker, durably.
     ///
     /// # Errors
-    /// The file can't be written; the old one is still there.
+    /// One of them can't be written; the old one is still there.
     pub fn write(&self, root: &Path) -> Result<(), DirectoryError> {
         let settings = json!(self);
         let file = json!({"version": VERSION, "crc": checksum(&settings), "settings": settings});
-        replace(&root.join(FILE_NAME), format!("{file:#}\n").as_bytes())
+        replace(&root.join(FILE_NAME), format!("{file:#}\n").as_bytes())?;
+        match is_marked(root) {
+            true => Ok(()),
+            false => replace(&root.join(SETTINGS_MARKER_NAME), marker(root).as_bytes()),
+        }
     }
 
-    fn parse(bytes: &[u8]) -> Result<SettingsRecord, Unreadable> {
+    /// Returns the `crc` too.
+    fn parse(bytes: &[u8]) -> Result<(SettingsRecord, u32), Unreadable> {
         let damaged = || Unreadable("it is damaged".to_owned());
         let file = text::of(bytes).and_then(|it| serde_json::from_str::<Value>(it).ok());
         let file = file.ok_or_else(damaged)?;
         if file["version"].as_u64().is_some_and(|it| VERSION < it) {
             return Err(Unreadable("a newer uringlog wrote it".to_owned()));
         }
-        if file["crc"] != checksum(&file["settings"]) {
+        let crc = checksum(&file["settings"]);
+        if file["crc"] != crc {
             return Err(damaged());
         }
-        SettingsRecord::deserialize(&file["settings"]).map_err(|_| damaged())
+        SettingsRecord::deserialize(&file["settings"]).map(|it| (it, crc)).map_err(|_| damaged())
     }
+}
+
+/// The part of a backup's manifest that is about this file.
+#[derive(Deserialize, Clone, Copy)]
+struct Listed {
+    settings_crc: Option<u32>,
+}
+
+impl Listed {
+    /// `None` if there is no manifest, or a damaged one.
+    fn in_manifest(root: &Path) -> Option<Listed> {
+        serde_json::from_slice(&fs::read(root.join(BACKUP_MANIFEST_NAME)).ok()?).ok()
+    }
+}
+
+/// The text that the marker has until Kafka runs on the directory.
+fn marker(root: &Path) -> String {
+    let state = fs::read(root.join(format!("{CLUSTER_METADATA}-0/quorum-state")));
+    format!("{:08x}\n", crc32c::crc32c(&state.unwrap_or_default()))
+}
+
+fn is_marked(root: &Path) -> bool {
+    let found = fs::read(root.join(SETTINGS_MARKER_NAME)).unwrap_or_default();
+    text::of(&found).is_some_and(|it| it.trim() == marker(root).trim())
 }
 
 fn checksum(settings: &Value) -> u32 {

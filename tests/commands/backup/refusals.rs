@@ -283,3 +283,70 @@ fn what_the_recovery_of_a_killed_servers_copy_appends_is_no_reason_to_refuse() {
     let _server = place.serve("data");
     place.back_up("");
 }
+
+#[test]
+fn a_copied_or_restored_source_that_lacks_a_middle_segment_is_refused() {
+    let place = Place::new();
+    place.stop(with_segments(&place), "data");
+    place.back_up("");
+    place.say("restore copy restored").fine();
+    let middle = "t-0/00000000000000000020";
+    for source in ["data", "restored"] {
+        for damage in [format!("rm {middle}.*"), format!("truncate -s 0 {middle}.log")] {
+            place.shell(&format!("rm -rf worse; cp -a {source} worse; cd worse; {damage}"));
+            place.refuses("worse", "t-0 lacks offsets 20 to before 40");
+        }
+    }
+}
+
+#[test]
+fn the_gaps_of_a_topic_that_was_compacted_earlier_are_no_reason_to_refuse() {
+    let place = Place::new();
+    let server = place.serve(&format!("data {QUICK}"));
+    server.fine("topic create t --partitions 1 --config internal.segment.bytes=3000");
+    for keys in [["a", "b"], ["x", "y"], ["x", "y"], ["v", "w"]] {
+        let input = keys.map(|key| format!("{key}:{}", lines(key, 1))).concat();
+        server.feed("produce t -K :", input.as_bytes());
+    }
+    place.back_up("");
+    server.fine("config set topic/t cleanup.policy=compact min.cleanable.dirty.ratio=0");
+    wait_until("compaction", || server.fine("consume t").lines().count() == 6);
+    let checkpoint = place.path("data/cleaner-offset-checkpoint");
+    wait_until("its end", || fs::read_to_string(&checkpoint).is_ok_and(|it| it.contains("t 0 6")));
+    server.fine("config set topic/t cleanup.policy=delete");
+    place.stop(server, "data");
+    place.stop(place.serve("data"), "data");
+    place.shell("cp -a copy before; cp -a data moved");
+    place.say("backup moved before").fine();
+    let _server = place.serve("data");
+    place.back_up("");
+    assert_eq!(place.restored().lines().count(), 6);
+}
+
+#[test]
+fn each_topic_that_the_new_backup_drops_is_named_once() {
+    let place = Place::new();
+    let server = place.filled(1);
+    server.fine("topic create gone anew --partitions 2");
+    place.back_up("");
+    server.fine("topic delete gone anew");
+    server.fine("topic create anew --partitions 2");
+    let said = place.say("backup data copy --quiet");
+    for (topic, count) in [("gone", 1), ("anew", 1), ("t", 0)] {
+        let warning = format!("topic {topic} of the previous backup is dropped");
+        assert_eq!(said.err.matches(&warning).count(), count, "{said:?}");
+    }
+    said.fine();
+    assert_eq!(place.back_up("")["warnings"], serde_json::json!([]));
+}
+
+#[test]
+fn offsets_that_were_given_out_again_after_a_loss_are_not_blamed_on_an_old_copy_alone() {
+    let place = Place::new();
+    place.stop(place.filled(2), "data");
+    place.back_up("");
+    place.shell("rm -r data/t-0");
+    let server = place.serve("data");
+    produce(&server, "t", &lines("b", 5));
+    place.refuses("data", "the source has lost records, or is an old copy");
+}

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
 
-use super::{Place, Running, wait_until};
+use super::{MANIFEST, Place, Running, wait_until};
 use crate::serving::Serving;
 
 const QUICK: &str = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=20";
@@ -157,6 +157,8 @@ fn settings_of_version_1_are_read_however_they_were_saved_unless_they_are_damage
     place.unpack_released_backup();
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/settings-1");
     let sample = fs::read_to_string(sample.join(SETTINGS)).expect("it is there");
+    let crc = serde_json::from_str::<serde_json::Value>(&sample).expect("JSON")["crc"].clone();
+    place.shell(&format!("sed -i 's/^{{/{{\"settings_crc\":{crc},/' copy/{MANIFEST}"));
     let save = |text: &str| fs::write(place.path("copy").join(SETTINGS), text).expect("ours");
     for saved in [sample.clone(), format!("\u{feff}{}", sample.replace('\n', "\r\n"))] {
         save(&saved);
@@ -169,4 +171,73 @@ fn settings_of_version_1_are_read_however_they_were_saved_unless_they_are_damage
     save(&sample);
     let log = place.start("copy --allow-less-security").expect("it is allowed");
     assert!(log.contains("log.retention.ms=2592000000"), "{log}");
+}
+
+#[test]
+fn settings_count_as_not_recorded_after_another_program_has_served_the_directory() {
+    let place = Place::new();
+    let server = place.serve("data");
+    server.fine("topic create t --partitions 1");
+    produce_old(&server, "t");
+    place.stop(server, "data");
+    assert_eq!(place.back_up("")["warnings"], serde_json::json!([]));
+    place.say("restore copy restored").fine();
+    // An earlier release removes leftovers of journals when it starts; Kafka notes an election.
+    let earlier = "rm *.journal.tmp; cat /proc/sys/kernel/random/boot_id > boot-id";
+    let kafka = "echo '{\"leaderEpoch\":2}' > __cluster_metadata-0/quorum-state";
+    for (source, traces) in [("data", earlier), ("data", kafka), ("restored", earlier)] {
+        place.shell(&format!("rm -rf used copy new; cp -a {source} used; cd used; {traces}"));
+        let said = place.say("backup used copy");
+        assert!(said.err.contains("has not recorded its settings"), "{said:?}");
+        place.say("restore copy new").fine();
+        assert_eq!(left_after_retention(&place.serve(&format!("new {QUICK}"))), 2);
+        drop(place.serve("used"));
+        assert!(!place.say("backup used copy").err.contains("has not recorded"));
+    }
+}
+
+#[test]
+fn settings_that_an_earlier_releases_backup_has_left_in_place_count_as_not_recorded() {
+    let place = Place::new();
+    drop(place.serve("data"));
+    place.say("backup data newer").fine();
+    place.unpack_released_backup();
+    place.shell("cp newer/uringlog-settings.* copy");
+    place.say("restore copy new").fine();
+    for name in ["new", "copy"] {
+        assert_eq!(left_after_retention(&place.serve(&format!("{name} {QUICK}"))), 2);
+    }
+}
+
+#[test]
+fn a_backup_that_has_lost_its_settings_is_damaged_and_does_not_start_open() {
+    let place = Place::new();
+    drop(place.serve("open"));
+    place.say("backup open other").fine();
+    place.start(&format!("data {AUTHORIZER}")).expect("it starts");
+    place.back_up("");
+    for damage in [format!("rm bad/{SETTINGS}"), format!("cp other/{SETTINGS} bad")] {
+        place.shell(&format!("rm -rf bad new; cp -a copy bad; {damage}"));
+        let refusal = place.say("restore bad new").failed();
+        assert!(refusal.contains("is damaged") && refusal.contains(SETTINGS), "{refusal}");
+        place.say("restore bad new --allow-damage").fine();
+        for name in ["bad", "new"] {
+            assert!(place.start(name).expect_err(name).contains("its security is not known"));
+        }
+        place.start("new --allow-less-security").expect("it is allowed");
+        place.start("new").expect("only the first start is compared");
+    }
+    place.shell("rm copy/*.tmp");
+    assert!(place.start("copy").expect_err("it is open").contains("ACLs were enforced"));
+}
+
+#[test]
+fn a_password_that_was_set_at_run_time_is_named_and_not_shown() {
+    let place = Place::new();
+    let server = place.serve("data");
+    let name = "listener.name.plaintext.ssl.key.password";
+    server.feed("config set broker/1 --file /dev/stdin", format!("{name}=s3cret\n").as_bytes());
+    let said = place.say("backup data copy");
+    assert!(said.err.contains(&format!("{name} was set at run time")), "{said:?}");
+    assert!(!said.err.contains("s3cret") && !said.fine().contains("s3cret"));
 }

@@ -313,5 +313,6 @@ fn free_name(listed: &[Listed], name: &str) -> String {
 
 fn is_temporary(name: &str) -> bool {
     let written = name.strip_suffix(TEMPORARY_SUFFIX);
+    let written = written.filter(|_| name != journal_count::SETTINGS_MARKER_NAME);
     written.is_some_and(|it| it.ends_with(SUFFIX) || it == journal_count::FILE_NAME)
 }

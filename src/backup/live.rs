@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -110,6 +111,12 @@ pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Sourc
     socket.write_all(&[OPENED]).map_err(|it| interrupted(root, &it))?;
     while !matches!(receive(&mut input, root)?, Message::Released) {}
     let root_files = SmallFile::read_all(root, &ROOT_NAMES)?;
+    // The server keeps to its directory, while the files were opened by path.
+    let [connected, named] = [socket.peer_addr(), protocol::address(root)]
+        .map(|it| it.ok().and_then(|it| it.as_abstract_name().map(<[u8]>::to_vec)));
+    if connected != named {
+        return Err(BackupError::Changed(format!("{} is another directory now", root.display())));
+    }
     // A running server names its missing partitions itself, as offline ones.
     let (state, checkpointed) = (SourceState::Running, BTreeSet::new());
     Ok(Source { state, time, partitions, root_files, metadata, checkpointed })

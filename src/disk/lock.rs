@@ -7,7 +7,6 @@
 //! those.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -17,6 +16,8 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType};
 
+use crate::disk::dirfd::OpenDirectory;
+use crate::disk::fs::{self, File};
 use crate::format::clean_shutdown;
 
 /// The lock's file in the data directory.
@@ -34,6 +35,7 @@ pub struct DirectoryLock {
     _file: File,
     // Dropped after the file, whose closing would free the next holder's lock.
     _claim: Claim,
+    open: Option<OpenDirectory>,
 }
 
 /// An entry of [`HELD`].
@@ -71,15 +73,27 @@ impl DirectoryLock {
     /// [`LockError::Held`] at once when another process, or this one, has it.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
-        let directory = directory.canonicalize().map_err(failed)?;
-        let found = std::fs::metadata(&directory).map_err(failed)?;
+        let found = fs::metadata(directory).map_err(failed)?;
         let inode = (found.dev(), found.ino());
         if !held().insert(inode) {
-            let pid = std::process::id();
-            return Err(LockError::Held { directory, pid });
+            return Err(held_by(directory, std::process::id()));
         }
-        let claim = Claim(inode);
-        Ok(DirectoryLock { _file: lock(&directory)?, directory, _claim: claim })
+        let (claim, directory) = (Claim(inode), directory.to_owned());
+        Ok(DirectoryLock { _file: lock(&directory)?, directory, _claim: claim, open: None })
+    }
+
+    /// Opens an existing directory and takes its lock. Until the lock is dropped, the disks and
+    /// the broker reach this directory by this path, even if another directory takes its name.
+    ///
+    /// # Errors
+    /// As [`DirectoryLock::acquire`].
+    pub fn open(directory: &Path) -> Result<DirectoryLock, LockError> {
+        let failed = |error| LockError::File { directory: directory.to_owned(), error };
+        let open = OpenDirectory::new(directory).map_err(failed)?;
+        let open = open.ok_or_else(|| held_by(directory, std::process::id()))?;
+        let mut lock = DirectoryLock::acquire(directory)?;
+        lock.open.replace(open);
+        Ok(lock)
     }
 
     /// Takes away what says that the last server stopped in order, and says whether it was there:
@@ -88,8 +102,8 @@ impl DirectoryLock {
     /// # Errors
     /// When it can't be removed, or not durably.
     pub fn take_clean_marker(&self) -> io::Result<bool> {
-        match std::fs::remove_file(self.directory.join(clean_shutdown::FILE_NAME)) {
-            Ok(()) => File::open(&self.directory)?.sync_all().map(|()| true),
+        match fs::remove_file(self.directory.join(clean_shutdown::FILE_NAME)) {
+            Ok(()) => fs::open(&self.directory)?.sync_all().map(|()| true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
@@ -106,16 +120,19 @@ fn held() -> std::sync::MutexGuard<'static, BTreeSet<(u64, u64)>> {
     HELD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn held_by(directory: &Path, pid: u32) -> LockError {
+    let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+    LockError::Held { directory, pid }
+}
+
 fn lock(directory: &Path) -> Result<File, LockError> {
     let failed = |error| LockError::File { directory: directory.to_owned(), error };
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false);
-    let file = options.open(directory.join(LOCK_FILE)).map_err(failed)?;
+    let file = fs::open_with(directory.join(LOCK_FILE), &options).map_err(failed)?;
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
-        Err(Errno::ACCESS | Errno::AGAIN) => {
-            Err(LockError::Held { directory: directory.to_owned(), pid: holder(&file) })
-        }
+        Err(Errno::ACCESS | Errno::AGAIN) => Err(held_by(directory, holder(&file))),
         Err(error) => Err(failed(error.into())),
     }
 }

@@ -42,6 +42,10 @@ pub(crate) mod sparse;
 
 pub mod writeback;
 
+pub(crate) mod dirfd;
+
+pub(crate) mod fs;
+
 pub mod plain;
 
 pub mod reopening;

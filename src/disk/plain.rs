@@ -26,10 +26,11 @@ use smallvec::SmallVec;
 pub(crate) use self::listing::entry_length;
 pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};
-use crate::disk::errors;
+use crate::disk::dirfd::resolve;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::listed::Listed;
 use crate::disk::plan::{Disk, DiskError, FileId, Finished, Place, Plan, Step, StepFailure};
+use crate::disk::{errors, fs};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
 /// Most buffers that one `pwritev` takes (`IOV_MAX`).
@@ -250,17 +251,13 @@ impl PlainDisk {
             Step::Sync { file } => outcome(step, rustix::fs::fdatasync(self.file(*file)?)),
             Step::Forget { file, from } => outcome(step, forget(self.file(*file)?, *from)),
             Step::Lock { file, is_exclusive } => lock(self.file(*file)?, *is_exclusive),
-            Step::CreateDirectory { place } => {
-                outcome(step, rustix::fs::mkdir(path_of(place), Mode::from(DIRECTORY_MODE)))
-            }
-            Step::Rename { from, to } => {
-                outcome(step, rustix::fs::rename(path_of(from), path_of(to)))
-            }
+            Step::CreateDirectory { place } => outcome(step, create_directory(place)),
+            Step::Rename { from, to } => outcome(step, rename(from, to)),
             Step::SetModified { place, modified_ms } => {
                 outcome(step, set_modified(&path_of(place), *modified_ms))
             }
-            Step::Remove { place } => outcome(step, rustix::fs::unlink(path_of(place))),
-            Step::RemoveDirectory { place } => outcome(step, rustix::fs::rmdir(path_of(place))),
+            Step::Remove { place } => outcome(step, unlink(place, AtFlags::empty())),
+            Step::RemoveDirectory { place } => outcome(step, unlink(place, AtFlags::REMOVEDIR)),
             Step::SyncDirectory { directory } => outcome(step, sync_directory(directory)),
             Step::Write { .. }
             | Step::WriteDirect { .. }
@@ -434,8 +431,8 @@ impl Disk for PlainDisk {
 /// Opens a file as the steps do; without further flags as [`Step::Open`].
 pub(crate) fn open_place(place: &Place, more: OFlags) -> Result<OwnedFd, DiskError> {
     let open = |access| {
-        rustix::fs::open(path_of(place), access | OFlags::CLOEXEC | more, Mode::from(FILE_MODE))
-            .map_err(|errno| errors::classify(errno.raw_os_error()))
+        let opened = fs::open_flags(path_of(place), access | more);
+        opened.map(OwnedFd::from).map_err(|errno| errors::classify(errno.raw_os_error()))
     };
     match open(OFlags::RDWR) {
         Err(DiskError::Denied(_)) if more.is_empty() => open(OFlags::RDONLY),
@@ -449,26 +446,26 @@ pub(crate) fn open_place(place: &Place, more: OFlags) -> Result<OwnedFd, DiskErr
 /// As the system says; a link that leads nowhere is named as that.
 pub fn create_directories(path: &Path) -> std::io::Result<()> {
     let path = std::path::absolute(path)?;
-    let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
+    let missing: Vec<&Path> = path.ancestors().take_while(|it| !fs::exists(it)).collect();
     if let Some(error) = missing.iter().find_map(|it| broken_link(it)) {
         return Err(error);
     }
-    std::fs::create_dir_all(&path)?;
+    fs::create_dir_all(&path)?;
     Ok(missing.iter().filter_map(|it| it.parent()).try_for_each(sync_directory)?)
 }
 
 /// The error for a symbolic link that leads nowhere. It must not pass for a name that is free: what
 /// it leads to may lie on a disk that is not mounted.
 pub fn broken_link(path: &Path) -> Option<std::io::Error> {
-    let target = std::fs::read_link(path).ok()?;
-    let why = std::fs::metadata(path).err()?;
+    let target = fs::read_link(path).ok()?;
+    let why = fs::metadata(path).err()?;
     Some(std::io::Error::other(format!("the link to {target:?} leads nowhere ({why})")))
 }
 
 /// The magic number of the file system that a directory lies on.
 pub(crate) fn file_system_type(directory: &Path) -> Option<u32> {
     let found = loop {
-        match rustix::fs::statfs(directory) {
+        match fs::with_path(directory, rustix::fs::statfs) {
             Err(Errno::INTR) => {}
             other => break other.ok()?,
         }
@@ -477,7 +474,7 @@ pub(crate) fn file_system_type(directory: &Path) -> Option<u32> {
     u32::try_from(found.f_type & 0xffff_ffff).ok()
 }
 
-/// A place as the path that system calls take.
+/// A place as a path.
 pub fn path_of(place: &Place) -> PathBuf {
     place.directory.join(&*place.name)
 }
@@ -523,9 +520,22 @@ fn folio_start(at: Position) -> u64 {
 
 /// Opens a directory, makes its names durable, closes it.
 fn sync_directory(directory: &Path) -> rustix::io::Result<()> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let descriptor = rustix::fs::open(directory, flags, Mode::empty())?;
-    rustix::fs::fsync(descriptor)
+    rustix::fs::fsync(fs::open_flags(directory, OFlags::RDONLY | OFlags::DIRECTORY)?)
+}
+
+fn create_directory(place: &Place) -> rustix::io::Result<()> {
+    let at = resolve(&path_of(place));
+    rustix::fs::mkdirat(at.descriptor(), &at.path, Mode::from(DIRECTORY_MODE))
+}
+
+fn rename(from: &Place, to: &Place) -> rustix::io::Result<()> {
+    let [from, to] = [from, to].map(|place| resolve(&path_of(place)));
+    rustix::fs::renameat(from.descriptor(), &from.path, to.descriptor(), &to.path)
+}
+
+fn unlink(place: &Place, flags: AtFlags) -> rustix::io::Result<()> {
+    let at = resolve(&path_of(place));
+    rustix::fs::unlinkat(at.descriptor(), &at.path, flags)
 }
 
 /// Sets a file's time of modification; that of access stays.
@@ -538,7 +548,8 @@ pub fn set_modified(path: &Path, modified_ms: i64) -> rustix::io::Result<()> {
     };
     let last_access = Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT };
     let times = Timestamps { last_access, last_modification };
-    rustix::fs::utimensat(rustix::fs::CWD, path, &times, AtFlags::empty())
+    let at = resolve(path);
+    rustix::fs::utimensat(at.descriptor(), &at.path, &times, AtFlags::empty())
 }
 
 fn outcome(step: &Step, result: rustix::io::Result<()>) -> Result<(), DiskError> {

@@ -86,15 +86,15 @@ pub enum Step {
     /// [`Step::Write`], the bytes are durable only after a [`Step::Sync`] of `file`.
     ///
     /// The disk opens `place` with `O_DIRECT` for this step alone, so that a partition needs no
-    /// second descriptor. Where that open fails, or direct I/O is refused (`EINVAL`) or not wanted,
-    /// it writes the same bytes to `file`.
+    /// second descriptor. Where that name is gone or is another file's, or direct I/O is refused
+    /// (`EINVAL`) or not wanted, it writes the same bytes to `file`.
     ///
     /// A failed one always counts as partial: any of its sectors may have been written.
     /// Such a write may land after its process was killed; see [`Step::Lock`].
     WriteDirect {
         /// The file, as it is open for buffered I/O.
         file: FileId,
-        /// Its name. The name may be gone, but it must not lead to another file.
+        /// The name by which it was opened.
         place: Place,
         /// Position of the first byte, a multiple of [`BLOCK_BYTES`].
         ///

@@ -11,16 +11,16 @@
 //! take whatever comes free. The covered part stays: a replay has to find room for those records,
 //! and the shards leave no more unwritten than it covers.
 
-use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, fallocate};
 
-use crate::disk::plain::{FILE_MODE, file_system_type};
+use crate::disk::fs::{self, File};
+use crate::disk::plain::file_system_type;
 use crate::disk::{DiskError, errors};
 use crate::units::{ByteCount, Position};
 
@@ -175,7 +175,7 @@ impl Reserve {
 
     /// Finds out whether the disk is full. It asks the file system, so no shard calls it.
     pub fn look(&self) -> bool {
-        let is_short = rustix::fs::statvfs(&self.root)
+        let is_short = fs::statvfs(&self.root)
             .is_ok_and(|it| 0 < it.f_blocks && available_bytes(&it) < FREE_BYTES_MIN);
         let is_full =
             self.has_run_out.swap(false, Ordering::Relaxed) || is_short || !self.take_back();
@@ -210,7 +210,7 @@ impl Reserve {
         let file = self.open(OFlags::CREATE)?;
         fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
         file.sync_all()?;
-        File::open(&self.root)?.sync_all()
+        fs::open(&self.root)?.sync_all()
     }
 
     fn shorten(&self, length: u64) -> io::Result<()> {
@@ -223,8 +223,8 @@ impl Reserve {
     }
 
     fn open(&self, more: OFlags) -> io::Result<File> {
-        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | more;
-        Ok(rustix::fs::open(self.path(), flags, Mode::from(FILE_MODE))?.into())
+        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | more;
+        Ok(fs::open_flags(self.path(), flags)?)
     }
 
     fn path(&self) -> PathBuf {
@@ -280,7 +280,7 @@ impl Drop for Loan {
 /// write there needs no free space. `false` if there is no room for them. Any other failure counts
 /// as success: the write itself will tell whether it matters.
 pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
-    let allocated = rustix::fs::open(path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
+    let allocated = fs::open_flags(path, OFlags::WRONLY)
         .and_then(|file| fallocate(file, FallocateFlags::KEEP_SIZE, at.0, bytes.0));
     !allocated.is_err_and(|errno| is_out_of_space(&errno.into()))
 }
@@ -312,12 +312,12 @@ fn is_passing(error: &io::Error) -> bool {
 
 /// The kernel says "no space" for that too, but more free blocks would not help.
 fn lacks_only_inodes(root: &Path) -> bool {
-    rustix::fs::statvfs(root)
+    fs::statvfs(root)
         .is_ok_and(|it| 0 < it.f_files && it.f_ffree == 0 && FREE_BYTES_MIN <= available_bytes(&it))
 }
 
 fn free_bytes(root: &Path) -> u64 {
-    rustix::fs::statvfs(root).map_or(0, |it| available_bytes(&it))
+    fs::statvfs(root).map_or(0, |it| available_bytes(&it))
 }
 
 fn available_bytes(found: &rustix::fs::StatVfs) -> u64 {

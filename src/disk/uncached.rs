@@ -1,7 +1,6 @@
 //! One file, read from the device: the page cache would show what was written, not what is stored,
 //! and would give up consumers' pages for these.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -10,6 +9,7 @@ use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::Errno;
 
 use crate::disk::aligned::{Aligned, BLOCK_BYTES, whole_blocks};
+use crate::disk::fs::{self, File};
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, Step, errors};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
@@ -32,7 +32,7 @@ impl<'a> Uncached<'a> {
         path: &Path,
         admit: &'a dyn Fn(ByteCount) -> bool,
     ) -> Result<(Uncached<'a>, ByteCount), DiskError> {
-        let file = File::open(path).map_err(classify)?;
+        let file = fs::open(path).map_err(classify)?;
         let length = ByteCount(file.metadata().map_err(classify)?.len());
         let is_direct = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
         // For file systems without direct reads. Dropping pages would hit those in use, too.

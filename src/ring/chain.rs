@@ -1,12 +1,14 @@
 //! From the steps of a plan to a chain of linked entries. Nothing here enters the kernel.
 
 use std::ffi::CString;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
 
+use crate::disk::dirfd::{self, At};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::plain::{DIRECTORY_MODE, FILE_MODE, parts_bytes, path_of, slices_from};
@@ -220,20 +222,21 @@ fn whole_entry(
             (opcode::Close::new(types::Fixed(fixed)).build(), Some(fixed))
         }
         Step::CreateDirectory { place } => {
-            let path = keep(paths, &path_of(place));
-            (opcode::MkDirAt::new(CWD, path).mode(DIRECTORY_MODE).build(), None)
+            let (within, path) = keep(paths, &path_of(place));
+            (opcode::MkDirAt::new(within, path).mode(DIRECTORY_MODE).build(), None)
         }
         Step::Rename { from, to } => {
-            let from = keep(paths, &path_of(from));
-            let to = keep(paths, &path_of(to));
-            (opcode::RenameAt::new(CWD, from, CWD, to).build(), None)
+            let (old_within, from) = keep(paths, &path_of(from));
+            let (new_within, to) = keep(paths, &path_of(to));
+            (opcode::RenameAt::new(old_within, from, new_within, to).build(), None)
         }
         Step::Remove { place } => {
-            (opcode::UnlinkAt::new(CWD, keep(paths, &path_of(place))).build(), None)
+            let (within, path) = keep(paths, &path_of(place));
+            (opcode::UnlinkAt::new(within, path).build(), None)
         }
         Step::RemoveDirectory { place } => {
-            let path = keep(paths, &path_of(place));
-            (opcode::UnlinkAt::new(CWD, path).flags(libc::AT_REMOVEDIR).build(), None)
+            let (within, path) = keep(paths, &path_of(place));
+            (opcode::UnlinkAt::new(within, path).flags(libc::AT_REMOVEDIR).build(), None)
         }
         Step::SetModified { .. } | Step::Lock { .. } => unreachable!("no operation of the ring's"),
         Step::Write { .. }
@@ -244,18 +247,16 @@ fn whole_entry(
     })
 }
 
-const CWD: types::Fd = types::Fd(libc::AT_FDCWD);
-
 fn open_entry(
     (file, place): (FileId, &Place),
     flags: i32,
-    paths: &mut Vec<CString>,
+    paths: &mut Vec<(At, CString)>,
     means: &mut Means<'_>,
 ) -> Result<(Entry, Option<FileSlot>), OffChain> {
     let fixed = means.files.reserve(file).ok_or(OffChain::Fail(errors::table_full()))?;
-    let path = keep(paths, &path_of(place));
+    let (within, path) = keep(paths, &path_of(place));
     // No O_CLOEXEC: a file of the table has no descriptor that could be inherited.
-    let entry = opcode::OpenAt::new(CWD, path)
+    let entry = opcode::OpenAt::new(within, path)
         .flags(flags)
         .mode(FILE_MODE)
         .file_index(Some(destination(fixed)))
@@ -347,12 +348,13 @@ fn push_sync_directory(slot: &mut Slot, step: usize, fixed: FileSlot, entries: &
 }
 
 pub(super) fn open_scratch(
-    paths: &mut Vec<CString>,
+    paths: &mut Vec<(At, CString)>,
     path: &Path,
     flags: i32,
     scratch: FileSlot,
 ) -> Entry {
-    let open = opcode::OpenAt::new(CWD, keep(paths, path));
+    let (within, path) = keep(paths, path);
+    let open = opcode::OpenAt::new(within, path);
     open.flags(flags).file_index(Some(destination(scratch))).build()
 }
 
@@ -374,13 +376,14 @@ fn destination(slot: FileSlot) -> types::DestinationSlot {
     types::DestinationSlot::try_from_slot_target(slot).expect("a table has fewer than 2^32 files")
 }
 
-/// Keeps a path as long as the slot, and gives the pointer that an entry takes.
-fn keep(paths: &mut Vec<CString>, path: &Path) -> *const libc::c_char {
-    let path = CString::new(path.as_os_str().as_bytes()).expect("paths have no NUL inside");
+/// Keeps a path and its directory as long as the slot, and returns them as an entry takes them.
+fn keep(paths: &mut Vec<(At, CString)>, path: &Path) -> (types::Fd, *const libc::c_char) {
+    let at = dirfd::resolve(path);
+    let path = CString::new(at.path.as_os_str().as_bytes()).expect("paths have no NUL inside");
     // The string's bytes stay where they are when the vector grows.
-    let pointer = path.as_ptr();
-    paths.push(path);
-    pointer
+    let kept = (types::Fd(at.descriptor().as_raw_fd()), path.as_ptr());
+    paths.push((at, path));
+    kept
 }
 
 fn parts_of(steps: &[Step]) -> usize {

@@ -500,6 +500,7 @@ impl Disk for RingDisk {
             self.admission.note_journal();
         }
         self.buffers.register_mappings(&self.ring, &plan);
+        self.identify_direct_files(&plan);
         if self.prepare_inline(&plan) {
             self.inline.plans.push_back(plan);
         } else if self.slots.has_free() {

@@ -6,6 +6,7 @@
 use rustc_hash::FxHashMap;
 
 use crate::disk::FileId;
+use crate::disk::dirfd::Inode;
 use crate::units::usize_of;
 
 /// Index of a file in the ring's registered table.
@@ -28,6 +29,8 @@ struct Use {
     pins: u32,
     /// Whether a file has the slot.
     taken: bool,
+    /// Which file that is, once a direct write has needed to know.
+    inode: Option<Inode>,
 }
 
 impl FileTable {
@@ -45,7 +48,7 @@ impl FileTable {
     pub(crate) fn reserve(&mut self, file: FileId) -> Option<FileSlot> {
         assert!(!self.slots.contains_key(&file), "a file's number is given once");
         let slot = self.free.pop()?;
-        self.use_mut(slot).taken = true;
+        *self.use_mut(slot) = Use { taken: true, inode: None, ..self.use_of(slot) };
         self.slots.insert(file, slot);
         Some(slot)
     }
@@ -59,6 +62,14 @@ impl FileTable {
 
     pub(crate) fn slot_of(&self, file: FileId) -> Option<FileSlot> {
         self.slots.get(&file).copied()
+    }
+
+    pub(crate) fn inode_of(&self, slot: FileSlot) -> Option<Inode> {
+        self.use_of(slot).inode
+    }
+
+    pub(crate) fn note_inode(&mut self, slot: FileSlot, inode: Inode) {
+        self.use_mut(slot).inode = Some(inode);
     }
 
     /// Forgets a file. Its slot is free as soon as nothing pins it.
@@ -85,7 +96,7 @@ impl FileTable {
     }
 
     fn free_if_unused(&mut self, slot: FileSlot) {
-        let Use { pins, taken } = self.use_of(slot);
+        let Use { pins, taken, .. } = self.use_of(slot);
         if pins == 0 && !taken {
             self.free.push(slot);
         }

@@ -9,12 +9,13 @@ use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode, types};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 use rustix::io::{Errno, IoSlice, ReadWriteFlags};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
+use crate::disk::DiskError;
 use crate::disk::errors;
-use crate::disk::{DiskError, plain};
+use crate::disk::fs;
 use crate::ring::error::RingError;
 use crate::ring::limits::{self, Limits};
 use crate::ring::links::Links;
@@ -194,8 +195,8 @@ pub enum Punting {
 /// When no file without a name can be made there, or not be written.
 pub fn punting(directory: &Path) -> Result<Punting, DiskError> {
     let classified = |errno: Errno| errors::classify(errno.raw_os_error());
-    let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
-    let file = rustix::fs::open(directory, flags, Mode::from(plain::FILE_MODE));
+    let flags = OFlags::RDWR | OFlags::TMPFILE;
+    let file = fs::open_flags(directory, flags);
     let file = file.map_err(classified)?;
     let bytes = [0_u8; 4096];
     let mut inline = 0;

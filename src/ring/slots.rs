@@ -4,6 +4,7 @@ use std::ffi::CString;
 
 use smallvec::SmallVec;
 
+use crate::disk::dirfd::At;
 use crate::disk::{DiskError, Plan, Step};
 use crate::ring::admission::Class;
 use crate::ring::files::FileSlot;
@@ -22,7 +23,7 @@ pub(crate) struct Slot {
     pub(crate) pending: usize,
     /// As what the present chain counts against the kernel's workers.
     pub(super) class: Option<Class>,
-    pub(crate) paths: Vec<CString>,
+    pub(crate) paths: Vec<(At, CString)>,
     pub(crate) vectors: Vec<libc::iovec>,
     /// Times that the plan was tried again after a passing failure.
     pub(crate) retries: u32,

@@ -1,13 +1,13 @@
 //! Reads the files of `__transaction_state` for a partition that has lost markers. It blocks, and
 //! needs no coordinator: that may not be loaded yet, and `repair` has none.
 
-use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 
 use crate::coordinator::transactions::{Inquiry, Record, TopicPartition};
+use crate::disk::fs;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::codec;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
@@ -56,7 +56,7 @@ fn named(folder: &Path) -> Option<PartitionDirectory> {
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let listed = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut paths: Vec<PathBuf> = listed.map(|it| it.path()).collect();
+    let mut paths: Vec<PathBuf> = listed.map(|it| folder.join(it.file_name())).collect();
     paths.sort();
     paths
 }
@@ -76,7 +76,7 @@ fn read_folder(folder: &Path, inquiries: &mut [Inquiry<'_>]) {
 
 /// Reads up to a torn or preallocated end. Fails at damage that hides where the next batch begins.
 fn read_segment(path: &Path, next: &mut Offset, inquiries: &mut [Inquiry<'_>]) -> io::Result<()> {
-    let (mut file, mut head) = (BufReader::new(File::open(path)?), [0; HEADER_BYTES]);
+    let (mut file, mut head) = (BufReader::new(fs::open(path)?), [0; HEADER_BYTES]);
     loop {
         match file.read_exact(&mut head) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),

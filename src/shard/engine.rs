@@ -13,6 +13,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
 use crate::disk::faults::FaultHook;
+use crate::disk::fs;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
@@ -253,7 +254,7 @@ impl Engine {
         let path = options.directory.clone();
         crate::disk::plain::create_directories(&path)
             .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
-        let lock = DirectoryLock::acquire(&path)?;
+        let lock = DirectoryLock::open(&path)?;
         let journal = journals::of_directory(&path, options.journals)?;
         lock.take_clean_marker()
             .map_err(|error| EngineError::Directory { path: path.clone(), error })?;
@@ -305,11 +306,11 @@ impl Engine {
     pub async fn open_or_create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
         let name = format!("{}-{}", spec.topic, spec.partition);
         let directory = self.core.options.directory.join(name);
-        if !directory.is_dir() {
+        if !fs::is_dir(&directory) {
             return self.create(spec).await;
         }
         let path = directory.join(partition_metadata::FILE_NAME);
-        let topic_id = match std::fs::read(&path) {
+        let topic_id = match fs::read(&path) {
             Ok(bytes) => partition_metadata::parse(&bytes)
                 .map_err(|error| EngineError::Metadata { path, error })?,
             // Kafka before 2.8, or a kill while it was made: opening writes the file.

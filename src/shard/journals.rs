@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use crate::disk::fs;
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
@@ -264,7 +265,7 @@ pub fn try_journal(root: &Path, mode: JournalMode) -> Result<JournalProbe, NoJou
     if mode == JournalMode::Always {
         return probe_journal(root);
     }
-    choose(root.join(file_name(0)).is_file(), || probe_journal(root))
+    choose(fs::is_file(root.join(file_name(0))), || probe_journal(root))
 }
 
 /// Measures again before it says no.
@@ -300,7 +301,7 @@ pub fn of_directory(
 fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
     let path = root.join(properties::FILE_NAME);
     let none = DirectoryId([0; 16]);
-    match std::fs::read(&path) {
+    match fs::read(&path) {
         Ok(bytes) => match properties::parse(&bytes) {
             Ok(found) => Ok(found.directory_id.unwrap_or(none)),
             Err(error) => Err(EngineError::Properties { path, error }),

@@ -1,7 +1,6 @@
 //! Every loss is told in one way: a line in `lost.jsonl`, one in the log, the metrics, and a higher
 //! leader epoch. Reading and writing the file blocks.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::Disk;
+use crate::disk::fs::{self, File};
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::{self, Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
@@ -54,7 +54,7 @@ impl LossReport {
     pub fn load(directory: &Path) -> LossReport {
         let (path, mut bytes) = (directory.join(FILE_NAME), Vec::new());
         // A pipe of that name must not hold up the partition.
-        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        let file = fs::open_with(&path, File::options().read(true).custom_flags(libc::O_NONBLOCK));
         if let Err(error) = file.and_then(|it| it.take(REPORT_BYTES_MAX).read_to_end(&mut bytes))
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -181,7 +181,7 @@ impl LossReport {
     #[cfg(feature = "server")]
     pub fn remove(directory: &Path) {
         let path = directory.join(FILE_NAME);
-        let removed = std::fs::remove_file(&path).and_then(|()| File::open(directory)?.sync_all());
+        let removed = fs::remove_file(&path).and_then(|()| fs::open(directory)?.sync_all());
         if let Some(error) = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
             tracing::warn!("{}: {error}; the next start cuts the replica again", path.display());
         }
@@ -273,7 +273,7 @@ fn seconds(time: Timestamp) -> u64 {
 /// A segment's `.index`; empty if it can't be read.
 pub(crate) fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
     let path = directory.join(SegmentFile::new(segment, FileKind::Index).to_string());
-    std::fs::read(path).unwrap_or_default()
+    fs::read(path).unwrap_or_default()
 }
 
 /// Whether a fresh reading finds nothing but good batches there.
@@ -333,12 +333,12 @@ fn hide_again(log: &mut PartitionLog, loss: &Loss) {
 fn begins_batch(directory: &Path, segment: Offset, Boundary { at, offset }: Boundary) -> bool {
     let path = directory.join(SegmentFile::new(segment, FileKind::Log).to_string());
     let mut base = [0; size_of::<u64>()];
-    let read = File::open(path).and_then(|file| file.read_exact_at(&mut base, at.0));
+    let read = fs::open(path).and_then(|file| file.read_exact_at(&mut base, at.0));
     read.is_ok() && u64::from_be_bytes(base) == offset.0
 }
 
 fn append(path: &Path, mut text: String) -> io::Result<()> {
-    let mut file = File::options().read(true).append(true).create(true).open(path)?;
+    let mut file = fs::open_with(path, File::options().read(true).append(true).create(true))?;
     let (length, mut last) = (file.metadata()?.len(), *b"\n");
     if REPORT_BYTES_MAX <= length + u64_of(text.len()) {
         return Err(io::Error::other(format!(
@@ -351,5 +351,5 @@ fn append(path: &Path, mut text: String) -> io::Result<()> {
     }
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    File::open(path.parent().expect("it lies in a directory"))?.sync_all()
+    fs::open(path.parent().expect("it lies in a directory"))?.sync_all()
 }

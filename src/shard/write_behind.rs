@@ -4,8 +4,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, StatxFlags, statx};
 
+use crate::disk::dirfd;
 use crate::disk::plain::file_system_type;
 use crate::disk::{BLOCK_BYTES, FileId};
 use crate::log::CachedSuffix;
@@ -63,7 +64,8 @@ pub fn check_direct_writes(file: &Path) -> Result<(), NoDirectWrites> {
         return Err(NoDirectWrites::FileSystem);
     }
     // Before Linux 6.1 the kernel does not tell, and the journal's own probe has to do.
-    let status = statx(CWD, file, AtFlags::empty(), StatxFlags::DIOALIGN).ok();
+    let at = dirfd::resolve(file);
+    let status = statx(at.descriptor(), &at.path, AtFlags::empty(), StatxFlags::DIOALIGN).ok();
     let status = status.filter(|it| it.stx_mask & StatxFlags::DIOALIGN.bits() != 0);
     match status.map(|it| it.stx_dio_offset_align.max(it.stx_dio_mem_align)) {
         Some(0) => Err(NoDirectWrites::Unsupported),

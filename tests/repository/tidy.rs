@@ -92,6 +92,19 @@ const IMPURE_WORDS: &[&str] = &[
     "File::open",
     "std::env",
 ];
+/// The code that works on a running server's data directory. It goes through `disk::fs`, which
+/// stays in that directory if another one takes its name.
+const DATA_DIRECTORY_PLACES: &[&str] = &[
+    "src/shard/",
+    "src/broker/files/",
+    "src/broker/background/",
+    "src/broker/control/",
+    "src/broker/cluster/",
+    "src/broker/backup/",
+    "src/broker/api/",
+];
+const BY_PATH_WORDS: &[&str] =
+    &["std::fs", "std::{fs", "File::open(", "File::create", ".exists()", "rustix::fs::open("];
 /// Layers that stand one above the other and still don't know each other.
 const STRANGERS: &[(&str, &str)] = &[("ring", "log")];
 /// What stands at the root of the repository.
@@ -172,6 +185,7 @@ fn every_rule_finds_its_violation() {
         ("src/broker/elsewhere.rs", "", "no layer"),
         ("src/log/a.rs", "unsafe { f() }\n", "unsafe"),
         ("src/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
+        ("src/shard/a.rs", "fn f() { std::fs::read(p) }\n", "by path"),
         ("src/disk/plan.rs", "async fn f() {}\n", "pure"),
         ("src/wire/a.rs", "let a = b as usize;\n", "as"),
         ("src/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
@@ -213,6 +227,13 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
         }
         if !is_tidy {
             words(place, line).into_iter().for_each(|what| say(index + 1, what));
+        }
+    }
+    if DATA_DIRECTORY_PLACES.iter().any(|it| place.starts_with(it)) {
+        for (index, line) in text.lines().take_while(|it| *it != "#[cfg(test)]").enumerate() {
+            for word in BY_PATH_WORDS.iter().filter(|it| line.contains(**it)) {
+                say(index + 1, format!("`{word}` goes by path: use `disk::fs`"));
+            }
         }
     }
     for (line, length) in functions(text) {

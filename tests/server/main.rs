@@ -52,6 +52,7 @@ mod proofs;
 mod quotas;
 mod readers;
 mod released;
+mod renamed;
 mod repairs;
 mod requests;
 mod resent_batches;

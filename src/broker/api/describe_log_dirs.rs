@@ -17,6 +17,7 @@ use crate::broker::api::{text, topic_name};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
+use crate::disk::fs;
 use crate::shard::Partition;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -104,7 +105,7 @@ fn numbers(topic: &Topic, wanted: &Wanted) -> Vec<i32> {
 
 /// Size of the file system and what of it an ordinary user may still fill, in bytes.
 fn space(directory: &Path) -> std::io::Result<(i64, i64)> {
-    let system = rustix::fs::statvfs(directory)?;
+    let system = fs::statvfs(directory)?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(system.f_frsize));
     let bytes = |blocks| bytes(blocks).unwrap_or(i64::MAX);
     Ok((bytes(system.f_blocks), bytes(system.f_bavail)))

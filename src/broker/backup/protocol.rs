@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk::fs;
+
 /// The command is still opening files.
 pub const OPENING: u8 = b'.';
 /// It has all that it needs.
@@ -77,6 +79,6 @@ pub struct PartitionPoint {
 /// The socket of the server that has this directory, by whatever path. It is abstract, so that a
 /// killed server leaves no file behind that a copy of the directory would trip over.
 pub fn address(root: &Path) -> io::Result<SocketAddr> {
-    let found = root.metadata()?;
+    let found = fs::metadata(root)?;
     SocketAddr::from_abstract_name(format!("uringlog/backup/1/{}/{}", found.dev(), found.ino()))
 }

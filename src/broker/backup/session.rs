@@ -11,6 +11,7 @@ use super::hold::{self, Hold, HoldError};
 use super::metadata;
 use super::protocol::{Message, OPENED, PartitionPoint, SILENCE_MAX};
 use crate::broker::state::commands::ShardCommand;
+use crate::disk::fs;
 use crate::ring::peer_of;
 use crate::shard::Mailbox;
 
@@ -31,7 +32,7 @@ enum Failure {
 pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -> io::Result<()> {
     socket.set_read_timeout(Some(SILENCE_MAX))?;
     socket.set_write_timeout(Some(SILENCE_MAX))?;
-    let (peer, directory) = (peer_of(socket.as_fd())?, root.metadata()?);
+    let (peer, directory) = (peer_of(socket.as_fd())?, fs::metadata(root)?);
     let own = rustix::process::geteuid().as_raw();
     let is_in_group = peer.gid == directory.gid() && directory.mode() & GROUP_READS == GROUP_READS;
     let mut out = BufWriter::new(socket);

@@ -19,6 +19,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::state::openings::Id;
 use crate::broker::state::replicas::Past;
+use crate::disk::fs;
 use crate::disk::{DiskError, Place};
 use crate::shard::{EngineError, Inbox, Partition, runtime};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
@@ -233,7 +234,7 @@ impl BrokerShard {
     fn is_urgent(&self, topic: &Topic, partition: PartitionId) -> bool {
         let log_dir = self.shared.log_dir_of(&topic.name, partition);
         let place = || log_dir.path().join(format!("{}-{partition}", topic.name));
-        !self.is_serving() || topic.name.is_internal() || place().symlink_metadata().is_ok()
+        !self.is_serving() || topic.name.is_internal() || fs::symlink_metadata(place()).is_ok()
     }
 
     /// Shows the image, and retires the partitions that it lacks.

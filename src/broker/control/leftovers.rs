@@ -4,7 +4,6 @@
 //! that somebody has restored from a backup: both are named and left alone, whatever it costs in
 //! space. When a topic needs the place, the directory gets Kafka's `-stray` name.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +13,7 @@ use crate::broker::files::directory::{
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
+use crate::disk::fs;
 use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
@@ -118,7 +118,7 @@ pub(crate) fn arrival(
         }
         // Opening names what is wrong with the file; the checkpoints hold once it is mended.
         Some(Found { topic_id: None, has_records: true })
-            if is_start && place(shared, key).join(partition_metadata::FILE_NAME).exists() =>
+            if is_start && fs::exists(place(shared, key).join(partition_metadata::FILE_NAME)) =>
         {
             Ok(Arrival::Open)
         }
@@ -168,7 +168,7 @@ fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result
 /// Two logs on one directory would write over each other.
 fn refuse_second_name(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), String> {
     let own = place(shared, key);
-    if !own.is_symlink() {
+    if !fs::is_symlink(&own) {
         return Ok(());
     }
     let siblings = shared

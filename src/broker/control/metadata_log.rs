@@ -11,7 +11,6 @@ mod replay;
 
 mod snapshots;
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +28,7 @@ use crate::broker::files::metadata_segments;
 use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
+use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need, Reserve};
 use crate::format::batch::{Codec, RecordBatch};
@@ -210,7 +210,7 @@ impl MetadataLog {
 
     /// Whether a recovery or a repair has ever cut it.
     pub fn has_losses(&self) -> bool {
-        self.partition.directory().join(crate::format::loss_report::FILE_NAME).exists()
+        fs::exists(self.partition.directory().join(crate::format::loss_report::FILE_NAME))
     }
 
     /// What is durable.
@@ -331,7 +331,7 @@ fn open_up_to(
         return Ok((log, report));
     }
     let path = spec.directory.join(SegmentFile::new(end, FileKind::Log).to_string());
-    File::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
+    fs::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
     // It has the files of the first opening.
     *disk = PlainDisk::new(usize::MAX, None);
     let (log, _) = PartitionLog::salvage(disk, spec, None, now()).map_err(EngineError::from)?;

@@ -5,7 +5,6 @@
 //! while the node was away has the same folder names, so this comes before any replica is opened
 //! (KAFKA-14616).
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +14,7 @@ use crate::broker::files::directory::{
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
+use crate::disk::fs;
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::partition_metadata;
 use crate::units::TopicId;
@@ -77,7 +77,7 @@ pub(super) fn occupant(
         found => found?,
     };
     let path = folder.join(partition_metadata::FILE_NAME);
-    if path.is_file()
+    if fs::is_file(&path)
         && let Err(error) = fs::read(&path)
         && error.kind() != ErrorKind::NotFound
     {
@@ -110,6 +110,8 @@ pub(super) fn tell(strays: &[PathBuf]) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::units::PartitionId;
 

@@ -5,7 +5,6 @@
 //! of old records, the cleaner or an earlier server. Dirty pages go at a look after their write.
 
 use std::cmp::Reverse;
-use std::fs;
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
@@ -13,9 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, SystemTime};
 
-use rustix::fs::{Advice, Mode, OFlags, fadvise};
+use rustix::fs::{Advice, OFlags, fadvise};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::disk::fs;
 use crate::disk::sparse::{is_sparse, trailing_hole};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, Suffix};
 use crate::units::{ByteCount, u64_of};
@@ -62,7 +62,7 @@ pub fn run(root: &Path, budget: ByteCount, stopped: &Receiver<()>) {
 }
 
 fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
-    rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty())
+    fs::open_flags(path, OFlags::RDONLY | OFlags::NONBLOCK).map(OwnedFd::from)
 }
 
 /// Where the records of a preallocated segment end. Drops the zeros after them, which read-ahead
@@ -117,7 +117,8 @@ fn segments_in(folder: &Path) -> Vec<Segment> {
 /// Those whose names parse.
 fn entries<T>(folder: &Path, parse: fn(&str) -> Option<T>) -> impl Iterator<Item = (T, PathBuf)> {
     let all = fs::read_dir(folder).into_iter().flatten().map_while(Result::ok);
-    all.filter_map(move |it| Some((parse(it.file_name().to_str()?)?, it.path())))
+    let names = all.filter_map(|it| it.file_name().into_string().ok());
+    names.filter_map(move |name| Some((parse(&name)?, folder.join(name))))
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@
 //! `log-start-offset-checkpoint.tmp`. We leave an empty file of that name, the *marker*, and once
 //! it is gone the checksums vouch only for files that are unchanged.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::offset_copies;
+use crate::disk::fs;
 use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS};
 use crate::format::checksums::{self, CHECKSUMS_NAME, Checksum, Checksums, Versions};
 use crate::format::{flipped_bit, properties};
@@ -168,7 +168,7 @@ impl<'a> Known<'a> {
             let path = self.root.join(MARKER_NAME);
             // A crash of Kafka's may have left one with lines in it.
             let _ = fs::remove_file(&path);
-            File::create_new(&path).map_err(|error| DirectoryError::File { path, error })?;
+            fs::create_new(&path).map_err(|error| DirectoryError::File { path, error })?;
         }
         Ok(())
     }
@@ -198,7 +198,7 @@ impl<'a> Known<'a> {
 
     /// Nothing for what is no regular file or can't be read.
     fn read(&self, name: &str) -> Vec<u8> {
-        let path = Some(self.root.join(name)).filter(|it| it.is_file());
+        let path = Some(self.root.join(name)).filter(|it| fs::is_file(it));
         path.and_then(|it| fs::read(it).ok()).unwrap_or_default()
     }
 }

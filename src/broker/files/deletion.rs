@@ -1,9 +1,10 @@
 //! The folder of a deleted topic's partition, where it has not got its `-delete` name.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use crate::broker::files::directory::{PartitionKey, deleted_name, is_of_topic};
+use crate::disk::fs;
 use crate::disk::{DiskError, errors};
 use crate::format::partition_metadata;
 use crate::units::TopicId;
@@ -27,14 +28,14 @@ pub fn discard(root: &Path, key: &PartitionKey, topic: TopicId) -> io::Result<()
 /// The topic's id goes last: a new topic of the same name would adopt records without one.
 fn remove(folder: &Path) -> io::Result<()> {
     // Of a link only the link is removed, as after the usual delay.
-    if !folder.is_symlink() {
+    if !fs::is_symlink(folder) {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             if entry.file_name() != partition_metadata::FILE_NAME && !entry.file_type()?.is_dir() {
-                fs::remove_file(entry.path())?;
+                fs::remove_file(folder.join(entry.file_name()))?;
             }
         }
-        fs::File::open(folder)?.sync_all()?;
+        fs::open(folder)?.sync_all()?;
     }
     fs::remove_dir_all(folder)
 }

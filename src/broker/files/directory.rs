@@ -6,7 +6,6 @@
 //! but our reserve, and partition directories that were renamed to `-delete`, after their delay.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +15,7 @@ pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, Partition
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::member;
 use crate::broker::files::offset_copies::OffsetCopies;
+use crate::disk::fs;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
 use crate::disk::{DiskError, errors};
@@ -177,7 +177,7 @@ impl DataDirectory {
     ) -> Result<Self, DirectoryError> {
         create_directories(path)
             .map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
-        let lock = DirectoryLock::acquire(path)?;
+        let lock = DirectoryLock::open(path)?;
         if member::is_member(path) {
             return Err(DirectoryError::Member(path.to_owned()));
         }
@@ -199,7 +199,7 @@ impl DataDirectory {
         }
         crate::disk::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
-        let was_clean = marker.exists();
+        let was_clean = fs::exists(&marker);
         let epoch = fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
         let broker_epoch = epoch.unwrap_or(clean_shutdown::EPOCH_NONE);
         let path = path.to_owned();
@@ -589,7 +589,7 @@ pub fn is_of_topic(directory: &Path, topic: TopicId) -> bool {
 }
 
 fn partition_metadata_in(directory: &Path) -> Option<Vec<u8>> {
-    let path = Some(directory.join(partition_metadata::FILE_NAME)).filter(|it| it.is_file())?;
+    let path = Some(directory.join(partition_metadata::FILE_NAME)).filter(|it| fs::is_file(it))?;
     fs::read(path).ok()
 }
 
@@ -628,7 +628,7 @@ pub(crate) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError>
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let kind = entry.file_type().map_err(failed)?;
-        if (kind.is_dir() || (kind.is_symlink() && !entry.path().is_file()))
+        if (kind.is_dir() || (kind.is_symlink() && !fs::is_file(path.join(entry.file_name()))))
             && let Ok(name) = entry.file_name().into_string()
         {
             names.push(name);
@@ -647,7 +647,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let write = || {
         // What a copy has left under that name may be read-only, or a link.
         let _ = fs::remove_file(&temporary);
-        let mut file = File::create(&temporary)?;
+        let mut file = fs::create(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)
@@ -657,12 +657,14 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
 }
 
 pub(crate) fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
-    let synced = File::open(path).and_then(|directory| directory.sync_all());
+    let synced = fs::open(path).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::broker::files::checkpoints::Folder;
     use crate::format::checksums::OffsetCopy;

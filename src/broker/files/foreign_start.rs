@@ -9,10 +9,10 @@
 //! at different times. Nor are segments below the start, which stay until the next retention pass.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
+use crate::disk::fs;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan, Window};
@@ -62,7 +62,7 @@ pub(crate) fn noted_start(folder: &Path) -> Option<Offset> {
 /// The offset after the last batch of a segment; `None` if damage or a torn write hides it.
 fn end(folder: &Path, base: Offset) -> Option<Offset> {
     let path = |kind| folder.join(SegmentFile::new(base, kind).to_string());
-    let length = path(FileKind::Log).metadata().ok()?.len();
+    let length = fs::metadata(path(FileKind::Log)).ok()?.len();
     // A crash leaves the index at its full length, and no batch has two entries.
     let entries_max = length / u64_of(HEADER_BYTES) * u64_of(index::OFFSET_ENTRY_BYTES);
     let entries = read(&path(FileKind::Index), 0, entries_max).unwrap_or_default();
@@ -81,7 +81,7 @@ fn end(folder: &Path, base: Offset) -> Option<Offset> {
 }
 
 fn read(path: &Path, at: u64, length: u64) -> Option<Vec<u8>> {
-    let mut file = File::open(Some(path).filter(|it| it.is_file())?).ok()?;
+    let mut file = fs::open(Some(path).filter(|it| fs::is_file(it))?).ok()?;
     file.seek(SeekFrom::Start(at)).ok()?;
     let mut bytes = Vec::new();
     file.take(length.min(READ_BYTES_MAX)).read_to_end(&mut bytes).ok()?;

@@ -5,12 +5,12 @@
 //! on. The file stays in the data directory until the node has registered: controllers that were
 //! started without it would have every partition put aside as a stray.
 
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::Image;
+use crate::disk::fs;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_snapshot::Snapshot;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
@@ -38,7 +38,7 @@ impl Founding {
     /// As [`Founding::read`].
     pub fn of_directory(root: &Path) -> Result<Option<Founding>, DirectoryError> {
         let path = root.join(FILE_NAME);
-        path.exists().then(|| Founding::read(&path)).transpose()
+        fs::exists(&path).then(|| Founding::read(&path)).transpose()
     }
 
     /// Reads the file, wherever it was copied to.

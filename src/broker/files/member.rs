@@ -4,7 +4,6 @@
 //! The file `cluster-member` says that uringlog has used the directory in a cluster. Apache Kafka
 //! ignores files at the root that it does not know.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +17,7 @@ use crate::broker::files::directory::{
 };
 use crate::broker::files::founding::{self, Founding};
 use crate::broker::files::unclean_shutdown;
+use crate::disk::fs;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE};
 use crate::disk::plain::create_directories;
 use crate::format::checksums::CHECKSUMS_NAME;
@@ -45,7 +45,7 @@ const OWN_NAMES: [&str; 4] = [
 
 /// Whether uringlog has used the directory in a cluster.
 pub fn is_member(root: &Path) -> bool {
-    root.join(FILE_NAME).exists()
+    fs::exists(root.join(FILE_NAME))
 }
 
 /// A directory that has been read, and not yet taken into use.
@@ -68,8 +68,8 @@ impl Candidate {
     /// Another process uses it, or it can't be read or written.
     pub fn read(path: &Path, node: BrokerId) -> Result<Candidate, DirectoryError> {
         check_writable(path)?;
-        let has_lock_file = path.join(LOCK_FILE).exists();
-        let lock = has_lock_file.then(|| DirectoryLock::acquire(path)).transpose()?;
+        let has_lock_file = fs::exists(path.join(LOCK_FILE));
+        let lock = has_lock_file.then(|| DirectoryLock::open(path)).transpose()?;
         let facts = facts(path, node)?;
         let id = facts.identity.as_ref().and_then(|it| it.directory_id);
         let id = id.unwrap_or_else(|| DirectoryId(TopicId::random().0));
@@ -112,7 +112,7 @@ impl Candidate {
             replace(&path.join(FILE_NAME), TEXT.as_bytes())?;
         }
         let founding = path.join(founding::FILE_NAME);
-        if founding.exists() {
+        if fs::exists(&founding) {
             // The sync that follows covers this.
             fs::remove_file(&founding)
                 .map_err(|error| DirectoryError::File { path: founding.clone(), error })?;
@@ -130,7 +130,7 @@ fn lock_unchanged(
 ) -> Result<DirectoryLock, DirectoryError> {
     let failed = |error| DirectoryError::File { path: root.to_owned(), error };
     create_directories(root).map_err(failed)?;
-    let (lock, now) = (DirectoryLock::acquire(root)?, facts(root, node)?);
+    let (lock, now) = (DirectoryLock::open(root)?, facts(root, node)?);
     if (&now.identity, now.kind) != (&before.identity, before.kind) {
         return Err(failed(io::Error::other("it has changed during the start; start again")));
     }
@@ -139,8 +139,8 @@ fn lock_unchanged(
 
 /// A directory that can't be written must not leave a registration behind.
 fn check_writable(root: &Path) -> Result<(), DirectoryError> {
-    let nearest = root.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
-    let allowed = match nearest.is_dir() {
+    let nearest = root.ancestors().find(|it| fs::exists(it)).unwrap_or(Path::new("."));
+    let allowed = match fs::is_dir(nearest) {
         true => access(nearest, Access::WRITE_OK),
         false => Err(Errno::NOTDIR),
     };
@@ -152,25 +152,25 @@ fn facts(root: &Path, node: BrokerId) -> Result<DirectoryFacts, DirectoryError> 
         Some(bytes) => properties::parse(&bytes).ok(),
         None => read_identity(root)?.map(|(identity, _)| identity),
     };
-    let marker = Some(root.join(clean_shutdown::FILE_NAME)).filter(|it| it.exists());
+    let marker = Some(root.join(clean_shutdown::FILE_NAME)).filter(|it| fs::exists(it));
     let epoch = |marker| fs::read(marker).ok().and_then(|bytes| clean_shutdown::parse(&bytes));
     let clean_epoch = marker.map(|it| epoch(it).unwrap_or(clean_shutdown::EPOCH_NONE));
     Ok(DirectoryFacts { identity, kind: kind(root)?, clean_epoch })
 }
 
 fn kind(root: &Path) -> Result<DirectoryKind, DirectoryError> {
-    let has = |name: &str| root.join(name).exists();
+    let has = |name: &str| fs::exists(root.join(name));
     if has(BACKUP_MANIFEST_NAME) {
         return Ok(DirectoryKind::Backup);
     }
     let metadata = root.join(format!("{CLUSTER_METADATA}-0"));
     if has(FILE_NAME) {
         // An interrupted founding leaves the standalone server's metadata log.
-        let is_halfway = has(founding::FILE_NAME) && metadata.exists();
+        let is_halfway = has(founding::FILE_NAME) && fs::exists(&metadata);
         return Ok(if is_halfway { DirectoryKind::Standalone } else { DirectoryKind::Member });
     }
     // Apache Kafka notes the quorum's state before it writes a metadata record.
-    let has_own_metadata = !metadata.join("quorum-state").exists()
+    let has_own_metadata = !fs::exists(metadata.join("quorum-state"))
         && look_into(&metadata).is_ok_and(|it| it.has_records);
     if has_own_metadata || OWN_NAMES.into_iter().any(has) {
         return Ok(DirectoryKind::Standalone);

@@ -3,11 +3,11 @@
 //! Recovery would set such a batch aside, and with it a topic, a config or an ACL. Wider damage is
 //! left to recovery. Everything here blocks.
 
-use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use crate::disk::fs::{self, File};
 use crate::disk::plain::list_directory;
 use crate::format::flipped_batch::{self, Whole};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -30,7 +30,7 @@ pub fn mend(directory: &Path, from: Offset) -> Vec<Mismatch> {
         let file = SegmentFile::new(*base, FileKind::Log).to_string();
         let path = directory.join(&file);
         // Opening the log reports a file that can't be read.
-        let flipped = if path.is_file() { find(&path, *base) } else { Ok(Vec::new()) };
+        let flipped = if fs::is_file(&path) { find(&path, *base) } else { Ok(Vec::new()) };
         for (at, byte) in flipped.unwrap_or_default() {
             let finding = match put(&path, at, byte) {
                 Ok(()) => format!("had a flipped bit at position {at}, which is turned back"),
@@ -44,7 +44,7 @@ pub fn mend(directory: &Path, from: Offset) -> Vec<Mismatch> {
 
 /// The positions of the bytes with a flipped bit, and what they were, up to any wider damage.
 fn find(path: &Path, mut base: Offset) -> io::Result<Vec<(u64, u8)>> {
-    let (mut file, mut position) = (File::open(path)?, 0);
+    let (mut file, mut position) = (fs::open(path)?, 0);
     let (mut bytes, mut found) = (Vec::new(), Vec::new());
     loop {
         bytes.clear();
@@ -67,7 +67,7 @@ fn find(path: &Path, mut base: Offset) -> io::Result<Vec<(u64, u8)>> {
 
 /// In place: a crash leaves the byte as it was or as it should be.
 fn put(path: &Path, at: u64, byte: u8) -> io::Result<()> {
-    let file = File::options().write(true).open(path)?;
+    let file = fs::open_with(path, File::options().write(true))?;
     file.write_all_at(&[byte], at)?;
     file.sync_data()
 }

@@ -7,15 +7,17 @@
 //! unless the folder speaks against them, and are copied into the folders.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ffi::OsString;
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use crate::broker::files::checkpoints::{Folder, Lines, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{DirectoryError, is_of_topic, replace, sync_directory};
 use crate::broker::files::foreign_start::{self, Claim};
+use crate::disk::fs;
 use crate::disk::plain::list_directory;
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, PartitionOffset};
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
@@ -106,7 +108,7 @@ impl OffsetCopies {
         let mut written = self.written();
         let keys: HashSet<&PartitionKey> = reports.iter().map(|it| &it.key).collect();
         // A partition that is being opened may be in no report yet.
-        written.retain(|key, _| keys.contains(key) || self.folder(key).join(COPY_NAME).exists());
+        written.retain(|key, _| keys.contains(key) || fs::exists(self.folder(key).join(COPY_NAME)));
         let due = Vec::from_iter(reports.iter().filter(|it| is_due(&written, it)));
         drop(written);
         let write_share = |share: &[&PartitionReport]| {
@@ -184,14 +186,19 @@ impl OffsetCopies {
 
 /// The lines of a checkpoint file, by the copies in all folders.
 pub(super) fn lines(root: &Path, offset: fn(&OffsetCopy) -> Offset) -> Vec<PartitionOffset> {
-    let line = |entry: fs::DirEntry| {
-        let named = PartitionDirectory::parse(entry.file_name().to_str()?).ok()?;
-        let copy = OffsetCopy::parse(&read(&entry.path()).ok()??)?;
+    let line = |name: OsString| {
+        let named = PartitionDirectory::parse(name.to_str()?).ok()?;
+        let copy = OffsetCopy::parse(&read(&root.join(name)).ok()??)?;
         let PartitionDirectory { topic, partition, state } = named;
         let offset = Some(offset(&copy)).filter(|it| Offset(0) < *it)?;
         (state == DirectoryState::Live).then_some(PartitionOffset { topic, partition, offset })
     };
-    fs::read_dir(root).into_iter().flatten().flatten().filter_map(line).collect()
+    fs::read_dir(root)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|it| line(it.file_name()))
+        .collect()
 }
 
 /// The offsets that a start would open a folder with. Changes nothing.

@@ -4,11 +4,11 @@
 //! log in that place takes a record.
 
 use std::collections::HashMap;
-use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
+use crate::disk::fs;
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
 use crate::log::Cursors;

@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use crate::broker::files::directory::replace;
+use crate::disk::fs;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::{Durability, JournalReplay};
 use crate::shard::losses::{LossReport, Tally};
@@ -70,7 +71,7 @@ pub(crate) fn record_boot_id(root: &Path) {
 
 fn read(path: &Path) -> Option<String> {
     // A damaged id is another boot's, not none.
-    let bytes = std::fs::read(path).ok()?;
+    let bytes = fs::read(path).ok()?;
     Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
 }
 

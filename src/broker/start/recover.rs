@@ -3,8 +3,8 @@
 //! Of a cluster's member only the journals are replayed. Which of its records count is for the
 //! cluster to say, so its logs are left to the next start.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs};
 
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::{capacity, member};
@@ -13,6 +13,7 @@ use crate::broker::start::ports::Ports;
 use crate::broker::start::restored::Recorded;
 use crate::broker::start::server::{self, Server, ServerOptions, StartError, StopError};
 use crate::broker::state::commands::Opened;
+use crate::disk::fs;
 use crate::disk::lock::DirectoryLock;
 use crate::format::properties;
 use crate::log::JournalReplay;
@@ -121,7 +122,7 @@ impl fmt::Display for Recovery {
 /// [`RecoverError`]; recovering again, or a start, begins anew.
 pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     server::check(&options)?;
-    if !options.directory.join(properties::FILE_NAME).is_file() {
+    if !fs::is_file(options.directory.join(properties::FILE_NAME)) {
         return Err(RecoverError::NoData(options.directory));
     }
     if options.config.cluster.is_some() || member::is_member(&options.directory) {
@@ -174,7 +175,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
 
 /// `node` counts only if `meta.properties` is damaged.
 fn of_member(root: &Path, node: BrokerId) -> Result<Recovery, StartError> {
-    let lock = DirectoryLock::acquire(root).map_err(DirectoryError::from)?;
+    let lock = DirectoryLock::open(root).map_err(DirectoryError::from)?;
     let bytes = fs::read(root.join(properties::FILE_NAME)).unwrap_or_default();
     let node = properties::parse(&bytes).map_or(node, |it| it.node_id);
     let directory = DataDirectory::open_locked((root, lock), node, None, now())?;

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use super::{PlainDisk, direct, outcome, path_of, sync_directory, write_durable};
+use rustix::fs::AtFlags;
+
+use super::{PlainDisk, direct, outcome, rename, sync_directory, unlink, write_durable};
 use crate::disk::pool::{Pool, Queue};
 use crate::disk::writeback::{SyncRange, Writeback};
 use crate::disk::{DiskError, Lane, Plan, Step, errors};
@@ -126,8 +128,8 @@ fn carry_out(
     loop {
         let result = match step {
             Step::SyncDirectory { directory } => whole(sync_directory(directory)),
-            Step::Rename { from, to } => whole(rustix::fs::rename(path_of(from), path_of(to))),
-            Step::Remove { place } => whole(rustix::fs::unlink(path_of(place))),
+            Step::Rename { from, to } => whole(rename(from, to)),
+            Step::Remove { place } => whole(unlink(place, AtFlags::empty())),
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
             Step::WriteDirect { place, at, parts, .. } => {
                 let count = direct_bytes.expect("buffered writes are not handed off");

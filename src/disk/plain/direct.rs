@@ -7,6 +7,7 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::{PlainDisk, open_place, parts_bytes, write_at};
+use crate::disk::dirfd::Inode;
 use crate::disk::plan::Blocks;
 use crate::disk::{DiskError, Place};
 use crate::units::Position;
@@ -24,25 +25,28 @@ impl PlainDisk {
     }
 }
 
-/// Writes to `place` with `O_DIRECT` and adds the bytes to `count`. Where that is refused, writes
-/// all of them to `file`. A failure says how many bytes were written before it.
+/// Writes to `place` with `O_DIRECT` and adds the bytes to `count`. If that is refused, or `place`
+/// is another file by now, writes all of them to `file`. A failure says how many bytes were written
+/// before it.
 pub(super) fn write(
     (file, place): (&OwnedFd, &Place),
     at: Position,
     parts: &Blocks,
     count: &AtomicU64,
 ) -> Result<(), (u64, DiskError)> {
-    let direct = open_place(place, OFlags::DIRECT).map(|it| write_at(&it, at, parts, u64::MAX));
+    let is_same = |it: &OwnedFd| Inode::of(it).is_ok_and(|it| Inode::of(file) == Ok(it));
+    let direct = open_place(place, OFlags::DIRECT).ok().filter(is_same);
+    let direct = direct.map(|it| write_at(&it, at, parts, u64::MAX));
     let refused = DiskError::Io(Errno::INVAL.raw_os_error());
     match direct {
-        Ok(Ok(())) => {
+        Some(Ok(())) => {
             count.fetch_add(parts_bytes(parts), Ordering::Relaxed);
             Ok(())
         }
-        Ok(Err((done, error))) if error != refused => {
+        Some(Err((done, error))) if error != refused => {
             count.fetch_add(done, Ordering::Relaxed);
             Err((done, error))
         }
-        Ok(Err(_)) | Err(_) => write_at(file, at, parts, u64::MAX),
+        Some(Err(_)) | None => write_at(file, at, parts, u64::MAX),
     }
 }

@@ -7,14 +7,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::{Errno, Result as Outcome};
 use smallvec::SmallVec;
 
-use crate::disk::errors;
 use crate::disk::listed::Listed;
 use crate::disk::plain::read_at;
 use crate::disk::plan::DiskError;
+use crate::disk::{dirfd, errors};
 use crate::units::{ByteCount, Position};
 
 /// Entries that are worth a thread.
@@ -43,7 +43,7 @@ pub(super) fn list_with(directory: &Path, part: &str) -> Result<Vec<Listed>, Dis
 /// As [`Disk::length`](crate::disk::Disk::length).
 pub(crate) fn entry_length(directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
     let entry = [(0, Name::from_slice(name.as_bytes()))];
-    let found = open(CWD, directory).and_then(|it| look_at(it.as_fd(), &entry));
+    let found = open_by_path(directory).and_then(|it| look_at(it.as_fd(), &entry));
     let found = found.map_err(|errno| errors::classify(errno.raw_os_error()))?;
     Ok(found.first().map_or(ByteCount(0), |it| it.length))
 }
@@ -54,7 +54,7 @@ pub(super) fn sample(
     places: &[(String, Position)],
     length: usize,
 ) -> Vec<Option<Box<[u8]>>> {
-    let Ok(directory) = open(CWD, directory) else { return vec![None; places.len()] };
+    let Ok(directory) = open_by_path(directory) else { return vec![None; places.len()] };
     let shares = in_shares(directory.as_fd(), places, |directory, share| {
         let read = |(name, at): &(String, Position)| {
             let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
@@ -68,7 +68,7 @@ pub(super) fn sample(
 }
 
 fn list(directory: &Path, part: &str) -> Outcome<Vec<Listed>> {
-    let (mut directory, mut entries) = (Dir::new(open(CWD, directory)?)?, Vec::new());
+    let (mut directory, mut entries) = (Dir::new(open_by_path(directory)?)?, Vec::new());
     for entry in &mut directory {
         let entry = entry?;
         let name = entry.file_name();
@@ -114,6 +114,11 @@ fn in_shares<T: Sync, U: Send>(
         });
         std::iter::once(own).chain(others).collect()
     })
+}
+
+fn open_by_path(directory: &Path) -> Outcome<OwnedFd> {
+    let at = dirfd::resolve(directory);
+    open(at.descriptor(), &at.path)
 }
 
 fn open(within: BorrowedFd<'_>, directory: &Path) -> Outcome<OwnedFd> {

@@ -208,6 +208,8 @@ fn a_direct_append_with_its_indexes_and_its_sync_is_one_chain() {
         let index = |number, name| Step::Create { file: file(number), place: place(root, name) };
         run(&mut ring, vec![create(root), index(2, "index"), index(3, "timeindex")]);
         let (large, small) = (blocks(1, 64), blocks(1, 63));
+        // The first direct write to a file also asks for its inode.
+        run(&mut ring, vec![direct(root, 0, &[&small])]);
         for (parts, fixed) in [(&[&large][..], 1), (&[&small], 0), (&[&large, &small], 0)] {
             let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
             let before = ring.counters();

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::replace;
+use crate::disk::fs;
 use crate::format::names::TopicName;
 use crate::units::{Offset, PartitionId};
 
@@ -25,7 +26,7 @@ impl Bookmark {
     /// Without a file that makes sense, the pass begins anew.
     pub fn load(root: &Path) -> Bookmark {
         let path = root.join(FILE_NAME);
-        let place = std::fs::read_to_string(&path).ok().and_then(|text| parse(&text));
+        let place = fs::read(&path).ok().and_then(|text| parse(str::from_utf8(&text).ok()?));
         Bookmark { path, on_file: place.clone(), place, saved: Instant::now() }
     }
 
@@ -45,7 +46,7 @@ impl Bookmark {
         self.saved = Instant::now();
         let is_saved = match &self.place {
             same if *same == self.on_file => return,
-            None => std::fs::remove_file(&self.path).is_ok(),
+            None => fs::remove_file(&self.path).is_ok(),
             Some(((topic, partition), offset)) => {
                 replace(&self.path, format!("{topic} {partition} {offset}\n").as_bytes()).is_ok()
             }

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 
 use super::{Id, Scrubber, Target};
+use crate::disk::fs;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::recovery::{OpenTransactions, Tracker};
 
@@ -12,8 +13,7 @@ pub fn tracker(target: &Target) -> Option<Tracker> {
         return None;
     }
     let base = target.segment.base;
-    let read =
-        |kind| std::fs::read(target.directory.join(SegmentFile::new(base, kind).to_string()));
+    let read = |kind| fs::read(target.directory.join(SegmentFile::new(base, kind).to_string()));
     let index = match read(FileKind::TxnIndex) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.ok()?,

@@ -3,7 +3,6 @@
 //! Nothing is changed or repaired. Reading ends at the first damage, because the controllers have
 //! all of it.
 
-use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
@@ -11,6 +10,7 @@ use bytes::BytesMut;
 
 use super::applier::Applier;
 use crate::broker::control::metadata_log::snapshot_files;
+use crate::disk::fs;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, usize_of};
@@ -29,7 +29,7 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
     let bases = segments(directory).ok()?;
     let first = bases.iter().rposition(|base| *base <= start)?;
     let open = |base: &Offset| {
-        File::open(directory.join(SegmentFile::new(*base, FileKind::Log).to_string())).ok()
+        fs::open(directory.join(SegmentFile::new(*base, FileKind::Log).to_string())).ok()
     };
     let batches = bases[first..].iter().map_while(open).flat_map(|file| {
         let mut reader = BufReader::new(file);

@@ -7,7 +7,6 @@
 //! A thread does the writing, and the observer never waits for it. If it fails or falls behind, the
 //! observer goes on in memory until the next snapshot.
 
-use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use super::applier::Applier;
 use super::local_log;
 use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::metadata_log::{State, snapshot_files};
+use crate::disk::fs::{self, File};
 use crate::format::batch::RecordBatch;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::kraft_snapshot::SnapshotId;
@@ -168,7 +168,7 @@ fn replace_all(directory: &Path, id: SnapshotId, state: &State) -> io::Result<Fi
     keep_topic_id(directory)?;
     snapshot_files::write(directory, &[id], &state.snapshot())?;
     snapshot_files::remove(directory, |it| it != id)?;
-    File::create(segment(id.end))
+    fs::create(segment(id.end))
 }
 
 /// What Apache Kafka keeps about its segments would be wrong for the new one. It rebuilds all that.
@@ -190,7 +190,7 @@ fn keep_topic_id(directory: &Path) -> io::Result<()> {
     if fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
         return Ok(());
     }
-    let mut file = File::create(&path)?;
+    let mut file = fs::create(&path)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.inspect_err(|_| drop(fs::remove_file(&path)))
 }

@@ -4,7 +4,6 @@
 //! records between a beginning and an end that count together. In a cluster the observer feeds
 //! it the snapshots and batches that it fetches.
 
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use super::snapshot_files::{self, Sound};
 use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
 use crate::broker::metadata::image::Image;
+use crate::disk::fs;
 use crate::format::batch::RecordBatch;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
@@ -305,7 +305,7 @@ impl Replay {
 /// The users of `kafka-storage format --add-scram`, which a new log begins with.
 pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, MetadataError> {
     let path = directory.join("bootstrap.checkpoint");
-    if !path.exists() {
+    if !fs::exists(&path) {
         return Ok(Vec::new());
     }
     let read = fs::read(&path).and_then(|mut bytes| {
@@ -329,6 +329,8 @@ fn decode(offset: i64, value: &[u8]) -> Result<MetadataRecord, MetadataError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use bytes::BytesMut;
 
     use super::super::batch;

@@ -1,9 +1,9 @@
 //! The snapshots in the metadata log's folder. Everything here blocks.
 
-use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use crate::disk::fs;
 use crate::format::flipped_batch;
 use crate::format::kraft_snapshot::{PART_SUFFIX, SUFFIX, Snapshot, SnapshotId};
 use crate::log::Mismatch;
@@ -67,7 +67,7 @@ pub fn write(directory: &Path, ids: &[SnapshotId], snapshot: &Snapshot) -> io::R
     for id in ids {
         let path = directory.join(id.to_string());
         let part = directory.join(id.to_string().replace(SUFFIX, PART_SUFFIX));
-        let written = File::create(&part).and_then(|mut file| {
+        let written = fs::create(&part).and_then(|mut file| {
             file.write_all(&bytes)?;
             file.sync_all()?;
             fs::rename(&part, &path)
@@ -81,7 +81,7 @@ pub fn write(directory: &Path, ids: &[SnapshotId], snapshot: &Snapshot) -> io::R
 
 /// Makes the names of all snapshots durable, then removes those that are to go.
 pub fn remove(directory: &Path, is_to_go: impl Fn(SnapshotId) -> bool) -> io::Result<()> {
-    File::open(directory)?.sync_all()?;
+    fs::open(directory)?.sync_all()?;
     remove_named(directory, |name| SnapshotId::parse(name).is_some_and(&is_to_go))
 }
 
@@ -92,7 +92,7 @@ pub fn remove_leftovers(directory: &Path) -> io::Result<()> {
 
 /// Whether so many bytes are free. Where that can't be told, writing has to show it.
 pub fn has_room(directory: &Path, bytes: ByteCount) -> bool {
-    let free = rustix::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
+    let free = fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
     free.is_none_or(|it| bytes.0 <= it.f_bavail.saturating_mul(it.f_frsize))
 }
 

@@ -175,7 +175,9 @@ fn is_state(folder: &Path, root: &Path, name: &std::ffi::OsStr) -> bool {
 }
 
 fn is_journal(name: &str) -> bool {
-    name == journal_count::FILE_NAME || journal::shard_of(name).is_some()
+    name == journal_count::FILE_NAME
+        || journal::shard_of(name).is_some()
+        || journal::is_conflict(name)
 }
 
 /// A partition of the clean directory `root`, with `earlier` segments from elsewhere. `None` if it

@@ -9,6 +9,7 @@
 mod background;
 mod direct;
 mod listing;
+mod unwritten;
 
 use std::collections::VecDeque;
 use std::io::{IoSlice, IoSliceMut};
@@ -59,6 +60,7 @@ pub struct PlainDisk {
     faults: Option<FaultHook>,
     /// The bytes written with `O_DIRECT`; `None` while [`Step::WriteDirect`] is a buffered write.
     direct_bytes: Option<Arc<AtomicU64>>,
+    is_unwritten: Option<unwritten::IsUnwritten>,
 }
 
 /// What to do after one step.
@@ -86,6 +88,7 @@ impl PlainDisk {
             faults,
             background: None,
             direct_bytes: None,
+            is_unwritten: None,
         }
     }
 
@@ -312,7 +315,13 @@ impl PlainDisk {
     }
 
     fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), (u64, DiskError)> {
-        read_at(self.file(file).map_err(|error| (0, error))?, at, bytes)
+        let file = self.file(file).map_err(|error| (0, error))?;
+        match (read_at(file, at, bytes), self.is_unwritten) {
+            (Err((_, error)), Some(is_unwritten)) if error == errors::input_output() => {
+                unwritten::read(file, at, bytes, is_unwritten)
+            }
+            (read, _) => read,
+        }
     }
 }
 

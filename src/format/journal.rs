@@ -29,8 +29,8 @@
 //! each restart of the journal, so records of former rounds mean nothing; the nonce is drawn at
 //! random then, so that no client can send a batch that looks like a record.
 
-use crate::format::flipped_bit;
 use crate::format::properties::DirectoryId;
+use crate::format::{flipped_bit, id};
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, PartitionId, Position, TopicId, u64_of, usize_of,
 };
@@ -56,6 +56,7 @@ const SUPERBLOCK_BYTES: usize = 512;
 const SUPERBLOCK_CHECKED_FROM: usize = 16;
 const RECORD_MAGIC: u32 = 0x754a_524e;
 const RECORD_CHECKED_FROM: usize = 8;
+const CONFLICT_PREFIX: &str = "conflict-";
 const KIND_DATA: u8 = 1;
 const KIND_ABORT: u8 = 2;
 
@@ -70,6 +71,18 @@ pub fn shard_of(name: &str) -> Option<u32> {
     let number = name.strip_prefix("shard-")?.strip_suffix(SUFFIX)?;
     let shard = number.parse().ok()?;
     (file_name(shard) == name).then_some(shard)
+}
+
+/// The name of the journal that keeps one partition's entries of a generation, because its folder
+/// has other batches in their place.
+pub fn conflict_name(name: PartitionName, generation: Generation) -> String {
+    let (topic, nonce) = (id::encode(name.topic.0), generation.nonce >> 32);
+    format!("{CONFLICT_PREFIX}{topic}-{}-{nonce:08x}{SUFFIX}", name.partition)
+}
+
+/// Whether a file has such a name.
+pub fn is_conflict(name: &str) -> bool {
+    name.starts_with(CONFLICT_PREFIX) && name.ends_with(SUFFIX)
 }
 
 /// One round of a journal's life: records of others are not its own.

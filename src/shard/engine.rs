@@ -42,6 +42,7 @@ use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
 use crate::shard::write_behind::{self, WriteBehind};
+use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
 /// How one shard's engine is set up.
@@ -323,6 +324,7 @@ impl Engine {
             log_start: None,
             leader_epoch_bump: true,
         };
+        writeback_errors::collect(&directory, None);
         let epoch = Some(spec.leader_epoch);
         let tears_unacknowledged = spec.config.durability() == Durability::Device;
         let (partition, report) = self.open(PartitionSpec { topic_id, ..spec }, opening)?;

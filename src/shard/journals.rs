@@ -16,10 +16,11 @@ use crate::disk::{
 };
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
-use crate::log::journal::{Wanted, are_retired, make, replay, retire};
+use crate::log::journal::{Conflict, Wanted, are_retired, make, quarantine, replay, retire};
 use crate::log::{JournalError, JournalReplay};
 use crate::ring::limits;
 use crate::shard::error::EngineError;
+use crate::shard::writeback_errors::recovery_disk;
 use crate::units::{ByteCount, Position, TopicId, u64_of};
 
 /// Whether a journal is wanted (`journal.enable`).
@@ -181,7 +182,7 @@ pub fn replay_journals(
     shards: u32,
 ) -> Result<JournalReplay, JournalError> {
     let mut disk =
-        Reopening::new(PlainDisk::new(FILES_MAX, None), limits::read().descriptors_for_files());
+        Reopening::new(recovery_disk(FILES_MAX, None), limits::read().descriptors_for_files());
     // Without, the files are synced one after the other.
     let _ = disk.below().work_in_background(crate::ring::sync_range);
     if let Some(writeback) = disk.below().writeback() {
@@ -194,7 +195,19 @@ pub fn replay_journals(
     } else if !replayed.is_uneventful() {
         tracing::info!("{replayed}");
     }
+    for conflict in replayed.conflicts.iter().filter(|it| it.folder.is_none()) {
+        tracing::warn!("{}", conflict.with_advice());
+    }
     Ok(replayed)
+}
+
+/// Ends a conflict in favour of its folder, see [`quarantine`]. The caller holds the directory's
+/// lock.
+///
+/// # Errors
+/// [`JournalError`]: the conflict remains.
+pub fn quarantine_conflict(conflict: &Conflict) -> Result<String, JournalError> {
+    quarantine(&mut PlainDisk::new(FILES_MAX, None), OWNER, conflict)
 }
 
 /// A replay may wait long for a dead server's last write, and nothing else is logged meanwhile.
@@ -293,6 +306,12 @@ pub fn of_directory(
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
     let mut journals = start(root, (directory_id(root)?, 1), options)?;
+    let mut conflicts = journals.replayed.conflicts.into_iter();
+    if let Some(error) = conflicts.find_map(|Conflict { file: path, folder, offset, .. }| {
+        Some(JournalError::Foreign { path, partition: folder?, offset })
+    }) {
+        return Err(error.into());
+    }
     tracing::debug!("{}", journals.line);
     Ok(journals.files.pop())
 }

@@ -45,6 +45,8 @@ mod txn_indexes;
 mod waiting;
 pub mod write_behind;
 
+pub(crate) mod writeback_errors;
+
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
 pub use engine::{Engine, EngineOptions, PartitionSpec, now};

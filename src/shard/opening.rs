@@ -14,6 +14,7 @@ use crate::shard::create::left_open;
 use crate::shard::engine::{Engine, PartitionSpec, now, on};
 use crate::shard::error::EngineError;
 use crate::shard::partition::Partition;
+use crate::shard::writeback_errors::recovery_disk;
 use crate::units::{ByteCount, Position};
 
 /// Partitions that one shard opens at a time. They mostly wait for the device.
@@ -43,7 +44,7 @@ impl Engine {
             faults.before_opening();
         }
         let (log, outcome) =
-            on(workers, move || work(&mut PlainDisk::new(usize::MAX, faults), spec)).await?;
+            on(workers, move || work(&mut recovery_disk(usize::MAX, faults), spec)).await?;
         let Finished { plan, result } = self.core.run(log.move_in()).await;
         if let Err(StepFailure { step, error, .. }) = result {
             if 0 < step {

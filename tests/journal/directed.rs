@@ -141,16 +141,27 @@ fn what_another_program_has_written_is_not_written_over() {
         let place = Place { directory, name: "00000000000000000000.log".into() };
         let file = FileId { owner: HANDS, number: 1 };
         let length = ByteCount(0);
-        let parts = [batch].into_iter().collect();
+        let parts = [batch.clone()].into_iter().collect();
         let steps = [
             Step::Open { file, place },
             Step::Truncate { file, length },
             Step::Write { file, at: Position(0), parts },
+            Step::Sync { file },
         ];
         by_hand(&mut world, steps);
-        let refused = replayed(&mut world).expect_err("another batch stands there");
-        let is_it = matches!(&refused, JournalError::Foreign { offset, .. } if offset.0 == 0);
-        assert!(is_it, "{refused}");
+        let path = world.slots[0].directory.join("00000000000000000000.log");
+        // The finding outlives a power cut, whichever step of the replay that ends.
+        for steps in 0.. {
+            world.disk.crash_after_steps(steps);
+            let is_over = replayed(&mut world).is_ok();
+            world.swap_disk(SimDisk::crash);
+            if is_over {
+                break;
+            }
+        }
+        let report = replayed(&mut world).expect("only that partition is concerned");
+        assert!(matches!(&report.conflicts[..], [it] if it.offset.0 == 0), "{report}");
+        assert!(world.disk.durable_bytes(&path).is_some_and(|it| it[..] == batch[..]));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
-use uringlog::log::journal::{Journal, Wanted, make, replay};
+use uringlog::log::journal::{Conflict, Journal, Wanted, make, replay};
 use uringlog::log::{JournalError, JournalReplay, Logs, Opening, PartitionLog};
 
 use crate::world::{DIRECTORY_ID, JOURNAL_OWNER, MAKER, Phase, World};
@@ -50,8 +50,15 @@ impl World {
         let (root, shards) = (World::root(), self.settings.shards);
         let replayed = replay(&mut self.disk, (MAKER, &root), (DIRECTORY_ID, shards), nonce);
         match replayed {
-            Ok(report) if !self.disk.is_crashed() => Ok(report),
-            Ok(_) => Err(Stopped::Cut),
+            Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),
+            // As the library's engine, which serves all partitions or none.
+            Ok(report) => match report.conflicts.first().cloned() {
+                Some(Conflict { file: path, folder, offset, .. }) => {
+                    let partition = folder.unwrap_or_default();
+                    Err(Stopped::Refused(JournalError::Foreign { path, partition, offset }))
+                }
+                None => Ok(report),
+            },
             Err(_) if self.disk.is_crashed() => Err(Stopped::Cut),
             Err(error) => Err(Stopped::Refused(error)),
         }

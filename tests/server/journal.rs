@@ -15,7 +15,7 @@ use uringlog::units::usize_of;
 use crate::support::ENGINES;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, PRODUCE, produce_request};
-use crate::support::files::{contents, journals, logs, names};
+use crate::support::files::{contents, journals, logs, names, reboot};
 use crate::support::load::{Load, Random, leaders};
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::size::sized;
@@ -180,6 +180,7 @@ impl Image {
                 }
             }
         }
+        reboot(launch);
     }
 }
 
@@ -302,6 +303,7 @@ impl Image {
             let file = fs::File::options().write(true).open(&path).expect("it is ours");
             file.set_len(synced).expect("it is ours");
         }
+        reboot(launch);
     }
 }
 
@@ -402,6 +404,7 @@ fn a_hole_is_a_loss_for_recover_only_where_records_may_have_been_acknowledged() 
         let (first, mut later) = (fs::read(&path).expect("it is there"), of(&["later"]));
         later[..8].copy_from_slice(&5_u64.to_be_bytes());
         fs::write(&path, [first, vec![0; 2048], later].concat()).expect("it is ours");
+        reboot(&launch);
         let (went_well, said) = recover(&launch);
         assert!(said.contains("quarantine") && went_well == is_whole, "{durability}: {said}");
     }

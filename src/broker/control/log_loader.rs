@@ -17,7 +17,7 @@ use crate::format::journal::PartitionName;
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, ReportDoubts};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::{LossReport, Tally};
-use crate::shard::{EngineError, Interruptible, coordinator_log, now};
+use crate::shard::{EngineError, Interruptible, coordinator_log, now, writeback_errors};
 use crate::units::{LeaderEpoch, Offset};
 
 /// A partition that is wanted.
@@ -89,6 +89,10 @@ impl LogLoader {
         spec: LogSpec,
     ) -> Result<(PartitionLog, Recovered), LoadFailure> {
         let LogLoader { shared, image, key, is_old, .. } = &self;
+        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
+        if let Some(conflict) = self.log_dir().startup_state().conflict(name) {
+            return Err(conflict.with_advice().into());
+        }
         let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old)?;
         if let Some(topic) = image.topic_by_id(spec.topic_id).filter(|_| arrival != Arrival::Create)
         {
@@ -101,7 +105,6 @@ impl LogLoader {
             // Before the folder has the topic's id, and looks as if it always had.
             cut(Offset(0))?;
         }
-        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let confirmed = self.confirm(arrival, name)?;
         // A clean directory must not be left with a partition that is half open.
         let may_stop = *is_old && !self.log_dir().startup_state().was_clean;
@@ -158,6 +161,8 @@ impl LogLoader {
         };
         let name = PartitionName { topic: spec.topic_id, partition: key.1 };
         let points = if is_own { startup_state.points.found(name) } else { Vec::new() };
+        let has_failed_write =
+            !opening.clean && writeback_errors::collect(&spec.directory, opening.recovery_point);
         let history: &CoordinatorLog = &coordinator_log::beside(&spec.directory);
         let coordinator = Some::<(_, ReportDoubts)>((history, LossReport::report_doubts));
         let (mut log, mut report) = match arrival {
@@ -179,11 +184,12 @@ impl LogLoader {
             log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
         let tier = log.config().durability();
         let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(tier);
+        let has_kept_cache = startup_state.unclean_shutdown.is_same_boot && !has_failed_write;
         let evidence = Evidence {
             tears_unacknowledged: is_own
                 && !startup_state.was_clean
                 && !may_have_lost
-                && tier == Durability::Device,
+                && (tier == Durability::Device || (has_kept_cache && report.has_unfinished_write)),
             point: points.iter().map(|it| it.next).max(),
             checkpoint: opening.recovery_point,
         };
@@ -196,7 +202,9 @@ impl LogLoader {
         let ended = losses.end_transactions((&mut log, disk), &mut report, (end_loss, history));
         tell(key, &report);
         ended?;
-        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(may_have_lost)));
+        // Pages that the kernel failed to write may be gone without a trace.
+        let ends_epoch = may_have_lost || (has_failed_write && tier == Durability::PageCache);
+        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(ends_epoch)));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
         Ok((log, (Some(report), losses.tally())))
     }

@@ -45,7 +45,9 @@ use crate::log::{
     AppendError, LogConfig, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport,
 };
 use crate::shard::losses::LossReport;
-use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadError, now};
+use crate::shard::{
+    Engine, EngineError, Partition, PartitionSpec, ReadError, now, writeback_errors,
+};
 use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 
 /// Largest batch of the metadata log: a topic of the most partitions with all its configs fits.
@@ -107,6 +109,9 @@ pub enum MetadataError {
         /// Names the snapshots that are damaged, as a part of the message.
         damaged: String,
     },
+    /// The log has other changes than those that a journal has; with advice.
+    #[error("{0}")]
+    Conflict(String),
     /// The directory can't be marked as in use.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
@@ -142,6 +147,7 @@ impl MetadataLog {
         engine: &Engine,
         shared: &Arc<Shared>,
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
+        refuse_conflict(shared)?;
         let (topic, settings) = (TopicName::cluster_metadata(), shared.config.metadata_log);
         let key = (topic.clone(), PARTITION);
         let spec = PartitionSpec {
@@ -308,9 +314,17 @@ impl MetadataLog {
     }
 }
 
+fn refuse_conflict(shared: &Shared) -> Result<(), MetadataError> {
+    let conflict = shared.log_dir().startup_state().conflict(NAME);
+    conflict.map_or(Ok(()), |it| Err(MetadataError::Conflict(it.with_advice())))
+}
+
 /// Reads the newest snapshot, and turns flipped bits back in the segments that will be read: after
 /// a crash all of them. Blocks.
 fn prepare(directory: &Path, is_clean: bool) -> Result<Replay, MetadataError> {
+    if !is_clean {
+        writeback_errors::collect(directory, None);
+    }
     let mut replay = Replay::of_snapshot(directory)?;
     let from = replay.snapshot.filter(|_| is_clean).map_or(Offset(0), |it| it.end);
     replay.mended = metadata_segments::mend(directory, from);

@@ -152,6 +152,9 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
     let (loaded, borrows_at) = broker.load_with_reserve((topic, number), old.is_some()).await;
+    if loaded.is_err() && old.is_some() {
+        broker.shared.log_dir().startup_state().unclean_shutdown.note_unopened();
+    }
     let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
     let is_attended = old.is_none() && pending.unattended.is_none();

@@ -10,21 +10,23 @@ use std::sync::atomic::Ordering;
 use crate::broker::control::log_loader::{self, LoadFailure};
 use crate::broker::control::strays::{self, Occupant};
 use crate::broker::files::checkpoints::{Lines, PartitionKey};
+use crate::broker::files::directory::{DirectoryError, sync_directory};
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::registration::Registration;
 use crate::broker::state::Shared;
 use crate::broker::state::replicas::Past;
-use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
+use crate::disk::{Disk, fs};
 use crate::format::journal::PartitionName;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::Suffix;
+use crate::log::journal::Conflict;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
-use crate::shard::{EngineError, Interruptible, now};
+use crate::shard::{EngineError, Interruptible, now, writeback_errors};
 use crate::units::Offset;
 
 /// A replica that is wanted.
@@ -50,11 +52,35 @@ type Outcome = Result<(PartitionLog, Loaded), LoadFailure>;
 
 impl ReplicaLoader {
     pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
+        if let Some(conflict) = self.log_dir().startup_state().conflict(self.name(&spec)) {
+            self.give_up(conflict)?;
+            return self.run(disk, spec);
+        }
         match strays::occupant(self.log_dir().path(), &self.key, Some(spec.topic_id))? {
             Occupant::Own => self.open(disk, spec),
             Occupant::Nothing => self.create(disk, spec),
             Occupant::Stray => self.replace(disk, spec),
         }
+    }
+
+    /// The leader has every acknowledged record, so both sides of a conflict become strays.
+    fn give_up(&self, conflict: &Conflict) -> Result<(), LoadFailure> {
+        if !self.has_other_leader() {
+            return Err(format!(
+                "{conflict}. If folders are mixed up, put the right one back and restart; or wait \
+                 until another broker leads"
+            )
+            .into());
+        }
+        tracing::error!("{conflict}; the replica is fetched anew");
+        let root = self.log_dir().path();
+        if conflict.folder == Some(root.join(format!("{}-{}", self.key.0, self.key.1))) {
+            strays::tell(&[strays::put_aside(root, &self.key)?]);
+        }
+        let path = conflict.file.clone();
+        let renamed = fs::rename(&path, path.with_extension("journal-stray"));
+        renamed.map_err(|error| DirectoryError::File { path, error })?;
+        Ok(sync_directory(root)?)
     }
 
     fn replace(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
@@ -163,6 +189,9 @@ impl ReplicaLoader {
             has_readers: self.past == Past::Failed,
         };
         let points = state.points.found(self.name(&spec));
+        if !opening.clean {
+            writeback_errors::collect(&spec.directory, opening.recovery_point);
+        }
         let (mut log, report) =
             PartitionLog::recover_replica(disk, spec, (opening, &points, replica), now())?;
         log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));

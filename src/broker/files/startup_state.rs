@@ -1,6 +1,7 @@
 //! What the last run has left at the root of the data directory. No partition is looked into.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -10,6 +11,9 @@ use crate::broker::files::member;
 use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
 use crate::broker::files::stale::StartupCheckpoints;
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
+use crate::disk::fs;
+use crate::format::journal::PartitionName;
+use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
 
 /// As of the start, when the journals have been replayed.
@@ -23,6 +27,7 @@ pub struct StartupState {
     /// The partitions that had a directory.
     pub names: BTreeSet<PartitionKey>,
     pub(crate) unclean_shutdown: UncleanShutdown,
+    conflicts: Vec<Conflict>,
     found: OnceLock<FoundPartitions>,
 }
 
@@ -44,8 +49,15 @@ impl StartupState {
             points,
             names,
             unclean_shutdown,
+            conflicts: journals.replayed.conflicts.clone(),
             found: OnceLock::new(),
         })
+    }
+
+    /// The conflict with a journal that keeps a partition out of service. Blocks if there was one.
+    pub fn conflict(&self, name: PartitionName) -> Option<&Conflict> {
+        let is_gone = |file| fs::metadata(file).is_err_and(|it| it.kind() == ErrorKind::NotFound);
+        self.conflicts.iter().find(|it| it.name == name && !is_gone(&it.file))
     }
 
     /// What is in all these directories; for when one is not what its name says.

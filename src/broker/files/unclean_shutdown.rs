@@ -5,6 +5,7 @@
 //! the two apart: it names the boot of the machine in which the last server became ready.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::files::directory::replace;
 use crate::disk::fs;
@@ -22,6 +23,10 @@ const JOURNAL_LOST: &str = "journal-lost";
 pub(crate) struct UncleanShutdown {
     has_lost_journal: bool,
     has_lost_cache: bool,
+    /// Whether the last server is known to have run since the machine's last boot.
+    pub is_same_boot: bool,
+    /// Whether a partition could not be opened, and so has not got its new epoch.
+    has_unopened: AtomicBool,
     /// Of the data directory's own report.
     pub tally: Tally,
 }
@@ -31,7 +36,8 @@ impl UncleanShutdown {
     pub fn of(root: &Path, was_clean: bool, replay: &JournalReplay) -> UncleanShutdown {
         let last = read(&root.join(FILE_NAME));
         let has_lost_journal = replay.is_lossy() || last.as_deref() == Some(JOURNAL_LOST);
-        let has_lost_cache = !was_clean && last.is_some() && last != read(Path::new(KERNELS));
+        let is_same_boot = last.is_some() && last == read(Path::new(KERNELS));
+        let has_lost_cache = !was_clean && last.is_some() && !is_same_boot;
         if has_lost_journal {
             write(root, JOURNAL_LOST);
         }
@@ -41,7 +47,8 @@ impl UncleanShutdown {
             kept.map(|it| Loss { kind, kept_in: Some(it), ..Loss::default() }).collect(),
             None,
         );
-        UncleanShutdown { has_lost_journal, has_lost_cache, tally: report.tally() }
+        let (has_unopened, tally) = (AtomicBool::new(false), report.tally());
+        UncleanShutdown { has_lost_journal, has_lost_cache, is_same_boot, has_unopened, tally }
     }
 
     /// Says what follows from a power cut. A lost journal is reported by its replay.
@@ -62,11 +69,20 @@ impl UncleanShutdown {
     pub fn concerns(&self, tier: Durability) -> bool {
         self.has_lost_journal || (self.has_lost_cache && tier == Durability::PageCache)
     }
-}
 
-/// All partitions in doubt have their new epochs.
-pub(crate) fn record_boot_id(root: &Path) {
-    write(root, &read(Path::new(KERNELS)).unwrap_or_default());
+    /// A partition of the last run could not be opened.
+    pub fn note_unopened(&self) {
+        self.has_unopened.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes this boot once all partitions were tried. If one in doubt is not open, the file stays
+    /// as it is, so that the start which opens it knows of the loss too.
+    pub fn record_boot_id(&self, root: &Path) {
+        let has_lost = self.has_lost_journal || self.has_lost_cache;
+        if !(has_lost && self.has_unopened.load(Ordering::Relaxed)) {
+            write(root, &read(Path::new(KERNELS)).unwrap_or_default());
+        }
+    }
 }
 
 fn read(path: &Path) -> Option<String> {

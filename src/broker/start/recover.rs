@@ -78,7 +78,9 @@ impl Recovery {
     pub fn is_lossy(&self) -> bool {
         let (journals, partitions) = match self {
             Recovery::Clean => return false,
-            Recovery::Member(journals) => return journals.is_lossy(),
+            Recovery::Member(journals) => {
+                return journals.is_lossy() || !journals.conflicts.is_empty();
+            }
             Recovery::Done { journals, partitions } => (journals, partitions),
         };
         let has_lost = |(_, it): &Opened| {

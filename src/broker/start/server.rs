@@ -17,10 +17,10 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::handover;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
 use crate::broker::config::{MemoryUse, ServerConfig};
+use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::startup_state::StartupState;
-use crate::broker::files::{capacity, unclean_shutdown};
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
@@ -191,7 +191,8 @@ impl Server {
                     let bytes_read: u64 = opened.iter().map(|(_, it)| it.checked.0).sum();
                     tracing::warn!(partitions = opened.len(), bytes_read, ms, "recovered");
                 }
-                unclean_shutdown::record_boot_id(self.shared.log_dir().path());
+                let log_dir = self.shared.log_dir();
+                log_dir.startup_state().unclean_shutdown.record_boot_id(log_dir.path());
                 opened.sort_by(|(one, _), (other, _)| one.cmp(other));
                 return Some(opened);
             }

@@ -1,15 +1,17 @@
 //! Commit journals are replayed before a repair. Their entries name positions in segments, which a
 //! repair moves, and they may hold the very records that seem lost.
 
+use std::io::Write;
 use std::path::Path;
 
 use super::{RepairError, copy};
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
+use crate::disk::dirfd::Inode;
 use crate::format::properties::{self, DirectoryId};
 use crate::format::{journal, journal_count};
 use crate::inspect::log_file::read_whole;
 use crate::log::{JournalError, JournalReplay};
-use crate::shard::journals::{are_journals_retired, replay_journals};
+use crate::shard::journals::{are_journals_retired, quarantine_conflict, replay_journals};
 
 /// Whether the journals of a log directory may hold records. Changes nothing.
 pub fn are_live(root: &Path) -> Result<bool, JournalError> {
@@ -28,7 +30,11 @@ pub fn back_up(root: &Path, backup: &Path) -> Result<(), RepairError> {
     for entry in std::fs::read_dir(root).map_err(failed)? {
         names.extend(entry.map_err(failed)?.file_name().into_string());
     }
-    names.retain(|it| it == journal_count::FILE_NAME || journal::shard_of(it).is_some());
+    names.retain(|it| {
+        it == journal_count::FILE_NAME
+            || journal::shard_of(it).is_some()
+            || journal::is_conflict(it)
+    });
     let further = (2_u64..).map(|number| backup.join(format!("journals.{number}")));
     let mut folders = std::iter::once(backup.to_owned()).chain(further);
     let free = folders.find(|folder| names.iter().all(|it| !folder.join(it).exists()));
@@ -44,6 +50,27 @@ pub fn replay(root: &Path) -> Result<JournalReplay, JournalError> {
         UncleanShutdown::of(root, false, &replayed);
     }
     Ok(replayed)
+}
+
+/// Ends the conflicts of a folder in its favour, and says so. Returns whether there were any.
+pub fn settle(
+    folder: &Path,
+    replayed: &JournalReplay,
+    out: &mut dyn Write,
+) -> Result<bool, RepairError> {
+    let is_it = |other: &Path| Inode::at(other).is_ok_and(|it| Inode::at(folder) == Ok(it));
+    let mut has_any = false;
+    for conflict in replayed.conflicts.iter().filter(|it| it.folder.as_deref().is_some_and(is_it)) {
+        let (name, offset) = (quarantine_conflict(conflict)?, conflict.offset);
+        writeln!(
+            out,
+            "{}: keeps its own records from offset {offset} on; the journal's, which were \
+             acknowledged, are not served and are kept in {name}",
+            folder.display()
+        )?;
+        has_any = true;
+    }
+    Ok(has_any)
 }
 
 fn id_of(root: &Path) -> DirectoryId {

@@ -20,7 +20,7 @@ use checkpoints::Repaired;
 use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::files::{member, metadata_segments, tiered};
 use crate::disk::lock::{DirectoryLock, LockError};
-use crate::disk::plain::{PlainDisk, broken_link, list_directory};
+use crate::disk::plain::{broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
 use crate::format::loss_report::LossKind;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
@@ -33,8 +33,8 @@ use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::{CoordinatorLog, ReportDoubts, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
-use crate::shard::coordinator_log;
 use crate::shard::losses::LossReport;
+use crate::shard::{coordinator_log, writeback_errors};
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 /// Files that are open at the same time, at most.
@@ -80,8 +80,9 @@ pub enum RepairError {
     /// Its replicas heal from their leaders.
     #[error(
         "{} belongs to a broker of a cluster, so no record was changed; only its claim of a clean \
-         stop is withdrawn. Remove the folder of a damaged partition that another broker has in \
-         sync, and start: it is fetched again. For the last copy, repair with --to", .0.display()
+         stop is withdrawn. If another broker leads a damaged partition, move its folder out of \
+         the directory and start: it is fetched again. Otherwise that may drop the last copy of \
+         its records, so repair with --to", .0.display()
     )]
     Member(PathBuf),
     /// A server runs on the directory.
@@ -175,7 +176,9 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     }
     let known = (options, &reached, if is_single { &*root } else { &*target });
     for folder in &folders {
+        let lossy = outcome.lossy + usize::from(journals::settle(folder, &replayed, &mut report)?);
         repaired.extend(repair(folder, known, &mut outcome, &mut report)?);
+        outcome.lossy = outcome.lossy.max(lossy);
     }
     // Beside what was saved, or beside what was made.
     let backups = backup_of(&folders[0]);
@@ -312,7 +315,8 @@ fn open_and_close(
         jitter_seed: 0,
     };
     let evidence = reached.of(folder);
-    let mut disk = PlainDisk::new(FILES_MAX, None);
+    writeback_errors::collect(folder, evidence.checkpoint);
+    let mut disk = writeback_errors::recovery_disk(FILES_MAX, None);
     // Recovery forgets an epoch that has no records.
     let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());

@@ -20,7 +20,7 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, Finding> {
     match read_whole(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
-            Err(Finding::damage(path, None, "a link that leads nowhere: mend or remove it"))
+            Err(Finding::damage(path, None, "a link that leads nowhere: is its disk mounted?"))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {

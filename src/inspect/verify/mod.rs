@@ -7,6 +7,7 @@
 
 pub mod args;
 mod committed;
+mod deleted;
 mod epochs;
 mod finding;
 mod index;
@@ -122,6 +123,11 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
         let cleaned = at_root.as_ref().and_then(|it| it.cleaned_up_to(&look.partition));
         look.check(cleaned);
         look.recheck(cleaned, |again| walk(std::slice::from_mut(again), options));
+    }
+    if at_root.is_some() {
+        deleted::excuse(&options.directory, &mut looks);
+    }
+    for look in &mut looks {
         findings.append(&mut look.findings);
         let partition = &look.partition;
         counts.segments += partition.segments.len();

@@ -337,7 +337,8 @@ pub fn is_being_renamed(path: &Path) -> bool {
 fn check_swap(path: &Path, kind: FileKind, listed: &[Listed]) -> Vec<Finding> {
     let found = listed.binary_search_by_key(&&lossy(path), |it| &it.name).map(|at| &listed[at]);
     if found.is_ok_and(|it| it.is_alias || !it.is_file) {
-        let what = "it is to replace a file, and is a link to another name or no file: remove it";
+        let what = "it is to replace a file, and is a link to another name or no file: put the \
+                    file itself there, since it may have the only copy of its records";
         return vec![Finding::damage(path, None, what)];
     }
     let damages = if kind == FileKind::Log { check_batches(path) } else { Vec::new() };

@@ -12,7 +12,7 @@ use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
-use crate::format::{clean_shutdown, properties};
+use crate::format::{clean_shutdown, journal, properties};
 use crate::inspect::holder;
 use crate::inspect::places::root_of;
 use crate::inspect::reached::{RECOVERY_POINTS, Reached};
@@ -78,6 +78,7 @@ impl Root {
             }
         }
         check_small(directory, findings);
+        findings.extend(conflicts(directory));
         note_writers(directory, findings);
         Some(Root { path: directory.to_owned(), reached: Reached::read(directory), files })
     }
@@ -159,6 +160,15 @@ fn misfit(line: &PartitionOffset, partition: &Partition) -> Option<String> {
         .then(|| format!("{topic}-{number} {offset}: the log ends with {end}"))
 }
 
+/// The files with records that a replay could not put in their folders.
+fn conflicts(directory: &Path) -> impl Iterator<Item = Finding> {
+    let what = "acknowledged records that their partition's folder has no place for; `uringlog \
+                recover` says what to do";
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let kept = entries.filter(|it| it.file_name().to_str().is_some_and(journal::is_conflict));
+    kept.map(move |it| Finding::damage(&it.path(), None, what))
+}
+
 fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
     let mut read = |name: &str| {
         let path = directory.join(name);
@@ -195,7 +205,7 @@ fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
 fn note_writers(directory: &Path, findings: &mut Vec<Finding>) {
     if directory.join(crate::format::journal_count::FILE_NAME).exists() {
         let what = "uringlog's commit journals may hold records that the logs lack: `uringlog \
-                    recover` brings them there";
+                    recover` with the server's --config brings them there";
         findings.push(Finding::note(directory, what));
     }
     findings.extend(holder::of(directory).map(|it| Finding::note(directory, it)));

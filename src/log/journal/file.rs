@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::replay::advice;
 use crate::disk::{Disk, DiskError, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Generation, RECORDS_START, Superblock, SuperblockError, file_name,
@@ -123,7 +124,8 @@ pub enum JournalError {
     /// It can't be told which directory is the partition that entries belong to.
     #[error(
         "{partition:?} {why}, and {} has records that may belong there and are nowhere else. Put \
-         that right, or move it out of the data directory", .journal.display()
+         that right and start again. Moving the folder out of the data directory drops those \
+         records, unless it is a copy and the original stays", .journal.display()
     )]
     Unplaced {
         /// The journal.
@@ -133,14 +135,20 @@ pub enum JournalError {
         /// What is wrong with it.
         why: String,
     },
-    /// The log has gone on without the journal.
+    /// The file of a [`Conflict`](super::Conflict) can't be read to its end.
     #[error(
-        "{}: offset {offset} of {} is another batch than the one that the journal has: another \
-         program has written to the directory since, or folders are mixed up. To keep what is \
-         there, move the journal and {COUNT} away", .path.display(), .partition.display()
+        "{}: it is damaged, and has acknowledged records that are nowhere else. Restore it if you \
+         can. Moving it out of the data directory drops them", .0.display()
+    )]
+    Kept(PathBuf),
+    /// A [`Conflict`](super::Conflict), for a caller that serves all partitions or none. The
+    /// entries of the other partitions are in place.
+    #[error(
+        "{}: offset {offset} of {} is another batch than the one that this file has. {}",
+        .path.display(), .partition.display(), advice(.partition)
     )]
     Foreign {
-        /// The journal.
+        /// The file that keeps the partition's entries.
         path: PathBuf,
         /// The partition's directory.
         partition: PathBuf,
@@ -161,6 +169,7 @@ impl JournalError {
             | JournalError::Missing { .. }
             | JournalError::Count(_)
             | JournalError::Unplaced { .. }
+            | JournalError::Kept(_)
             | JournalError::Foreign { .. } => false,
         }
     }

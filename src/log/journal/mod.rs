@@ -41,7 +41,7 @@ use circle::Circle;
 use holders::Holders;
 
 pub use file::{JournalError, Wanted, make, retire};
-pub use replay::{JournalReplay, Replayed, are_retired, replay};
+pub use replay::{Conflict, JournalReplay, Replayed, are_retired, quarantine, replay};
 
 /// A record is no longer than this, nor than a quarter of the journal.
 const RECORD_BYTES_MAX: usize = 2 << 20;

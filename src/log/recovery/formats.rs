@@ -4,6 +4,7 @@
 use super::files::Files;
 use super::report::OpenError;
 use super::walk::{Window, are_zeros};
+use crate::disk::aligned::whole_blocks;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
 use crate::format::stored;
 use crate::log::segment::relative;
@@ -26,6 +27,19 @@ pub(super) fn is_cut_short(
         Ok(_) => Ok(false),
         Err(_) => Ok(left.0 < u64_of(HEADER_BYTES)),
     }
+}
+
+/// Whether the batch at a position of a preallocated file is written up to a page inside it, and
+/// only zeros follow.
+pub(super) fn ends_in_room(
+    files: &mut Files<'_>,
+    window: &mut Window,
+    at: Position,
+) -> Result<bool, OpenError> {
+    let header = stored::header(window.get(files, at, u64_of(HEADER_BYTES), 0)?);
+    let size = header.map_or(u64_of(HEADER_BYTES), |it| it.size.0);
+    let last_page = Position(whole_blocks(at.0 + size - 1));
+    Ok(at < last_page && window.is_empty_from(files, last_page)?)
 }
 
 /// Whether a file begins as a write to the segment does, torn or not: with one of its offsets, or

@@ -74,6 +74,7 @@ use std::sync::Arc;
 
 pub use losses::Evidence;
 pub(crate) use repair::QUARANTINE_SUFFIX;
+pub(in crate::log) use repair::free_quarantine_name;
 pub use replica::ReplicaOpening;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};

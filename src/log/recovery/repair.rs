@@ -9,6 +9,7 @@ use super::report::{Damage, OpenError, Truncated};
 use super::search::{Behind, Search, is_lost_write};
 use super::segments::Examination;
 use super::walk::{WINDOW_BYTES, Walked, Window};
+use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::Durability;
 use crate::log::segment::relative;
@@ -226,8 +227,28 @@ impl Examination<'_, '_> {
         if !is_torn {
             let kept = self.keep(broken, window, window.length)?;
             self.report.kept.push(kept);
+        } else if broken.next_base.is_none() && self.config.durability() == Durability::PageCache {
+            self.report.has_unfinished_write = self.is_unfinished_write(broken, window)?;
         }
         self.cut(broken.base, at, window)
+    }
+
+    /// Whether a tail is what a write leaves that a full disk or a kill has ended early. An index
+    /// entry is written after its batch, so one for the tail shows that the batch was once whole.
+    fn is_unfinished_write(
+        &mut self,
+        broken: &Broken<'_>,
+        window: &mut Window,
+    ) -> Result<bool, OpenError> {
+        let at = broken.walked.end;
+        let is_partial = formats::is_cut_short(self.files, window, at)?
+            || (self.config.preallocate && formats::ends_in_room(self.files, window, at)?);
+        if !is_partial {
+            return Ok(false);
+        }
+        let existing = self.existing(broken.base, broken.segment)?;
+        let last = index::offset_entries(&existing.offsets).next_back();
+        Ok(last.is_none_or(|it| u64::from(it.position) < at.0))
     }
 
     /// Copies the bytes from the last valid batch up to `to` to a name that nothing has yet.
@@ -238,9 +259,7 @@ impl Examination<'_, '_> {
         to: Position,
     ) -> Result<String, OpenError> {
         let Walked { end: at, next, .. } = *broken.walked;
-        let further = (2_u64..).map(|number| format!("{:020}-{number}{QUARANTINE_SUFFIX}", next.0));
-        let mut names = std::iter::once(quarantine_name(next)).chain(further);
-        let name = names.find(|it| !self.quarantines.contains(it)).expect("numbers don't end");
+        let name = free_quarantine_name(next, |name| self.quarantines.iter().any(|it| it == name));
         if at < to {
             self.files.copy(window.file, at, to, &name)?;
             self.files.sync_directory()?;
@@ -330,6 +349,16 @@ impl Examination<'_, '_> {
         self.files.truncate(window.file, ByteCount(broken.walked.end.0))?;
         Ok(if broken.walked.end > Position(0) { Left::Batches(()) } else { Left::Nothing })
     }
+}
+
+/// The first name for bytes from this offset on that no file has.
+pub(in crate::log) fn free_quarantine_name(
+    from: Offset,
+    is_taken: impl Fn(&str) -> bool,
+) -> String {
+    let further = (2_u64..).map(|number| format!("{:020}-{number}{QUARANTINE_SUFFIX}", from.0));
+    let mut names = std::iter::once(quarantine_name(from)).chain(further);
+    names.find(|it| !is_taken(it)).expect("numbers don't end")
 }
 
 pub(super) fn quarantine_name(lost_from: Offset) -> String {

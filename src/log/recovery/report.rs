@@ -39,7 +39,10 @@ pub enum OpenError {
         bytes: ByteCount,
     },
     /// What has the name of one of the log's files is something else. It was left as it is.
-    #[error("{name:?} {why}; it is left as it is: put it right or move it away")]
+    #[error(
+        "{name:?} {why}; it is left as it is: put it right, or move it away, which gives up any \
+         records that only it has"
+    )]
     Unusable {
         /// Its name in the partition's directory.
         name: String,
@@ -128,6 +131,9 @@ pub struct RecoveryReport {
     pub lost_markers: Vec<LostMarker>,
     /// Whether the damage at the log's end was one batch of records, and so no marker.
     pub has_torn_records: bool,
+    /// In the page-cache tier: whether the torn tail is the beginning of a batch, as a write leaves
+    /// it that has ended early. So does a power cut, after the batch was acknowledged.
+    pub has_unfinished_write: bool,
     /// Names of leftovers that were removed.
     pub removed: Vec<String>,
     /// Whether the leader epochs were taken from the batches.

@@ -12,6 +12,9 @@ use crate::format::{kraft_snapshot, loss_report, partition_metadata};
 use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
 use crate::units::{Offset, Position};
 
+/// Ends the names of the files that keep what Kafka has appended to the metadata log by mistake.
+pub(in crate::log) const FOREIGN_SUFFIX: &str = ".foreign";
+
 const SMALL_FILES: [&str; 2] = [partition_metadata::FILE_NAME, EPOCHS_NAME];
 /// What compressors put behind a name.
 const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
@@ -130,6 +133,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
 /// What recovery sets aside, and what lies beside the metadata log.
 fn is_known(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
+        || name.ends_with(FOREIGN_SUFFIX)
         || name.ends_with(kraft_snapshot::SUFFIX)
         || name.ends_with(kraft_snapshot::PART_SUFFIX)
         || ["quorum-state", COPY_NAME, loss_report::FILE_NAME].contains(&name)

@@ -4,7 +4,8 @@
 
 Each line of input is answered by how often the rule in force has struck. A line that isn't empty
 is the next rule: `ERRNO|stall OPERATION,... PATH-PATTERN SPARED`, which spares so many matching
-calls first. Stalled calls are judged anew by it.
+calls first. Stalled calls are judged anew by it. The operation `marked-write` is a write whose
+bytes contain MARK: below a file system on a loop device, it hits records and spares the metadata.
 
 It speaks the kernel's protocol (linux/fuse.h, 7.31) itself, so that `cargo test` needs no libfuse.
 """
@@ -27,6 +28,7 @@ NAME_AT = {"lookup": 0, "unlink": 0, "rmdir": 0, "mkdir": 8, "rename": 8, "creat
 SET_SIZE, SET_MTIME, BIG_WRITES, PARALLEL_DIROPS = 1 << 3, 1 << 5, 1 << 5, 1 << 18
 WRITE_BYTES_MAX = 128 << 10
 CACHE_SECONDS = 3600
+MARK = b"[marked]"
 
 
 class Files:
@@ -150,7 +152,9 @@ class Disk:
         for call in stalled:
             self.answer(call)
 
-    def is_struck(self, operation, path):
+    def is_struck(self, operation, path, body):
+        if operation == "write" and "marked-write" in self.operations and MARK in body:
+            operation = "marked-write"
         matches = operation in self.operations and re.search(self.pattern, path) is not None
         self.strikes += matches
         return matches and self.strikes > 0
@@ -165,7 +169,7 @@ class Disk:
         error, answer = 0, b""
         if operation is None:
             error = errno.ENOSYS
-        elif not self.is_struck(operation, path):
+        elif not self.is_struck(operation, path, body):
             try:
                 answer = getattr(self.files, operation)(path, node, body) or b""
             except OSError as failure:
@@ -184,6 +188,8 @@ class Disk:
         while True:
             if sys.stdin in select.select([sys.stdin, self.device], [], [])[0]:
                 if not (line := sys.stdin.readline()):
+                    # The exit unmounts a file system on top, which must not wait for answers.
+                    os.close(self.device)
                     return
                 print(max(0, self.strikes), flush=True)
                 if line.strip():

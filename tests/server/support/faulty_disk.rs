@@ -6,11 +6,16 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use super::process::{Launch, SharedDirectory, directory};
 
+/// The rule `marked-write` strikes the writes that contain this.
+pub const MARK: &str = "[marked]";
+
 pub struct FaultyDisk {
     holder: Child,
     answers: Lines<BufReader<ChildStdout>>,
     below: SharedDirectory,
     at: SharedDirectory,
+    /// Where an ext4 is mounted whose device is a file of this file system.
+    ext4: Option<SharedDirectory>,
 }
 
 /// Heals the disk when it is dropped: a process can't end while a call of it stalls.
@@ -26,7 +31,7 @@ impl FaultyDisk {
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.expect("unshare (util-linux) is needed");
         let answers = BufReader::new(holder.stdout.take().expect("it is piped")).lines();
-        let mut disk = FaultyDisk { holder, answers, below, at };
+        let mut disk = FaultyDisk { holder, answers, below, at, ext4: None };
         if disk.answers.next().is_none() {
             // Not by `eprintln!`, which the test runner swallows.
             writeln!(std::io::stderr(), "skipped: it needs root and /dev/fuse").expect("stderr");
@@ -35,10 +40,55 @@ impl FaultyDisk {
         Some(disk)
     }
 
+    /// The same with an ext4 on top, so that faults reach the server through the page cache.
+    pub fn with_ext4() -> Option<FaultyDisk> {
+        let mut disk = FaultyDisk::mount()?;
+        disk.ext4 = Some(directory());
+        let image = disk.below().join("image");
+        let mut make = Command::new("mkfs.ext4");
+        let made = make.args(["-qF", "-b", "4096"]).arg(image).arg("64M").output();
+        assert!(made.expect("e2fsprogs is needed").status.success());
+        disk.run("mount -o loop \"$1/image\" \"$0\"");
+        Some(disk)
+    }
+
+    /// Drops the page cache of the ext4, so that it shows what its device has.
+    pub fn remount(&self) {
+        super::wait::until("no ring holds its files", || {
+            self.shell("umount \"$0\"").output().expect("it runs").status.success()
+        });
+        self.run("mount -o loop \"$1/image\" \"$0\"");
+    }
+
+    /// A command that writes dirty pages as the kernel would, and leaves each file its error.
+    pub fn write_back(&self) -> Command {
+        self.shell("sync --file-system \"$0\"")
+    }
+
     /// A server on a folder of it.
     pub fn launch(&self, engine: &str, folder: &str) -> Launch {
-        let namespace = format!("--mount=/proc/{}/ns/mnt", self.holder.id());
-        Launch::at(engine, &self.at.path().join(folder)).wrapped(["nsenter", &namespace, "--"])
+        Launch::at(engine, &self.top().join(folder)).wrapped(["nsenter", &self.namespace(), "--"])
+    }
+
+    fn top(&self) -> &Path {
+        self.ext4.as_ref().unwrap_or(&self.at).path()
+    }
+
+    fn namespace(&self) -> String {
+        format!("--mount=/proc/{}/ns/mnt", self.holder.id())
+    }
+
+    /// A script in the namespace. `$0` is the topmost file system, and `$1` the faulty one.
+    fn shell(&self, script: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args([&self.namespace(), "--", "sh", "-c", script]);
+        command.args([self.top(), self.at.path()]);
+        command
+    }
+
+    fn run(&self, script: &str) {
+        let done = self.shell(script).output().expect("it runs");
+        assert!(done.status.success(), "{done:?}");
     }
 
     /// Where its files really are.
@@ -79,6 +129,10 @@ impl Drop for Fault<'_> {
 
 impl Drop for FaultyDisk {
     fn drop(&mut self) {
+        if self.ext4.is_some() {
+            // Otherwise the holder's exit would unmount it, and wait for the holder's own answers.
+            drop(self.shell("umount --lazy \"$0\"").output());
+        }
         self.holder.kill().expect("it is ours");
         self.holder.wait().expect("it is ours");
     }

@@ -11,6 +11,13 @@ pub fn journals(launch: &Launch) -> Vec<String> {
     names(launch.place(), |name| name.ends_with(".journal"))
 }
 
+/// The next start finds that the machine was booted since the last one, as after a power cut.
+pub fn reboot(launch: &Launch) {
+    let path = launch.place().join("boot-id");
+    assert!(path.exists(), "a server has become ready here");
+    fs::write(path, "00000000-0000-4000-8000-000000000000\n").expect("it is ours");
+}
+
 /// Names in a directory, sorted.
 pub fn names(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
     let entries = fs::read_dir(directory).expect("it is there");

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::Listed;
 use crate::format::journal::PartitionName;
 use crate::format::names::{DirectoryState, PartitionDirectory};
-use crate::format::{checkpoint, flipped_bit, partition_metadata};
+use crate::format::{checkpoint, flipped_bit, id, partition_metadata};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::{OpenError, has_records, is_bare};
@@ -76,7 +76,10 @@ impl Folders {
                 unplaced(one, format!("is a copy of {other:?}, or the other way round"))
             }
             ([], _) => match (self.nearly(name), self.unread.get(&name.partition)) {
-                (None, Some((path, why))) => unplaced(path, why.clone()),
+                (None, Some((path, why))) => {
+                    let id = id::encode(name.topic.0);
+                    unplaced(path, format!("{why} (wanted is topic_id {id})"))
+                }
                 (found, _) => Ok(found),
             },
         }

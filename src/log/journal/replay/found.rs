@@ -1,7 +1,9 @@
 //! Which journals a directory has, by their first blocks.
 
 use crate::disk::Step;
-use crate::format::journal::{RECORD_HEADER_BYTES, RECORDS_START, Superblock, file_name, shard_of};
+use crate::format::journal::{
+    RECORD_HEADER_BYTES, RECORDS_START, Superblock, file_name, is_conflict, shard_of,
+};
 use crate::format::properties::DirectoryId;
 use crate::format::{flipped_bit, journal_count};
 use crate::log::journal::JournalError;
@@ -13,8 +15,10 @@ pub(super) struct Found {
     pub journals: Vec<Head>,
     /// Files with a journal's name that are none, and that hold nothing by all that is known.
     pub others: Vec<String>,
-    /// Whether they may hold what is nowhere else. If not, the last stop was in order, or somebody
-    /// has decided to do without them.
+    /// The files that keep the entries of conflicts.
+    pub conflicts: Vec<String>,
+    /// Whether the journals may hold what is nowhere else. If not, the last stop was in order, or
+    /// somebody has decided to do without them.
     pub is_counted: bool,
 }
 
@@ -50,7 +54,9 @@ impl Found {
             return Err(JournalError::Missing { directory, shard, shards: count });
         }
         let is_counted = counted.is_some();
-        let mut found = Found { journals: Vec::new(), others: Vec::new(), is_counted };
+        let conflicts =
+            listed.iter().map(|it| it.name.clone()).filter(|it| is_conflict(it)).collect();
+        let mut found = Found { journals: Vec::new(), others: Vec::new(), conflicts, is_counted };
         for (shard, length) in shards {
             match head(files, own, shard, length) {
                 Ok((superblock, is_unwritten)) => {

@@ -5,13 +5,20 @@
 //! the replay is only another crash. When every file that an entry names is synced, the journal is
 //! begun anew, and its records mean nothing from then on. The recovery of each log follows; it
 //! brings the indexes up to date and cuts off what stands behind the last whole batch.
+//!
+//! A folder that has other batches in the place of entries is a [`Conflict`] of that partition
+//! alone.
 
+mod conflicts;
 mod folders;
 mod found;
+mod kafka_start;
 mod parts;
 mod place;
+mod placing;
 mod records;
 mod scan;
+mod source;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -25,13 +32,14 @@ use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
-use crate::log::recovery::walk::Window;
-use crate::units::{ByteCount, Offset, u64_of};
+use crate::units::{ByteCount, Offset};
+use conflicts::Kept;
+pub(super) use conflicts::advice;
+pub use conflicts::{Conflict, quarantine};
 use folders::Folders;
 use found::{Found, Head};
-use place::{Partition, Written};
-use records::{live_entries, usable};
-use scan::scan;
+use placing::Attempt;
+use source::Source;
 
 /// Holes that a report names one by one.
 const HOLES_NAMED_MAX: usize = 8;
@@ -86,6 +94,10 @@ impl Replayed {
 pub struct JournalReplay {
     /// One for each journal that was there.
     pub journals: Vec<Replayed>,
+    /// The partitions that must not be served.
+    pub conflicts: Vec<Conflict>,
+    /// The folders that have got the entries which an earlier conflict kept from them.
+    pub resolved: Vec<PathBuf>,
 }
 
 impl JournalReplay {
@@ -97,6 +109,8 @@ impl JournalReplay {
     /// Whether there was nothing to do: no journal had records.
     pub fn is_uneventful(&self) -> bool {
         self.journals.iter().all(Replayed::is_uneventful)
+            && self.resolved.is_empty()
+            && self.conflicts.iter().all(|it| it.folder.is_none())
     }
 }
 
@@ -127,6 +141,12 @@ impl fmt::Display for JournalReplay {
             if let Some(kept) = &it.kept {
                 write!(f, "; the journal is kept as {kept}")?;
             }
+        }
+        let resolved =
+            self.resolved.iter().map(|it| format!("{} has its kept records", it.display()));
+        let more = resolved.chain(self.conflicts.iter().map(Conflict::to_string));
+        for (number, text) in (self.journals.len()..).zip(more) {
+            write!(f, "{}{text}", if number == 0 { "" } else { "; " })?;
         }
         Ok(())
     }
@@ -166,7 +186,7 @@ pub fn are_retired(
     let mut files = Files::new(disk, root.clone(), owner);
     let found = Found::of(&mut files, directory);
     files.abandon();
-    found.map(|found| found.journals.iter().all(|head| head.is_retired))
+    found.map(|found| found.conflicts.is_empty() && found.journals.iter().all(|it| it.is_retired))
 }
 
 struct Run {
@@ -181,6 +201,9 @@ impl Run {
         let failed = |error| JournalError::disk(&self.root, error);
         let mut found = Found::of(files, self.directory)?;
         let mut report = JournalReplay::default();
+        for name in &found.conflicts {
+            self.retry(files, name, &mut report)?;
+        }
         for head in &mut found.journals {
             if head.is_retired {
                 report.journals.push(Replayed::nothing(head.superblock.shard));
@@ -188,7 +211,8 @@ impl Run {
             }
             head.await_late_writes(files)?;
             let file = files.open(&file_name(head.superblock.shard)).map_err(failed)?;
-            report.journals.push(self.one(files, (file, *head), found.is_counted)?);
+            let one = self.one(files, (file, *head), found.is_counted, &mut report.conflicts)?;
+            report.journals.push(one);
             files.close(file).map_err(failed)?;
         }
         Run::name_kept(files, &mut report).map_err(failed)?;
@@ -238,51 +262,58 @@ impl Run {
         files: &mut Files<'_>,
         (file, Head { superblock, length, .. }): (FileId, Head),
         is_counted: bool,
+        all_conflicts: &mut Vec<Conflict>,
     ) -> Result<Replayed, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
         let path = self.root.join(file_name(superblock.shard));
-        let scanned = scan(files, (file, length.min(superblock.length)), superblock);
-        let mut scanned = scanned.map_err(failed)?;
-        if scanned.is_superseded {
+        let source = Source::scan(files, (file, path.clone()), (superblock, length), is_counted);
+        let mut source = source.map_err(failed)?;
+        if source.scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
         }
-        if scanned.is_corrected {
+        if source.scanned.is_corrected {
             tracing::warn!("{}: a record has a flipped bit, which is corrected", path.display());
         }
-        let is_cut = is_counted && length < superblock.length;
-        let whole = usable(&scanned, is_cut);
-        let mut report = Replayed {
-            records: u64_of(whole.records.len()),
-            damaged: whole.damaged,
-            ..Replayed::nothing(superblock.shard)
-        };
+        let Source { records, damaged, .. } = source;
+        let mut report = Replayed { records, damaged, ..Replayed::nothing(superblock.shard) };
         if !report.is_uneventful() {
-            // The partitions are as after a crash until they have been recovered.
-            files.remove(clean_shutdown::FILE_NAME).map_err(failed)?;
-            files.sync_directory().map_err(failed)?;
+            remove_clean_marker(files).map_err(failed)?;
         }
-        let mut journal = Window::new(file, length.min(superblock.length));
-        for part in scanned.parts(files, &mut journal, report.damaged).map_err(failed)? {
-            scanned.load(files, &mut journal, part).map_err(failed)?;
-            let (entries, rolled_back) = live_entries(&usable(&scanned, is_cut));
-            report.rolled_back += rolled_back;
-            if entries.is_empty() {
-                continue;
-            }
-            let numbers = entries.keys().map(|name| name.partition).collect();
-            let folders = Folders::of(files, &numbers).map_err(failed)?;
-            let mut written = Written::new((file, path.clone()));
-            for (name, entries) in entries {
-                let Some(directory) = folders.find(name, &path)? else {
-                    report.deleted += u64_of(entries.len());
-                    continue;
-                };
-                let place = Partition { directory: directory.into() };
-                place.apply(files, &entries, (&mut report, &mut written))?;
-            }
-            written.sync(files)?;
-        }
+        let mut found = placing::all(files, &mut source, &mut report, Attempt::First)?;
+        conflicts::keep(files, &mut source, &mut found)?;
+        all_conflicts.retain(|old| found.iter().all(|it| it.file != old.file));
+        all_conflicts.append(&mut found);
         Ok(report)
+    }
+
+    /// Tries the entries of an earlier conflict again, and removes their file if they fit.
+    fn retry(
+        &self,
+        files: &mut Files<'_>,
+        file_name: &str,
+        report: &mut JournalReplay,
+    ) -> Result<(), JournalError> {
+        let failed = |error| JournalError::disk(&self.root, error);
+        let Kept { mut source, name, first, count } = Kept::open(files, file_name)?;
+        let (file, path) = source.journal.clone();
+        let folders = Folders::of(files, &[name.partition].into()).map_err(failed)?;
+        let folder = folders.find(name, &path)?.map(Path::to_owned);
+        if folder.is_some() {
+            remove_clean_marker(files).map_err(failed)?;
+        }
+        let mut placed = Replayed::nothing(0);
+        let foreign = placing::all(files, &mut source, &mut placed, Attempt::Again)?.pop();
+        files.close(file).map_err(failed)?;
+        // The partition was out of service, so no retention of ours has deleted the last segment.
+        let gone = (placed.deleted == count).then_some(first);
+        match foreign.map(|it| it.offset).or(placed.holes.first().map(|it| it.1)).or(gone) {
+            Some(offset) => report.conflicts.push(Conflict { name, file: path, folder, offset }),
+            None => {
+                files.remove(file_name).map_err(failed)?;
+                report.resolved.extend(folder);
+            }
+        }
+        Ok(())
     }
 
     /// Those that could not be used up are kept for whoever wants to look.
@@ -302,6 +333,12 @@ impl Run {
         let next = Superblock { generation, ..superblock };
         write_superblock(files, &file_name(superblock.shard), &next)
     }
+}
+
+/// The partitions are as after a crash until they have been recovered.
+fn remove_clean_marker(files: &mut Files<'_>) -> Result<(), OpenError> {
+    files.remove(clean_shutdown::FILE_NAME)?;
+    files.sync_directory()
 }
 
 /// A name that nothing has, for a journal that is no longer one.

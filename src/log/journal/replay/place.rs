@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::Replayed;
 use super::scan::Stored;
-use crate::disk::{FileId, Finished, Listed, Step};
+use crate::disk::{DiskError, FileId, Finished, Listed, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::scan::{self, Scan};
@@ -32,7 +32,18 @@ pub(super) struct Partition {
 }
 
 /// The open journal that entries come from.
-type Journal = (FileId, PathBuf);
+pub(super) type Journal = (FileId, PathBuf);
+
+/// A batch that is not the journal's, and has the place or the offsets of an entry.
+#[derive(Clone, Copy)]
+pub(super) struct Foreign {
+    /// The segment that the entry belongs in.
+    pub segment: Offset,
+    /// Where the two logs diverge in that segment; `None` if they may have diverged earlier.
+    pub at: Option<Position>,
+    /// The first of the entry's offsets that is known to be affected.
+    pub offset: Offset,
+}
 
 /// A `.log` that entries go to.
 struct OpenLog {
@@ -50,17 +61,23 @@ pub(super) struct Written {
     journal: Journal,
     logs: Vec<OpenLog>,
     syncing: Vec<OpenLog>,
+    /// The files whose sync has failed.
+    failed: Vec<(PathBuf, DiskError)>,
 }
 
 impl Written {
     pub fn new(journal: Journal) -> Written {
-        Written { journal, logs: Vec::new(), syncing: Vec::new() }
+        Written { journal, logs: Vec::new(), syncing: Vec::new(), failed: Vec::new() }
     }
 
-    /// Everything is durable afterwards.
-    pub fn sync(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
+    /// Everything is durable afterwards, except the files that are returned: their syncs failed.
+    pub fn sync(
+        &mut self,
+        files: &mut Files<'_>,
+    ) -> Result<Vec<(PathBuf, DiskError)>, JournalError> {
         self.start_syncs(files)?;
-        self.finish_syncs(files)
+        self.finish_syncs(files)?;
+        Ok(std::mem::take(&mut self.failed))
     }
 
     fn start_syncs(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
@@ -77,9 +94,8 @@ impl Written {
         let logs = std::mem::take(&mut self.syncing);
         for Finished { plan, result } in files.finish_started() {
             let log = &logs[usize_of(plan.tag.number - 1)];
-            let synced = result
-                .map_err(|it| OpenError::Disk { what: "sync a file".to_owned(), error: it.error });
-            let closed = synced.and_then(|()| files.close(log.file));
+            self.failed.extend(result.err().map(|it| (log.path.clone(), it.error)));
+            let closed = files.close(log.file);
             closed.map_err(|error| JournalError::replay(&self.journal.1, &log.path, error))?;
         }
         Ok(())
@@ -110,10 +126,9 @@ impl Piece<'_> {
     }
 }
 
-/// Bases of the segments with records, in a folder where damage was ever set aside.
-fn maybe_split_off(listed: &[Listed]) -> BTreeSet<Offset> {
-    let was_repaired = listed.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX));
-    let filled = listed.iter().filter(|it| was_repaired && 0 < it.length.0);
+/// Bases of the segments with records.
+fn filled_segments(listed: &[Listed]) -> BTreeSet<Offset> {
+    let filled = listed.iter().filter(|it| 0 < it.length.0);
     let named = filled.filter_map(|it| SegmentFile::parse(&it.name));
     let logs = named.filter(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None));
     logs.map(|it| it.base).collect()
@@ -142,18 +157,23 @@ fn pieces<'a>(entries: &'a [&'a Stored]) -> Vec<Piece<'a>> {
 }
 
 impl Partition {
-    /// Puts entries where they belong. Their files are synced with others, later.
+    /// Puts entries where they belong, up to the first whose place a foreign batch has. Their files
+    /// are synced with others, later.
     pub fn apply(
         &self,
         files: &mut Files<'_>,
         entries: &[&Stored],
         (report, written): (&mut Replayed, &mut Written),
-    ) -> Result<(), JournalError> {
+    ) -> Result<Option<Foreign>, JournalError> {
         let root = std::mem::replace(&mut files.directory, self.directory.clone());
         let put = self.put_all(files, entries, (report, &written.journal));
         files.directory = root;
-        written.logs.extend(put?);
-        if written.logs.len() < OPEN_LOGS_MAX { Ok(()) } else { written.start_syncs(files) }
+        let (logs, foreign) = put?;
+        written.logs.extend(logs);
+        if OPEN_LOGS_MAX <= written.logs.len() {
+            written.start_syncs(files)?;
+        }
+        Ok(foreign)
     }
 
     fn put_all(
@@ -161,7 +181,7 @@ impl Partition {
         files: &mut Files<'_>,
         entries: &[&Stored],
         (report, from @ (_, journal)): (&mut Replayed, &Journal),
-    ) -> Result<Vec<OpenLog>, JournalError> {
+    ) -> Result<(Vec<OpenLog>, Option<Foreign>), JournalError> {
         let failed = |error| JournalError::replay(journal, &self.directory, error);
         let listed = files.list().map_err(failed)?;
         if let Err(error) = strangers::among(&listed) {
@@ -173,7 +193,8 @@ impl Partition {
             listed.iter().map(|entry| (entry.name.as_str(), entry.length.0)).collect();
         let named = listed.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
         let newest = named.filter(|it| it.kind == FileKind::Log).map(|it| it.base).max();
-        let split_off = maybe_split_off(&listed);
+        let filled = filled_segments(&listed);
+        let was_repaired = listed.iter().any(|it| it.name.ends_with(QUARANTINE_SUFFIX));
         let mut open: BTreeMap<Offset, OpenLog> = BTreeMap::new();
         for piece in pieces(entries) {
             let segment = piece.entries[0].segment;
@@ -200,17 +221,20 @@ impl Partition {
                     })
                 }
             };
-            // A repair that did not see the journal has split the segment: it must not grow back.
-            if let Some(next_base) = split_off.range(segment..).find(|it| segment < **it)
-                && log.length < piece.entries[0].at.0 + piece.bytes
-                && piece.reaches(files, from, *next_base)?
-            {
-                report.holes.push(self.hole(&piece));
-                continue;
+            let foreign = match log.overtaken(files, from, &piece, &filled)? {
+                // A repair without the journal has split the segment: it must not grow back.
+                Some(_) if was_repaired => {
+                    report.holes.push(self.hole(&piece));
+                    continue;
+                }
+                None => self.put(files, log, &piece, (report, from))?,
+                foreign => foreign,
+            };
+            if foreign.is_some() {
+                return Ok((open.into_values().collect(), foreign));
             }
-            self.put(files, log, &piece, (report, from))?;
         }
-        Ok(open.into_values().collect())
+        Ok((open.into_values().collect(), None))
     }
 
     fn hole(&self, piece: &Piece<'_>) -> (PathBuf, Offset) {
@@ -223,11 +247,11 @@ impl Partition {
         log: &mut OpenLog,
         piece: &Piece<'_>,
         (report, (source, journal)): (&mut Replayed, &Journal),
-    ) -> Result<(), JournalError> {
+    ) -> Result<Option<Foreign>, JournalError> {
         let at = piece.entries[0].at;
         if log.length < at.0 {
             report.holes.push(self.hole(piece));
-            return Ok(());
+            return Ok(None);
         }
         let have = (log.length - at.0).min(piece.bytes);
         let mut found = BytesMut::zeroed(usize_of(have));
@@ -244,9 +268,8 @@ impl Partition {
             let old = &found[whole.len().min(found.len())..];
             let other = log.other_batch(files, (old, &batches), data);
             let other = other.map_err(|error| JournalError::replay(journal, &log.path, error))?;
-            if let Some(offset) = other {
-                let (path, partition) = (journal.to_path_buf(), self.directory.to_path_buf());
-                return Err(JournalError::Foreign { path, partition, offset });
+            if other.is_some() {
+                return Ok(other);
             }
             log.is_own = true;
             match old.starts_with(&batches) {
@@ -258,31 +281,53 @@ impl Partition {
         let put = files.write(log.file, at, whole.freeze());
         put.map_err(|error| JournalError::replay(journal, &log.path, error))?;
         log.length = log.length.max(at.0 + piece.bytes);
-        Ok(())
+        Ok(None)
     }
 }
 
 impl OpenLog {
-    /// Offset of another program's batch in the place of an entry; `found` is what stands there,
+    /// The later segment that has offsets of a piece which this file lacks: the log has rolled
+    /// without it. `filled` are the bases of the segments with records.
+    fn overtaken(
+        &self,
+        files: &mut Files<'_>,
+        journal: &Journal,
+        piece: &Piece<'_>,
+        filled: &BTreeSet<Offset>,
+    ) -> Result<Option<Foreign>, JournalError> {
+        let Stored { segment, at, .. } = *piece.entries[0];
+        let later = filled.range(segment..).find(|it| segment < **it);
+        let Some(&offset) = later.filter(|_| self.length < at.0 + piece.bytes) else {
+            return Ok(None);
+        };
+        let at = Some(at).filter(|it| it.0 <= self.length);
+        Ok(piece.reaches(files, journal, offset)?.then_some(Foreign { segment, at, offset }))
+    }
+
+    /// Another program's batch in the place of an entry; `found` is what stands there,
     /// and behind it as far as the piece goes.
     fn other_batch(
         &self,
         files: &mut Files<'_>,
         (found, wanted): (&[u8], &[u8]),
         data: &Stored,
-    ) -> Result<Option<Offset>, OpenError> {
+    ) -> Result<Option<Foreign>, OpenError> {
+        let segment = data.segment;
         let has_header = found.get(..HEADER_BYTES).is_some_and(|it| wanted.starts_with(it));
         let is_ours = self.is_own || found.is_empty() || has_header;
-        if !is_ours && let Some(offset) = self.batch_across(files, data.at)? {
-            return Ok(Some(offset));
+        if !is_ours && self.batch_across(files, data.at)?.is_some() {
+            return Ok(Some(Foreign { segment, at: None, offset: data.first }));
         }
         let end = Position(self.length.saturating_sub(data.at.0));
         let Some((at, other)) = other_header(found, wanted, end) else { return Ok(None) };
         // It may be longer than what has its place here.
         let batch = BytesMut::zeroed(usize_of(other.size.0));
-        let batch = files.read(self.file, data.at + ByteCount(u64_of(at)), batch)?;
+        let position = data.at + ByteCount(u64_of(at));
+        let batch = files.read(self.file, position, batch)?;
         let is_whole = batch::check_crc(&other, &batch).is_ok();
-        Ok(is_whole.then(|| other.base().unwrap_or(data.first)))
+        let own = header_at(wanted, at, Position(u64_of(wanted.len()))).and_then(|it| it.base());
+        let at = Some(position).filter(|_| own == other.base());
+        Ok(is_whole.then(|| Foreign { segment, at, offset: own.unwrap_or(data.first) }))
     }
 
     /// Offset of a whole batch that begins before a position and ends behind it. Only the headers

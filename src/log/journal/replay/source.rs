@@ -1,0 +1,64 @@
+//! A journal that is open and scanned, as the source of the entries that are to be put in place.
+
+use super::parts::Part;
+use super::place::Journal;
+use super::records::{Entries, live_entries, usable};
+use super::scan::{Scanned, scan};
+use crate::format::journal::Superblock;
+use crate::log::journal::JournalError;
+use crate::log::recovery::OpenError;
+use crate::log::recovery::files::Files;
+use crate::log::recovery::walk::Window;
+use crate::units::{ByteCount, u64_of};
+
+pub(super) struct Source {
+    pub journal: Journal,
+    pub superblock: Superblock,
+    pub scanned: Scanned,
+    /// How many records count.
+    pub records: u64,
+    /// The first damaged record.
+    pub damaged: Option<u64>,
+    window: Window,
+    is_cut: bool,
+    parts: Vec<Part>,
+}
+
+impl Source {
+    /// Scans a file of this length. If it `must_be_whole`, a missing end counts as damage.
+    pub fn scan(
+        files: &mut Files<'_>,
+        journal: Journal,
+        (superblock, length): (Superblock, ByteCount),
+        must_be_whole: bool,
+    ) -> Result<Source, OpenError> {
+        let is_cut = must_be_whole && length < superblock.length;
+        let (file, length) = (journal.0, length.min(superblock.length));
+        let (mut scanned, mut window) =
+            (scan(files, (file, length), superblock)?, Window::new(file, length));
+        let whole = usable(&scanned, is_cut);
+        let (records, damaged) = (u64_of(whole.records.len()), whole.damaged);
+        let parts = scanned.parts(files, &mut window, damaged)?;
+        Ok(Source { journal, superblock, scanned, records, damaged, window, is_cut, parts })
+    }
+
+    /// Hands out the entries in as few parts as memory allows, oldest first. Returns how many
+    /// entries were taken back.
+    pub fn each_part(
+        &mut self,
+        files: &mut Files<'_>,
+        mut take: impl FnMut(&mut Files<'_>, Entries<'_>) -> Result<(), JournalError>,
+    ) -> Result<u64, JournalError> {
+        let mut all_rolled_back = 0;
+        for part in self.parts.clone() {
+            let loaded = self.scanned.load(files, &mut self.window, part);
+            loaded.map_err(|error| JournalError::disk(&self.journal.1, error))?;
+            let (entries, rolled_back) = live_entries(&usable(&self.scanned, self.is_cut));
+            all_rolled_back += rolled_back;
+            if !entries.is_empty() {
+                take(files, entries)?;
+            }
+        }
+        Ok(all_rolled_back)
+    }
+}

@@ -10,7 +10,7 @@ import protocol
 import txn_judge
 from history import CREATED, GROUP, GROUP_TOPIC
 from ledger import LEDGER
-from process import STILL, Server
+from process import STILL, Server, reboot
 from protocol import Lost, expect
 
 Case = namedtuple("Case", "setup history moment")
@@ -52,9 +52,9 @@ def judge(image, case, work, parts=PARTS):
         data = top / "data"
         seen = {sign for sign, globs in SIGNS.items() if any(any(data.glob(it)) for it in globs)}
         points = recovery_points(data)
+        was_cut_off = reboot(data) and not (data / ".kafka_cleanshutdown").exists()
         with Server(case.setup, data, log, STILL) as server:
             with server.client() as client:
-                names = client.topics()
                 for part in parts:
                     # A gap is reported when its partition opens, which may be at the first read.
                     seen |= part(client, case, lambda: Claims(points, reported_gaps(data, log)))
@@ -62,18 +62,19 @@ def judge(image, case, work, parts=PARTS):
         expect(not any(data.glob("*.damaged-*")), "a journal is reported as damaged")
         if any(data.glob("*/*.quarantine*")):
             seen.add("bytes put in quarantine")
-        verify(case.setup.binary, data, names)
+        verify(case.setup.binary, data)
     expect("had reached" not in log.read_text(), "a log ends before its durable point")
+    if was_cut_off:
+        expect("the machine went down" in log.read_text(), "the power cut goes unnoticed")
+        seen.add("another boot id")
+    if case.setup.tier == "device":
+        expect("records are lost" not in log.read_text(), "a loss is reported")
     if re.search(r"journal: \d+ records, [1-9]\d* bytes written", log.read_text()):
         seen.add("records that only the journal had")
     return seen
 
 
-def verify(binary, data, names):
-    # Nobody recovers the folders of deleted topics.
-    for folder in list(data.glob("[a-z]*-*")):
-        if folder.is_dir() and folder.name.rsplit("-", 1)[0] not in names:
-            folder.rename(data.parent / folder.name)
+def verify(binary, data):
     command = [binary, "verify", "--threads", "1", data]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     findings = re.findall(r"^finding .*", done.stdout, re.MULTILINE)

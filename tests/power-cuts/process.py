@@ -1,8 +1,10 @@
 """The server under test, with everything that takes minutes by default set to milliseconds."""
 
+import os
 import re
 import select
 import subprocess
+import uuid
 from collections import namedtuple
 from contextlib import closing
 
@@ -36,6 +38,19 @@ BUSY = {
 }
 # Logs hold still while they are judged.
 STILL = {"log.cleaner.enable": "false", "log.initial.task.delay.ms": 3_600_000}
+
+
+def reboot(data):
+    """Changes the boot id that the last server has noted, since this machine's stays the same.
+    Returns whether there was one."""
+    path = data / "boot-id"
+    if not path.exists() or not re.fullmatch(r"[0-9a-f-]{36}\n", path.read_text()):
+        return False
+    with open(path, "r+") as file:
+        file.write(str(uuid.uuid4()))
+        file.flush()
+        os.fsync(file.fileno())
+    return True
 
 
 class Server:

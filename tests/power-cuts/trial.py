@@ -17,7 +17,7 @@ import judge
 import txn_judge
 import xfs
 from history import History
-from process import BUSY, STILL, Server
+from process import BUSY, STILL, Server, reboot
 from protocol import Lost, Wrong, expect
 from workload import Workload
 
@@ -98,6 +98,7 @@ class Trial:
         def claims():
             return judge.Claims({}, judge.reported_gaps(data, self.work / "recording.log"))
 
+        reboot(data)
         with self.start(data, STILL) as server, server.client() as client:
             served = judge.read(client)
             views, _ = txn_judge.judge(client, case, claims)

@@ -13,7 +13,6 @@
 //! but writes a new epoch to `quorum-state`, whose checksum the marker has. In a backup the
 //! manifest has the `crc` too, because an earlier release's `backup` keeps both files.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -24,6 +23,7 @@ use crate::broker::config::{Access, Retention};
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::unclean_shutdown;
+use crate::disk::fs;
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::text;
@@ -90,8 +90,8 @@ impl SettingsRecord {
                 return Err(Unreadable("it is not the one that the backup had".to_owned()));
             }
             // A copy of a backup may have skipped the marker, and must not start open for that.
-            _ if is_backup && !root.join(SETTINGS_MARKER_NAME).exists() => {
-                !root.join(unclean_shutdown::FILE_NAME).exists()
+            _ if is_backup && !fs::exists(root.join(SETTINGS_MARKER_NAME)) => {
+                !fs::exists(root.join(unclean_shutdown::FILE_NAME))
             }
             _ => is_marked(root),
         };

@@ -2,7 +2,6 @@
 //! lets in no more clients than that server did. Every start records its own settings for the next
 //! backup.
 
-use std::fs;
 use std::path::Path;
 
 use crate::broker::config::{Access, Retention, ServerConfig};
@@ -13,6 +12,7 @@ use crate::broker::files::unclean_shutdown;
 use crate::broker::monitor::lock::TOKEN_VARIABLE;
 use crate::broker::start::error::StartError;
 use crate::broker::state::Shared;
+use crate::disk::fs;
 
 /// The settings that a data directory has recorded, as a start finds them.
 pub(super) struct Recorded {
@@ -24,7 +24,7 @@ impl Recorded {
     /// Reads the directory, which need not exist.
     pub fn read(root: &Path) -> Recorded {
         let file = SettingsRecord::read(root);
-        let has = |name: &str| root.join(name).exists();
+        let has = |name: &str| fs::exists(root.join(name));
         let data = match (&file, has(BACKUP_MANIFEST_NAME), has(unclean_shutdown::FILE_NAME)) {
             (Ok(Some(record)), ..) => record.data,
             (_, true, false) => Provenance::Backup,

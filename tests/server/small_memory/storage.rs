@@ -148,3 +148,20 @@ fn a_replay_in_parts_ends_at_a_damaged_record() {
     let ends = Vec::from_iter((0..PARTITIONS).map(|partition| client.end("topic", partition)));
     assert!(ends.iter().all(|end| (98..=104).contains(end)), "{ends:?}");
 }
+
+/// The conflict shows in the first of the parts that the journal is replayed in.
+#[test]
+fn a_conflict_keeps_the_entries_of_all_parts() {
+    const REQUESTS: i64 = 100;
+    let launch = killed_with_a_long_journal(REQUESTS);
+    let path = launch.place().join(format!("topic-7/{:020}.log", 0));
+    let (own, another) = (fs::read(&path).expect("it is there"), batch::of(&["another"]));
+    let another = batch::patched(&another, 0, &1_i64.to_be_bytes());
+    fs::write(&path, [&own[..], &another].concat()).expect("it is ours");
+    let broker = launch.start();
+    assert_eq!(broker.connect().end("topic", 8), REQUESTS);
+    assert!(broker.output().contains("topic-7 is offline"), "{}", broker.output());
+    broker.kill();
+    fs::write(&path, own).expect("it is ours");
+    assert_eq!(launch.start().connect().end("topic", 7), REQUESTS);
+}

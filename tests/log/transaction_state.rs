@@ -25,6 +25,7 @@ const SETTINGS: Settings = Settings {
     abort_interval_ms: 10_000,
     expiration_interval_ms: 3_600_000,
     version: TransactionVersion::Two,
+    ids_max: uringlog::coordinator::transactions::TRANSACTIONAL_IDS_MAX,
 };
 
 /// The logs of the topic's partitions in a case, in every state of it.

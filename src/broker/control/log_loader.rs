@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::control::leftovers::{self, Arrival};
+pub use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::files::checkpoints::PartitionKey;
-use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::files::tiered::{self, RemoteRecords};
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::state::Shared;
 use crate::disk::plain::PlainDisk;
-use crate::disk::{Disk, DiskError, Plan, errors};
+use crate::disk::{Disk, Plan};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, ReportDoubts};
 use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
@@ -35,51 +35,6 @@ pub struct LogLoader {
 
 /// What recovery found, unless the log is new, and what is lost.
 pub type Recovered = (Option<RecoveryReport>, Tally);
-
-/// Why it is not there.
-pub enum LoadFailure {
-    /// The broker is being stopped; the next start finds it as this one did.
-    Stopped,
-    /// Space or descriptors have run out, and it is tried again.
-    Shortage(DiskError, String),
-    /// It stays offline.
-    Failed(String),
-}
-
-impl LoadFailure {
-    /// The failure with this reason, given what the disk has said.
-    pub fn new(error: Option<DiskError>, reason: String) -> LoadFailure {
-        match error.filter(|it| it.is_shortage()) {
-            Some(error) => LoadFailure::Shortage(error, reason),
-            None => LoadFailure::Failed(reason),
-        }
-    }
-}
-
-impl From<EngineError> for LoadFailure {
-    fn from(error: EngineError) -> LoadFailure {
-        let of_disk = match &error {
-            EngineError::Disk { error, .. } | EngineError::Open(OpenError::Disk { error, .. }) => {
-                Some(*error)
-            }
-            EngineError::Directory { error, .. } => errors::of_io(error),
-            _ => None,
-        };
-        LoadFailure::new(of_disk, error.to_string())
-    }
-}
-
-impl From<DirectoryError> for LoadFailure {
-    fn from(error: DirectoryError) -> LoadFailure {
-        LoadFailure::new(error.disk_error(), error.to_string())
-    }
-}
-
-impl From<String> for LoadFailure {
-    fn from(reason: String) -> LoadFailure {
-        LoadFailure::Failed(reason)
-    }
-}
 
 impl LogLoader {
     /// The log; with what was found, unless it is new.

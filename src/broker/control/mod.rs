@@ -4,6 +4,8 @@ pub mod leftovers;
 
 mod log_loader;
 
+mod load_failure;
+
 pub mod opener;
 
 mod strays;

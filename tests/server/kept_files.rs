@@ -374,11 +374,12 @@ fn the_journal_is_not_replayed_into_another_partitions_folder() {
         let broker = broker.stop().1.start();
         broker.connect().accepted("u", 1, of(&["second"]));
         broker.kill();
-        let before = contents(&kept.path("u-0"));
+        let records = || std::fs::read(kept.path("u-0/00000000000000000000.log")).expect("a log");
+        let before = records();
         kept.shell(change);
-        assert_says(&launch.refusal(), &["u-1", "folders are mixed up"]);
+        assert_says(&launch.start().stop().0.output, &["u-1 is offline", "folders are mixed up"]);
         kept.shell(undo);
-        assert!(contents(&kept.path("u-0")) == before, "{change}");
+        assert!(records() == before, "{change}");
         assert_eq!(consume(&mut launch.start().connect(), "u", 1, 0).len(), 2);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::broker::control::leftovers::{self, Arrival};
 pub use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::files::checkpoints::PartitionKey;
+use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::files::tiered::{self, RemoteRecords};

@@ -173,7 +173,7 @@ pub enum AppendError {
     /// KAFKA_STORAGE_ERROR (56): the partition serves reads, but has no room for writes.
     #[error(
         "no space left for the partition: {reason}; free space or lower its retention, which \
-             deletes records"
+         deletes records"
     )]
     NoSpace {
         /// Which file couldn't grow.

@@ -144,7 +144,7 @@ impl Monitor {
             let directory = self.shared.log_dir().path().to_owned();
             // A file system may hang too. Without a thread the answer is dropped, which says so.
             let thread = std::thread::Builder::new().name("host".to_owned());
-            drop(thread.spawn(move || answer.send(Host::read(&directory))));
+            drop(thread.spawn(move || answer.send(Host::read(&directory)).is_ok()));
         });
         let (shards, host) = asking.answers().await;
         let (started, shared) = (self.started, self.shared.clone());

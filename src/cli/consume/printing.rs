@@ -18,9 +18,15 @@ use crate::cli::command::CommandError;
 pub(super) struct Printing<W> {
     /// `None` while the other thread has the printer.
     idle: Option<Printer<W>>,
-    busy: Option<JoinHandle<(Printer<W>, Result<(), CommandError>)>>,
+    busy: Option<JoinHandle<Finished<W>>>,
     /// The progress in the chunk that was begun last.
     progress: Option<Arc<Progress>>,
+}
+
+/// The printer as the other thread gives it back, and how the chunk went.
+struct Finished<W> {
+    printer: Printer<W>,
+    printed: Result<(), CommandError>,
 }
 
 struct Progress {
@@ -51,7 +57,7 @@ impl<W: Write + Send + 'static> Printing<W> {
         self.progress = Some(progress.clone());
         self.busy = Some(tokio::task::spawn_blocking(move || {
             let printed = print(&mut printer, &chunk, &progress);
-            (printer, printed)
+            Finished { printer, printed }
         }));
     }
 
@@ -65,7 +71,8 @@ impl<W: Write + Send + 'static> Printing<W> {
     /// Waits until the printer is idle. The wait may be given up.
     pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
         let Some(busy) = &mut self.busy else { return Ok(()) };
-        let (printer, printed) = busy.await.expect("printing neither panics nor is aborted");
+        let Finished { printer, printed } =
+            busy.await.expect("printing neither panics nor is aborted");
         (self.idle, self.busy) = (Some(printer), None);
         printed
     }

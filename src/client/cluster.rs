@@ -408,7 +408,9 @@ impl Client {
         if let Some(connection) = self.connected(address) {
             return Ok(connection);
         }
-        let connection = self.open(address).await?;
+        let opened = self.open(address).await?;
+        // Another caller may have connected meanwhile, and requests keep their order only on one.
+        let connection = self.connected(address).unwrap_or(opened);
         self.state().connections.insert(address.to_owned(), connection.clone());
         // A client that was sent to a coordinator may never ask who the brokers are.
         if 1 < self.state().connections.len() {

@@ -19,8 +19,8 @@ use crate::shard::runtime::Socket;
 const SILENCE: Duration = Duration::from_millis(200);
 
 /// The same for a client that has sent requests ahead of their answers, and so may write before it
-/// reads.
-const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(1);
+/// reads. It is as long as a stop waits at all, since a producer may pause for seconds.
+const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(5);
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 

@@ -147,6 +147,14 @@ impl Connections {
             }
             self.gateway.shared.traffic.connections.store(self.open.len(), Ordering::Relaxed);
         }
+        let requests = self.gateway.shared.in_progress.load(Ordering::SeqCst);
+        if requests != 0 {
+            let seconds = STOP_GRACE.as_secs();
+            tracing::warn!(
+                requests,
+                "REST port: the stop could not send its responses within {seconds} s"
+            );
+        }
     }
 
     fn admit(&mut self, stream: TcpStream, peer: SocketAddr) {

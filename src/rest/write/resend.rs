@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::batches::Batch;
 use super::memory::Memory;
@@ -41,7 +42,9 @@ pub async fn store(
         let queue = queues.entry(batch.partition).or_default();
         queue.unacknowledged.push_back((place, Outgoing::new(batch, memory.clone())));
     }
-    let writes = queues.into_values().map(|queue| queue.store(client, topic.as_str(), count));
+    let progress =
+        Progress { count, deadline: watch::Sender::new(Instant::now() + BROKER_WAIT_MAX) };
+    let writes = queues.into_values().map(|queue| queue.store(client, topic.as_str(), &progress));
     let mut writes = stream::iter(Vec::from_iter(writes)).buffer_unordered(PARTITIONS_AT_ONCE_MAX);
     let mut stored = BTreeMap::new();
     while let Some(of_partition) = writes.next().await {
@@ -57,30 +60,72 @@ struct Queue {
     stored: Vec<(usize, Stored)>,
     /// The batches that are on their way, from the front of `unacknowledged`.
     sent: VecDeque<send::Sent>,
+    /// Whether the partition has no room for another producer. Its batches then go without a
+    /// producer id, and each is sent once.
+    is_plain: bool,
+}
+
+/// What the partitions of one request share.
+struct Progress {
+    /// The number of the request's batches.
+    count: usize,
+    /// An acknowledgement for any partition renews the deadline. Partitions share connections that
+    /// are answered in order, so the last one waits for all the others.
+    deadline: watch::Sender<Instant>,
+}
+
+impl Progress {
+    fn deadline(&self) -> Instant {
+        *self.deadline.borrow()
+    }
+
+    async fn stalled(&self) {
+        while Instant::now() < self.deadline() {
+            sleep_until(self.deadline()).await;
+        }
+    }
 }
 
 impl Queue {
-    /// Each acknowledgement renews the deadline. `count` is the number of the request's batches.
     async fn store(
         mut self,
         client: &Client,
         topic: &str,
-        count: usize,
+        progress: &Progress,
     ) -> Result<Vec<(usize, Stored)>, RestError> {
-        let (mut deadline, mut last_error) = (Instant::now() + BROKER_WAIT_MAX, None::<String>);
+        let mut last_error = None::<String>;
         while !self.unacknowledged.is_empty() {
-            match timeout_at(deadline, self.store_next(client, topic)).await {
-                Ok(Ok(())) => (deadline, last_error) = (Instant::now() + BROKER_WAIT_MAX, None),
-                Ok(Err(error)) if is_change_of_leader(&error) && Instant::now() < deadline => {
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.store_next(client, topic) => Some(outcome),
+                () = progress.stalled() => None,
+            };
+            let may_resend = !self.is_plain && Instant::now() < progress.deadline();
+            let is_first_try = self.stored.is_empty() && last_error.is_none();
+            match outcome {
+                Some(Ok(())) => {
+                    progress.deadline.send_replace(Instant::now() + BROKER_WAIT_MAX);
+                    last_error = None;
+                }
+                Some(Err(error))
+                    if may_resend
+                        && is_first_try
+                        && error.code() == Some(ErrorCode::PolicyViolation) =>
+                {
+                    self.is_plain = true;
+                }
+                Some(Err(error)) if may_resend && is_change_of_leader(&error) => {
                     last_error = Some(error.to_string());
                     self.sent.clear();
                     sleep(RESEND_PAUSE).await;
                     client.forget_leaders();
                 }
-                Ok(Err(error)) if last_error.is_none() => return Err(send::failure(error, count)),
+                Some(Err(error)) if last_error.is_none() => {
+                    return Err(send::failure(error, progress.count));
+                }
                 // The try before may have stored the batch.
-                Ok(Err(error)) => return Err(send::in_doubt(&error.to_string())),
-                Err(_) => {
+                Some(Err(error)) => return Err(send::in_doubt(&error.to_string())),
+                None => {
                     let cause = last_error.unwrap_or_else(|| send::timed_out().message);
                     return Err(send::in_doubt(&cause));
                 }
@@ -92,9 +137,10 @@ impl Queue {
     async fn store_next(&mut self, client: &Client, topic: &str) -> Result<(), ClientError> {
         // A partition that doesn't know the producer takes any sequence number. It could refuse the
         // first batch and take the second, so the first goes alone.
-        let window = if self.stored.is_empty() { 1 } else { UNACKNOWLEDGED_MAX };
+        let window = if self.stored.is_empty() || self.is_plain { 1 } else { UNACKNOWLEDGED_MAX };
         while self.sent.len() < window.min(self.unacknowledged.len()) {
             let batch = self.unacknowledged[self.sent.len()].1.clone();
+            let batch = if self.is_plain { batch.without_producer() } else { batch };
             self.sent.push_back(send::send(client, topic, batch).await?);
         }
         let stored = send::receive(self.sent.pop_front().expect("a batch has been sent")).await?;

@@ -17,7 +17,9 @@ use crate::client::{
     Acks, Answering, Asker, Client, ClientError, TopicPartition, decode_produced, encode_produce,
     timestamp,
 };
+use crate::format::batch::{BatchHeader, encode_in_place};
 use crate::rest::error::RestError;
+use crate::units::{ProducerEpoch, ProducerId, Sequence};
 
 /// How long the broker may leave a request without progress. Telegraf waits 5 s for an answer.
 pub const BROKER_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -49,6 +51,19 @@ pub struct Outgoing {
 impl Outgoing {
     pub fn new(Batch { partition, records, bytes, .. }: Batch, memory: Arc<Memory>) -> Outgoing {
         Outgoing { partition, records, bytes: Bytes::from_owner(Counted { bytes, _share: memory }) }
+    }
+
+    /// A copy of the batch that names no producer.
+    pub fn without_producer(self) -> Outgoing {
+        let mut bytes = self.bytes.to_vec();
+        let header = BatchHeader {
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch(-1),
+            base_sequence: Sequence(-1),
+            ..BatchHeader::decode(&bytes).expect("the port has made the batch")
+        };
+        encode_in_place(&header, &mut bytes);
+        Outgoing { bytes: bytes.into(), ..self }
     }
 }
 

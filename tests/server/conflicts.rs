@@ -220,6 +220,60 @@ fn a_conflict_takes_one_partition_offline_until_repair_keeps_both_sides() {
 }
 
 #[test]
+fn repair_keeps_the_records_that_another_program_has_replaced_before_a_roll() {
+    let cut = Cut::new();
+    cut.append("one-0", &[Some(b"k".to_vec())], false);
+    cut.append("one-0", &[Some(b"after the roll".to_vec())], true);
+    let advice = cut.launch.start().stop().0.output;
+    assert_says(&advice, &["one-0 is offline: from offset 1 on"]);
+    cut.follow(&advice);
+    let kept = fs::read(cut.path("one-0/00000000000000000001.log.quarantine")).expect("it is kept");
+    let offsets = batch::records(&kept).into_iter().map(|(offset, _)| offset);
+    assert_eq!(Vec::from_iter(offsets), [1, 2, 3]);
+}
+
+#[test]
+fn swapped_folders_lose_nothing_when_they_are_swapped_back() {
+    let launch = Launch::new("auto").journal(true).set("uringlog.sync.interval.ms=0");
+    let broker = launch.start();
+    let mut client = broker.connect();
+    client.create("t", 2, &[]);
+    for partition in [0, 0, 0, 0, 1] {
+        client.accepted("t", partition, batch::of(&[format!("synced {partition}")]));
+    }
+    let broker = broker.stop().1.start();
+    for partition in [0, 1] {
+        broker.connect().accepted("t", partition, batch::of(&["in the journal"]));
+    }
+    broker.kill();
+    let swap = || {
+        for (from, to) in [("t-0", "aside"), ("t-1", "t-0"), ("aside", "t-1")] {
+            fs::rename(launch.place().join(from), launch.place().join(to)).expect("it is ours");
+        }
+    };
+    swap();
+    assert_says(&launch.refusal(), &["may have been swapped"]);
+    swap();
+    let broker = launch.start();
+    assert_eq!([0, 1].map(|it| consume(&mut broker.connect(), "t", it, 0).len()), [5, 2]);
+}
+
+/// The sample has a data directory with the wrong folder in place, and the right one beside it.
+#[test]
+fn a_conflict_file_of_version_1_is_replayed() {
+    let within = directory();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/samples/conflict-1.tar.zst");
+    let unpacked = zstd::Decoder::new(fs::File::open(sample).expect("it is there")).expect("zstd");
+    tar::Archive::new(unpacked).unpack(within.path()).expect("there is room");
+    let launch = Launch::at("auto", &within.path().join("data"));
+    assert_offline(&launch.start(), "one");
+    let folder = launch.place().join("one-0");
+    fs::remove_dir_all(&folder).expect("it is ours");
+    fs::rename(within.path().join("right"), folder).expect("it is ours");
+    assert_whole(&launch.start(), &["one"]);
+}
+
+#[test]
 fn the_kept_records_wait_for_the_right_folder() {
     let cut = Cut::new();
     let (folder, right) = (cut.path("one-0"), cut.within.path().join("right"));

@@ -68,7 +68,8 @@ impl ReplicaLoader {
         if !self.has_other_leader() {
             return Err(format!(
                 "{conflict}. If folders are mixed up, put the right one back and restart; or wait \
-                 until another broker leads"
+                 until another broker leads. Without another replica, `uringlog repair DIR --to \
+                 COPY` keeps both sides in a copy"
             )
             .into());
         }

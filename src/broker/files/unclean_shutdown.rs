@@ -70,16 +70,15 @@ impl UncleanShutdown {
         self.has_lost_journal || (self.has_lost_cache && tier == Durability::PageCache)
     }
 
-    /// A partition of the last run could not be opened.
-    pub fn note_unopened(&self) {
-        self.has_unopened.store(true, Ordering::Relaxed);
+    /// A partition of the last run could not be opened. It counts if its records are in doubt.
+    pub fn note_unopened(&self, tier: Durability) {
+        self.has_unopened.fetch_or(self.concerns(tier), Ordering::Relaxed);
     }
 
     /// Notes this boot once all partitions were tried. If one in doubt is not open, the file stays
     /// as it is, so that the start which opens it knows of the loss too.
     pub fn record_boot_id(&self, root: &Path) {
-        let has_lost = self.has_lost_journal || self.has_lost_cache;
-        if !(has_lost && self.has_unopened.load(Ordering::Relaxed)) {
+        if !self.has_unopened.load(Ordering::Relaxed) {
             write(root, &read(Path::new(KERNELS)).unwrap_or_default());
         }
     }

@@ -101,6 +101,13 @@ impl fmt::Display for Recovery {
             false => writeln!(f, "{journals}")?,
         }
         let Recovery::Done { partitions, .. } = self else {
+            if !journals.conflicts.is_empty() {
+                return writeln!(
+                    f,
+                    "cluster member: some acknowledged records are only in conflict-*.journal, \
+                     which Apache Kafka does not read; start uringlog"
+                );
+            }
             return writeln!(
                 f,
                 "cluster member: the segments have all that the journals had. The next start, of \

@@ -67,10 +67,11 @@ impl fmt::Display for Conflict {
 /// What to do about a conflict in this folder.
 pub(in crate::log::journal) fn advice(folder: &Path) -> String {
     format!(
-        "If folders are mixed up, put the right one back and restart: nothing is lost. If another \
-         program has written there, stop the server and run `uringlog repair {} --in-place`: the \
-         partition keeps the folder's records and no longer serves the kept ones, which move to a \
-         .quarantine file that a new topic can take over (docs/recovery.md)",
+        "If folders are mixed up, stop the server at once and put the right ones back: the kept \
+         records return, but what another partition has got since this start stays in the wrong \
+         folder. If another program has written there, stop the server and run `uringlog repair {} \
+         --in-place`: the partition keeps the folder's records and no longer serves the kept ones, \
+         which move to a .quarantine file that a new topic can take over (docs/recovery.md)",
         folder.display()
     )
 }

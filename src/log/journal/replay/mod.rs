@@ -27,6 +27,7 @@ use std::sync::Arc;
 use super::file::{JournalError, forget_count, write_superblock};
 use crate::disk::{Disk, FileId, Listed};
 use crate::format::journal::{Generation, SUFFIX, Superblock, SuperblockError, file_name};
+use crate::format::names::PartitionDirectory;
 use crate::format::properties::DirectoryId;
 use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
@@ -215,9 +216,28 @@ impl Run {
             report.journals.push(one);
             files.close(file).map_err(failed)?;
         }
+        self.refuse_swapped(&report)?;
         Run::name_kept(files, &mut report).map_err(failed)?;
         self.clear(files, &found, &report).map_err(failed)?;
         Ok(report)
+    }
+
+    /// Of two swapped folders the longer one has a conflict, and the shorter one ends before its
+    /// entries. Going on would give those entries up, although swapping back would place them.
+    fn refuse_swapped(&self, report: &JournalReplay) -> Result<(), JournalError> {
+        let topic =
+            |it: &Path| Some(PartitionDirectory::parse(it.file_name()?.to_str()?).ok()?.topic);
+        for one in &report.journals {
+            for (folder, _) in &one.holes {
+                let mut others = report.conflicts.iter().filter_map(|it| it.folder.as_deref());
+                if let Some(other) = others.find(|it| it != folder && topic(it) == topic(folder)) {
+                    let journal = self.root.join(file_name(one.shard));
+                    let why = format!("ends too early, and may have been swapped with {other:?}");
+                    return Err(JournalError::Unplaced { journal, partition: folder.clone(), why });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Everything is in place and durable: journals begin anew, and may go from then on. One that

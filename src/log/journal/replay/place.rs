@@ -228,7 +228,7 @@ impl Partition {
                     continue;
                 }
                 None => self.put(files, log, &piece, (report, from))?,
-                foreign => foreign,
+                rolled => log.first_other(files, from, &piece)?.or(rolled),
             };
             if foreign.is_some() {
                 return Ok((open.into_values().collect(), foreign));
@@ -302,6 +302,29 @@ impl OpenLog {
         };
         let at = Some(at).filter(|it| it.0 <= self.length);
         Ok(piece.reaches(files, journal, offset)?.then_some(Foreign { segment, at, offset }))
+    }
+
+    /// The first batch of another program in the place of a piece. It may lie before a roll.
+    fn first_other(
+        &mut self,
+        files: &mut Files<'_>,
+        (source, journal): &Journal,
+        piece: &Piece<'_>,
+    ) -> Result<Option<Foreign>, JournalError> {
+        let (length, path) = (self.length, self.path.clone());
+        let failed = |error| JournalError::replay(journal, &path, error);
+        for data in piece.entries.iter().filter(|it| it.at.0 < length) {
+            let batches = data.batches(files, *source);
+            let batches = batches.map_err(|error| JournalError::disk(journal, error))?;
+            let found = BytesMut::zeroed(batches.len().min(usize_of(length - data.at.0)));
+            let found = files.read(self.file, data.at, found).map_err(failed)?;
+            let other = self.other_batch(files, (&found, &batches), data).map_err(failed)?;
+            if other.is_some() {
+                return Ok(other);
+            }
+            self.is_own = true;
+        }
+        Ok(None)
     }
 
     /// Another program's batch in the place of an entry; `found` is what stands there,

@@ -393,6 +393,9 @@ pub async fn close(broker: &BrokerShard) -> Closed {
             }
         }
     }
-    closed.unrecovered = if log_dir.startup_state().was_clean { 0 } else { untouched };
+    // After a start that has failed nothing is pending, and there is no startup state.
+    if 0 < untouched && !log_dir.startup_state().was_clean {
+        closed.unrecovered = untouched;
+    }
     closed
 }

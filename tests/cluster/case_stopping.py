@@ -104,7 +104,7 @@ def a_new_leader_knows_the_last_five_batches_of_a_producer(cluster):
         knows_the_last_five(cluster, topic, batches)
 
 
-@case(quick=True, needs=LEADING)
+@case(needs=LEADING)
 def a_stop_under_full_load_doubles_nothing_for_java_and_librdkafka(cluster):
     node = cluster.join(shards=2)
     topic = cluster.topic([[node.id, 1, 2], [node.id, 2, 3]])

@@ -14,8 +14,7 @@ fn every_test_program_that_a_script_names_exists() {
     let names: Vec<_> = found.lines().filter_map(|it| it.rsplit([' ', '"']).next()).collect();
     assert!(names.contains(&"log"), "the search finds nothing");
     for name in names {
-        let is_in = |folder: &str| top().join(folder).join(name).join("main.rs").exists();
-        assert!(is_in("tests") || is_in("bench-harness/tests"), "--test {name}");
+        assert!(top().join("tests").join(name).join("main.rs").exists(), "--test {name}");
     }
 }
 

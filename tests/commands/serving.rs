@@ -96,6 +96,12 @@ impl Serving {
         self.say(line).fine()
     }
 
+    /// Whether a topic has no records. A read that retention overtakes fails, and counts as no.
+    pub fn is_emptied(&self, topic: &str) -> bool {
+        let said = self.say(&format!("consume {topic}"));
+        said.code == Some(0) && said.out.is_empty()
+    }
+
     /// With this on standard input.
     pub fn feed(&self, line: &str, input: &[u8]) -> String {
         said(self.command(line), input).fine()

@@ -252,7 +252,7 @@ fn retention_deletion_and_compaction_are_no_reason_to_refuse() {
     server.fine("topic delete gone anew");
     server.fine("topic create anew --partitions 1");
     produce(&server, "anew", "one\n");
-    wait_until("retention", || server.fine("consume expired").is_empty());
+    wait_until("retention", || server.is_emptied("expired"));
     wait_until("compaction", || server.fine("consume t").lines().count() == 5);
     place.shell("cp -a copy before");
     place.back_up("");

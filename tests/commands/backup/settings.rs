@@ -46,7 +46,7 @@ fn left_after_retention(server: &Serving) -> usize {
     for _ in 0..2 {
         server.fine("topic create probe --config retention.ms=1 --config cleanup.policy=delete");
         server.feed("produce probe", b"gone\n");
-        wait_until("retention", || server.fine("consume probe").is_empty());
+        wait_until("retention", || server.is_emptied("probe"));
         server.fine("topic delete probe");
     }
     server.fine("consume t").lines().count()

@@ -38,7 +38,7 @@ fn check(release: &str, name: &str) {
 
 #[test]
 fn directories_of_earlier_releases_open_whole() {
-    for release in ["94c2d84", "ed7cff6"] {
+    for release in ["94c2d84", "ed7cff6", "a3dc8b2"] {
         check(release, "clean");
         check(release, "killed");
     }

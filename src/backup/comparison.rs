@@ -70,7 +70,7 @@ pub enum Regression {
     ReportedLoss(String, Loss),
 }
 
-/// What a finished backup holds.
+/// The contents of a finished backup.
 #[derive(Default)]
 pub struct Inventory {
     /// The broker of a cluster whose replicas it has; `None` for a standalone server.
@@ -96,7 +96,7 @@ pub struct Log {
     pub losses: Vec<Loss>,
 }
 
-/// What the run has learnt about a partition of the source, beside its [`Log`].
+/// The run's findings about a partition of the source, beside its [`Log`].
 #[derive(Clone, Copy, Default)]
 pub struct Observed {
     /// Where the log ends in the source, which in a cluster may be after the high watermark.

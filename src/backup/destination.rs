@@ -136,7 +136,7 @@ impl Destination {
         }
     }
 
-    /// What speaks against replacing the previous backup, as far as that shows before the copy.
+    /// The reasons against replacing the previous backup that show before the copy.
     pub fn regressions(&self, source: &MetaProperties) -> Vec<Regression> {
         if !self.has_backup() {
             return Vec::new();

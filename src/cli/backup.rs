@@ -122,7 +122,7 @@ fn bytes(count: u64) -> String {
     output::bytes(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// What the operator has to know before serving the restored directory.
+/// The lines that tell the operator how to serve the restored directory.
 fn next_steps(restored: &Restored) -> Vec<String> {
     let mut lines = Vec::new();
     match restored.settings.retention.as_ref().map(Retention::changes) {

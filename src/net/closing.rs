@@ -18,7 +18,7 @@ use crate::shard::runtime::Socket;
 /// The silence after which a client that has always waited for its answer counts as idle.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// The same for a client that has sent requests ahead of their answers, and so may write before it
+/// The silence for a client that has sent requests ahead of their answers, and may write before it
 /// reads. It is as long as a stop waits at all, since a producer may pause for seconds.
 const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(5);
 
@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Every connection has such a buffer, also in a server with little memory.
 const DISCARD_BYTES: usize = 4 << 10;
 
-/// What decides when one connection may be closed.
+/// The facts that decide when one connection may be closed.
 #[derive(Default)]
 pub(super) struct Closing {
     /// Whether a request has ever come while another was unanswered.

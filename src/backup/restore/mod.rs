@@ -42,7 +42,7 @@ const NOT_COPIED: [&str; 5] = [
     "uringlog-reserve",
 ];
 
-/// What the command line says.
+/// The options of `uringlog restore`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreOptions {
     /// The backup.
@@ -64,15 +64,15 @@ pub struct Restored {
     pub is_member: bool,
     /// Those of internal topics and the metadata log included.
     pub partitions: usize,
-    /// Of all files.
+    /// The size of all files together.
     pub bytes: u64,
     /// The settings of the backed-up server.
     pub settings: SettingsRecord,
-    /// What is damaged or left out.
+    /// A line for each thing that is damaged or left out.
     pub warnings: Vec<String>,
 }
 
-/// What there is to copy, by paths below the backup.
+/// The files and folders to copy, by paths below the backup.
 #[derive(Default)]
 struct Listing {
     folders: Vec<String>,
@@ -202,7 +202,7 @@ impl Job<'_> {
         }
     }
 
-    /// What the manifest lists, and the backup lacks.
+    /// Names the files that the manifest lists and the backup lacks.
     fn missing(&self) -> Vec<String> {
         let (root, mut found) = (&self.options.backup, Vec::new());
         for (name, entry) in self.manifest.iter().flat_map(|it| &it.partitions) {
@@ -238,7 +238,7 @@ impl Job<'_> {
         found
     }
 
-    /// What `uringlog verify` finds in the files that are copied.
+    /// The findings of `uringlog verify` in the files that are copied.
     fn findings(&self, listing: &Listing) -> Result<Vec<String>, RestoreError> {
         let (root, threads) = (&self.options.backup, affinity::allowed_cores().len());
         let options =

@@ -74,7 +74,7 @@ impl<'a> Target<'a> {
         Ok(unfinished)
     }
 
-    /// What an interrupted restore has left, without the placeholder.
+    /// The names that an interrupted restore has left, without the placeholder.
     fn leftovers(&self) -> Result<Vec<String>, RestoreError> {
         let mut names = if self.path.exists() { files::names(&self.path)? } else { Vec::new() };
         names.retain(|it| it != LOCK_FILE && it != LOST_AND_FOUND);

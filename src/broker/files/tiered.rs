@@ -35,7 +35,7 @@ pub(crate) fn switch(configs: &Overrides) -> Option<&'static str> {
     SWITCHES.into_iter().find(is_on)
 }
 
-/// What the folder lacks of its partition, given the topic's configs. Changes nothing.
+/// Finds the records that the folder lacks, given the topic's configs. Changes nothing.
 ///
 /// # Errors
 /// The folder of a tiered topic can't be listed.

@@ -24,7 +24,7 @@ const LOOKBACK_BYTES_MAX: u64 = 64 << 20;
 /// The shortest piece, unless it begins its segment.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 
-/// Of a larger batch only the header is read.
+/// The most that one batch costs: only the header of a larger one is read.
 const READ_BYTES_PER_BATCH_MAX: u64 = WINDOW_BYTES / 16;
 
 struct Search<'a> {

@@ -65,7 +65,7 @@ struct Queue {
     is_plain: bool,
 }
 
-/// What the partitions of one request share.
+/// The state that the partitions of one request share.
 struct Progress {
     /// The number of the request's batches.
     count: usize,

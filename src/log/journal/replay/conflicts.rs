@@ -64,7 +64,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-/// What to do about a conflict in this folder.
+/// The advice for a conflict in this folder.
 pub(in crate::log::journal) fn advice(folder: &Path) -> String {
     format!(
         "If folders are mixed up, stop the server at once and put the right ones back: the kept \

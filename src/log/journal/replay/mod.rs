@@ -222,7 +222,7 @@ impl Run {
         Ok(report)
     }
 
-    /// Of two swapped folders the longer one has a conflict, and the shorter one ends before its
+    /// When two folders are swapped, the longer has a conflict, and the shorter ends before its
     /// entries. Going on would give those entries up, although swapping back would place them.
     fn refuse_swapped(&self, report: &JournalReplay) -> Result<(), JournalError> {
         let topic =

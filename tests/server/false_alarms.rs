@@ -107,7 +107,9 @@ fn an_acknowledged_batch_that_is_cut_short_is_a_loss() {
     // A start that can't open the partition must leave the power cut known to the next one.
     let stranger = folder(&launch).join("00000000000000000099.LOG");
     fs::write(&stranger, "").expect("it is ours");
-    assert!(launch.start().output().contains("is offline"));
+    let broker = launch.start();
+    wait::until("the partition is offline", || broker.output().contains("is offline"));
+    drop(broker);
     fs::remove_file(stranger).expect("it is ours");
     assert_eq!(epoch(&launch.start()), 1);
     assert_eq!(reported(&folder(&launch)), ["truncated 44 null"]);

@@ -20,7 +20,7 @@ struct Sent {
     offset: i64,
 }
 
-/// What the producers write before the stop.
+/// The batches that the producers write before the stop.
 #[derive(Clone, Copy)]
 struct History {
     timestamp: Timestamp,

@@ -1,4 +1,4 @@
-//! What comes before a controlled shutdown: clients pause, and followers catch up.
+//! Prepares a controlled shutdown: clients pause, and followers catch up.
 //! [`crate::broker::state::stopping`] has the reason.
 
 use std::rc::Rc;

@@ -41,7 +41,7 @@ impl Cgroup {
         made.ok().map(|()| cgroup)
     }
 
-    /// The same server, in this cgroup.
+    /// Has a launch start its server in this cgroup.
     pub fn around(&self, launch: Launch) -> Launch {
         let script = format!("echo $$ > {}/cgroup.procs && exec \"$@\"", self.child().display());
         launch.wrapped(["sh", "-c", &script, "sh"])

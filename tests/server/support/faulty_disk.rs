@@ -40,7 +40,7 @@ impl FaultyDisk {
         Some(disk)
     }
 
-    /// The same with an ext4 on top, so that faults reach the server through the page cache.
+    /// Mounts a faulty disk with an ext4 on top, so that faults come through the page cache.
     pub fn with_ext4() -> Option<FaultyDisk> {
         let mut disk = FaultyDisk::mount()?;
         disk.ext4 = Some(directory());

@@ -76,7 +76,19 @@ pub mod shard;
 pub mod net;
 
 #[cfg(feature = "server")]
+pub mod config;
+
+#[cfg(feature = "server")]
 pub mod broker;
+
+#[cfg(feature = "server")]
+pub mod monitor;
+
+#[cfg(feature = "server")]
+pub mod server;
+
+#[cfg(feature = "server")]
+pub mod query;
 
 #[cfg(feature = "server")]
 pub mod inspect;

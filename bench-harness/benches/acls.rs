@@ -8,8 +8,8 @@ use criterion::Criterion;
 use uringlog::broker::authorization::Resource::Topic;
 use uringlog::broker::authorization::cache::Cache;
 use uringlog::broker::authorization::decide::Rights;
-use uringlog::broker::config::AuthorizerConfig;
 use uringlog::broker::metadata::acls::Acls;
+use uringlog::config::AuthorizerConfig;
 use uringlog::format::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// Every ACL has a user of its own, and every tenth is a prefix.

@@ -5,9 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::comparison::Regression;
-use crate::broker::RecoverError;
 use crate::broker::files::directory::DirectoryError;
 use crate::log::OpenError;
+use crate::server::RecoverError;
 
 /// Entries of a list that a message names; the others are counted.
 const LISTED_MAX: usize = 10;

@@ -17,18 +17,18 @@ use super::error::{BackupError, failed};
 use super::pool::Pool;
 use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
 use super::{Job, files, in_parallel, live};
-use crate::broker::config::ServerConfig;
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, HIGH_WATERMARKS, topic_id_in};
 use crate::broker::files::settings_record::SettingsRecord;
 use crate::broker::files::{offset_copies, tiered, unclean_shutdown};
-use crate::broker::{EngineChoice, Recovery, ServerOptions, recover};
+use crate::config::ServerConfig;
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::names::{
     CLUSTER_METADATA, DirectoryState, PartitionDirectory, SegmentFile, Suffix,
 };
 use crate::format::{clean_shutdown, durable_points, journal, journal_count, partition_metadata};
+use crate::server::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 

@@ -1,13 +1,11 @@
 //! The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 //!
-//! The modules form five layers. Each module uses only those before it, which the `tidy` test
+//! The modules form four layers. Each module uses only those before it, which the `tidy` test
 //! enforces. ARCHITECTURE.md says what belongs in each.
 //!
 //! This module is not a stable interface.
 
-// 1. Configuration and metadata.
-
-pub mod config;
+// 1. Metadata.
 
 pub mod metadata;
 
@@ -47,18 +45,7 @@ mod login;
 
 pub mod service;
 
-// 5. Monitoring and start.
-
-pub mod monitor;
-
-pub mod start;
-
-pub use start::cores::default_shards;
-pub use start::ports::Listen;
-pub use start::recover::{RecoverError, Recovery, recover};
-pub use start::server::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
-
-// The paths that release 0.1.0 has.
+// The paths that earlier releases have.
 #[doc(hidden)]
 pub use background::threads as chores;
 #[doc(hidden)]
@@ -71,7 +58,14 @@ pub use files::{capacity, checkpoints, directory, sweep};
 pub use metadata::{
     alterations, errors, image, log_levels, new_topics as topics, placement, settings,
 };
+
 #[doc(hidden)]
-pub use monitor::{http, metrics};
-#[doc(hidden)]
-pub use start::{recover, server};
+pub use crate::{
+    config, monitor,
+    monitor::{http, metrics},
+    server as start,
+    server::{
+        EngineChoice, Listen, Monitor, RecoverError, Recovery, Server, ServerOptions, StartError,
+        StopError, default_shards, lifecycle as server, recover,
+    },
+};

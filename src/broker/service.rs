@@ -13,9 +13,9 @@ use tokio::sync::oneshot;
 
 use crate::broker::api::caller::Caller;
 use crate::broker::clients::sessions::Session;
-use crate::broker::config::MemoryUse;
 use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
+use crate::config::MemoryUse;
 use crate::net::{Answer, ConnectionInfo, Reply, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::{args, output};
 use crate::backup::restore::{self, RestoreError, RestoreOptions, Restored};
 use crate::backup::{self, BackupError, BackupOptions};
-use crate::broker::config::{Access, Retention};
-use crate::inspect::time::utc;
+use crate::config::{Access, Retention};
 use crate::inspect::words::plural;
+use crate::query::time::utc;
 use crate::ring::limits;
 use crate::units::BrokerId;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::output::say;
-use crate::broker::config::{ADDRESS_DEFAULT, Providers, read_client_properties};
 use crate::client::{ClientError, ClientOptions, Security};
+use crate::config::{ADDRESS_DEFAULT, Providers, read_client_properties};
 use crate::security::tls::TlsSettings;
 
 /// Secrets that the file may leave to the environment.

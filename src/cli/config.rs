@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::command::{self, CommandError};
 use super::output::{Cell, Table, Tone, left};
 use super::{args, misspelt};
-use crate::broker::config::{is_secret, read_properties};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
+use crate::config::{is_secret, read_properties};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 

@@ -8,11 +8,9 @@ use super::args::admin::Check;
 use super::command::CommandError;
 use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
 use super::serve;
-use crate::broker::config::{
-    ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig,
-};
 use crate::broker::listeners::{Listeners, certificates};
-use crate::broker::start::memory;
+use crate::config::{ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
+use crate::server::memory;
 
 /// Prints what is obeyed, ignored and refused.
 ///

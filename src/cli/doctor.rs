@@ -12,12 +12,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::broker::config::ServerConfig;
-use crate::broker::start::cores::cpus;
-use crate::broker::start::memory;
 use crate::cli::args::serve::sources_of_environment;
+use crate::config::ServerConfig;
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
+use crate::server::cores::cpus;
+use crate::server::memory;
 use crate::shard::journals::{JournalProbe, try_journal};
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalMode, NoJournal};

@@ -15,8 +15,8 @@ use std::io::{self, Write};
 
 use super::command::CommandError;
 use crate::format::record::RecordView;
-pub use crate::inspect::record_json::Located;
-use crate::inspect::time;
+pub use crate::query::record_json::Located;
+use crate::query::time;
 
 /// What is printed unless the user says otherwise: the value on a line of its own.
 pub const DEFAULT: &str = "%s\\n";

@@ -5,11 +5,11 @@ use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::args;
-use crate::broker::config::{ConfigError, ServerConfig};
-use crate::broker::start::memory;
-use crate::broker::start::server::ServerOptions;
-use crate::broker::{RecoverError, recover};
+use crate::config::{ConfigError, ServerConfig};
 use crate::ring::limits;
+use crate::server::lifecycle::ServerOptions;
+use crate::server::memory;
+use crate::server::{RecoverError, recover};
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use crate::client::{
     TopicPartition, timestamp,
 };
 use crate::format::names::TopicName;
-use crate::inspect::time;
+use crate::query::time;
 use crate::wire::error::ErrorCode;
 
 /// Runs one action and prints what it has to say.

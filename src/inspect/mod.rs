@@ -5,12 +5,6 @@
 
 pub(crate) mod words;
 
-pub mod time;
-
-pub mod bounds;
-
-pub mod record_json;
-
 mod object;
 
 mod holder;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::activity::{Activity, Phase};
 use super::caller::Caller;
-use crate::broker::monitor::rest::RestTraffic;
+use crate::monitor::rest::RestTraffic;
 use crate::units::u64_of;
 
 /// How often a stream with nothing to send looks at its login and its reader.

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use super::error::RestError;
-use crate::broker::monitor::lock::{is_own_name, name_of_host};
+use crate::monitor::lock::{is_own_name, name_of_host};
 use crate::security::quoted;
 
 const ANY: &str = "*";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::error::RestError;
-use crate::broker::monitor::rest::RestTraffic;
+use crate::monitor::rest::RestTraffic;
 
 const SETTING: &str = "uringlog.rest.in.flight.bytes.max";
 

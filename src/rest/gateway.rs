@@ -14,10 +14,10 @@ use super::error::RestError;
 use super::links::Links;
 use super::login::Logins;
 use super::producers::Producers;
-pub use crate::broker::config::RestLimits as Limits;
-use crate::broker::monitor::rest::RestTraffic;
-use crate::broker::start::in_process::InProcess;
 use crate::client::Security;
+pub use crate::config::RestLimits as Limits;
+use crate::monitor::rest::RestTraffic;
+use crate::server::in_process::InProcess;
 
 /// Threads that decompress, parse and encode; fewer on a host with fewer cores.
 pub(super) const COMPUTE_THREADS_MAX: usize = 4;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use super::error::RestError;
 use super::login::Identity;
-use crate::broker::start::in_process::InProcess;
 use crate::client::{ClientError, Connection, ConnectionOptions, ReceiveBudget};
+use crate::server::in_process::InProcess;
 
 /// As quotas and logs know the port.
 pub(super) const CLIENT_ID: &str = "uringlog-rest";

@@ -18,12 +18,12 @@ use tokio::sync::Semaphore;
 use super::error::RestError;
 use crate::broker::listeners::mechanisms::{Enabled, Verifier};
 use crate::broker::metadata::errors::Complaints;
-use crate::broker::start::in_process::InProcess;
 use crate::client::Security;
 use crate::format::kraft_users::ScramRecord;
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
+use crate::server::in_process::InProcess;
 
 /// Beyond it all are forgotten, and proved again.
 const LOGINS_KEPT_MAX: usize = 4096;

@@ -18,12 +18,12 @@ use super::error::RestError;
 use super::gateway::{COMPUTE_THREADS_MAX, Gateway, Stage};
 use super::login::Login;
 use super::{connection, router};
-use crate::broker::config::MemoryUse;
 use crate::broker::listeners::Bound;
-use crate::broker::start::in_process::InProcess;
 use crate::client::Security;
+use crate::config::MemoryUse;
 use crate::net::{STOP_GRACE, SocketBuffers};
 use crate::security::principal::ANONYMOUS;
+use crate::server::in_process::InProcess;
 use crate::units::ByteCount;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use uringlog::broker::config::{
+use uringlog::config::{
     Described, ServerConfig, Sources, TopicConfigs, describe_common, describe_server,
     describe_topic,
 };

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use uringlog::broker::config::{ServerConfig, describe_server};
+use uringlog::config::{ServerConfig, describe_server};
 
 use crate::serving::{command, said};
 

@@ -9,7 +9,7 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64_URL, Engine};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
-use uringlog::broker::config::read_client_properties;
+use uringlog::config::read_client_properties;
 
 use crate::provider::{Provider, answer};
 use crate::serving::{PROGRAM, Said, Serving, said};

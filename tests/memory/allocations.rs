@@ -4,12 +4,12 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use uringlog::broker::Server;
-use uringlog::broker::config::{AuthorizerConfig, ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, ServerOptions};
+use uringlog::config::{AuthorizerConfig, ServerConfig, Sources};
 use uringlog::format::batch::Codec;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::Durability;
+use uringlog::server::Server;
+use uringlog::server::{EngineChoice, Listen, ServerOptions};
 use uringlog::shard::now;
 
 use crate::counting;

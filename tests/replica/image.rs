@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use uringlog::broker::authorization::decide::{Resource, Rights};
-use uringlog::broker::config::AuthorizerConfig;
 use uringlog::broker::control::metadata_log::Replay;
 use uringlog::broker::metadata::features;
 use uringlog::broker::metadata::image::Image;
 use uringlog::broker::metadata::registration::Role;
+use uringlog::config::AuthorizerConfig;
 use uringlog::format::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::kraft::{ClusterRecord, MetadataRecord};

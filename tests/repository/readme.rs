@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use uringlog::broker::config::markdown_table;
 use uringlog::cli::args::CommandLine;
+use uringlog::config::markdown_table;
 
 use crate::pages::{manual, read, top};
 

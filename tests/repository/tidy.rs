@@ -27,7 +27,11 @@ const LAYERS: &[&str] = &[
     "client",
     "shard",
     "net",
+    "config",
     "broker",
+    "monitor",
+    "server",
+    "query",
     "inspect",
     "backup",
     "ingest",
@@ -36,8 +40,6 @@ const LAYERS: &[&str] = &[
 ];
 /// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.
 const BROKER_MODULES: &[&str] = &[
-    // Configuration and metadata.
-    "config",
     "metadata",
     // A shard's state.
     "files",
@@ -57,9 +59,6 @@ const BROKER_MODULES: &[&str] = &[
     "api",
     "login",
     "service",
-    // Monitoring and start.
-    "monitor",
-    "start",
 ];
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
@@ -106,7 +105,8 @@ const DATA_DIRECTORY_PLACES: &[&str] = &[
 const BY_PATH_WORDS: &[&str] =
     &["std::fs", "std::{fs", "File::open(", "File::create", ".exists()", "rustix::fs::open("];
 /// Layers that stand one above the other and still don't know each other.
-const STRANGERS: &[(&str, &str)] = &[("ring", "log")];
+const STRANGERS: &[(&str, &str)] =
+    &[("ring", "log"), ("wire", "coordinator"), ("shard", "coordinator"), ("rest", "inspect")];
 /// What stands at the root of the repository.
 const ROOT: &[&str] = &[
     ".ci",
@@ -177,9 +177,13 @@ fn every_rule_finds_its_violation() {
         ("src/log/a.rs", "use crate::ring::Ring;\n", "may not use"),
         ("src/ring/a.rs", "use crate::log::Cursors;\n", "don't know each other"),
         ("src/broker/state/a.rs", "use crate::broker::control::opener;\n", "may not use"),
-        ("src/broker/files/a.rs", "use crate::broker::{\n    config, state,\n};\n", "may not use"),
+        (
+            "src/broker/files/a.rs",
+            "use crate::broker::{\n    metadata, state,\n};\n",
+            "may not use",
+        ),
         ("src/broker/files/a.rs", "use super::super::state::Shared;\n", "may not use"),
-        ("src/broker/service.rs", "fn f() { super::start::g() }\n", "may not use"),
+        ("src/broker/login.rs", "fn f() { super::service::g() }\n", "may not use"),
         ("src/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
         ("src/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
         ("src/broker/elsewhere.rs", "", "no layer"),

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
-use uringlog::broker::config::AuthorizerConfig;
+use uringlog::config::AuthorizerConfig;
 use uringlog::format::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
 use uringlog::format::acl::{ANY, CLUSTER_NAME, Operation, ResourceType};
 

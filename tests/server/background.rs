@@ -1,9 +1,9 @@
 //! Who waits for a slow device, and who does not.
 
 use kafka_protocol::messages::ProduceRequest;
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 
 use crate::support::client::{Client, PRODUCE, only, produce_request};
 use crate::support::process::{Launch, directory};

@@ -7,14 +7,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::client::{
     Acks, Client, ClientError, ClientOptions, FetchFrom, FetchLimits, NewTopic, Target, timestamp,
 };
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::units::{Timestamp, usize_of};
 use uringlog::wire::error::ErrorCode;
 

@@ -1,6 +1,6 @@
 //! The cause of a lag, for simulated consumers on a simulated clock.
 
-use uringlog::broker::monitor::diagnosis::{
+use uringlog::monitor::diagnosis::{
     Cause, Diagnosis, Group, History, LogOffsets, Member, Partition, Transaction,
 };
 

@@ -12,10 +12,10 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, OffsetCommitRequest, TopicName,
 };
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::monitor::{http, lock::Lock};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
+use uringlog::monitor::{http, lock::Lock};
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 use uringlog::units::{Timestamp, u64_of};
 
 use crate::commits::coordinated;

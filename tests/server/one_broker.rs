@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, ProduceRequest};
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions};
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::load::Random;

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
-use uringlog::broker::config::{ServerConfig, Sources, TopicConfigs};
+use uringlog::config::{ServerConfig, Sources, TopicConfigs};
 use uringlog::disk::faults::FaultHook;
 use uringlog::{
     Durability, Engine, EngineKind, EngineOptions, PartitionSpec, RuntimeKind, Timestamp,

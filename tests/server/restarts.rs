@@ -8,11 +8,11 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, ProduceRequest};
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions, StopError};
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
 use uringlog::format::durable_points::{self, FILE_NAME};
 use uringlog::format::id::CLUSTER_METADATA_ID;
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StopError};
 
 use crate::support::client::{Client, PRODUCE, only, produce_request, text};
 use crate::support::process::{Broker, Launch};

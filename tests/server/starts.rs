@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use kafka_protocol::messages::DescribeTransactionsRequest;
-use uringlog::broker::Server;
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, ServerOptions};
+use uringlog::config::{ServerConfig, Sources};
 use uringlog::coordinator::partition_for;
 use uringlog::coordinator::transactions::{
     Record, State, TopicPartition, Transaction, TransactionVersion, TransactionalId,
@@ -15,6 +13,8 @@ use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::names::TopicName;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{Durability, LogConfig};
+use uringlog::server::Server;
+use uringlog::server::{EngineChoice, Listen, ServerOptions};
 use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, PartitionSpec};
 use uringlog::units::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, TopicId};

@@ -20,11 +20,11 @@ use kafka_protocol::messages::describe_configs_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
-use crate::broker::config::{self, ConfigSource, Described, MemoryUse, Synonym};
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
+use crate::config::{self, ConfigSource, Described, MemoryUse, Synonym};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -220,8 +220,8 @@ fn describe(entry: &Described, request: &DescribeConfigsRequest) -> DescribeConf
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::config::ServerConfig;
     use crate::broker::metadata::image::Overrides;
+    use crate::config::ServerConfig;
 
     fn retention(server: &ServerConfig, own: Option<&str>) -> (i8, Vec<(&'static str, i8)>) {
         let own = own.map(|value| ("retention.ms".to_owned(), value.to_owned()));

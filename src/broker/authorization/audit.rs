@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use crate::broker::authorization::cache::Fingerprint;
 use crate::broker::authorization::decide::{Resource, Rights, Rule};
-use crate::broker::config::AuthorizerConfig;
 use crate::broker::metadata::acls::Acls;
+use crate::config::AuthorizerConfig;
 use crate::format::acl::Operation;
 
 /// The logger's name as `tracing` has it.

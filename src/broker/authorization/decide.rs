@@ -10,8 +10,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::broker::config::AuthorizerConfig;
 use crate::broker::metadata::acls::Acls;
+use crate::config::AuthorizerConfig;
 use crate::format::acl::{
     Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };

@@ -8,8 +8,8 @@ use proptest::test_runner::RngSeed;
 use super::Resource::Topic;
 use super::cache::{Cache, DECISIONS_MAX};
 use super::decide::Rights;
-use crate::broker::config::AuthorizerConfig;
 use crate::broker::metadata::acls::Acls;
+use crate::config::AuthorizerConfig;
 use crate::format::acl::Operation::{
     All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };

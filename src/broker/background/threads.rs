@@ -9,7 +9,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::broker::background::{checkpoint_files, scrubber};
-use crate::broker::config::TopicConfigs;
 use crate::broker::files::cache;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::sweep::Sweep;
@@ -17,6 +16,7 @@ use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::peers::Message;
+use crate::config::TopicConfigs;
 use crate::shard::Mailbox;
 use crate::units::{ByteCount, u64_of};
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::{Observed, Observer};
-use crate::broker::config::{ClusterConfig, ServerConfig};
 use crate::broker::metadata::features::SUPPORTED;
 use crate::broker::metadata::image::Image;
 use crate::client::{ControllerClient, Controllers};
+use crate::config::{ClusterConfig, ServerConfig};
 use crate::format::kraft::BrokerRegistration;
 use crate::replica::admission::{
     Applicant, BrokerFacts, ClusterFacts, DirectoryFacts, NotAdmitted,

@@ -8,8 +8,8 @@ use tokio::sync::{Notify, watch};
 
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::Published;
-use crate::broker::config::ClusterConfig;
 use crate::broker::state::membership::Membership;
+use crate::config::ClusterConfig;
 use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::{Lifecycle, Timing};
 use crate::wire::cluster::BrokerRegistration;

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::forwarding::{self, Requester};
-use crate::broker::config::ClusterConfig;
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
 use crate::client::{ConnectionOptions, Peer, join_address};
+use crate::config::ClusterConfig;
 use crate::format::kraft::BrokerRegistration;
 use crate::format::names::TopicName;
 use crate::shard::runtime;

@@ -1,8 +1,8 @@
 //! Why a node does not join a cluster, or leaves it unasked.
 
-use crate::broker::config::ConfigFault;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::founding::FILE_NAME as FOUNDING_NAME;
+use crate::config::ConfigFault;
 use crate::replica::admission::NotAdmitted;
 use crate::units::BrokerId;
 

@@ -3,15 +3,15 @@
 
 pub mod observer;
 
-pub(super) mod fetcher;
+pub(crate) mod fetcher;
 
-pub(super) mod lagging;
+pub(crate) mod lagging;
 
-pub(super) mod healing;
+pub(crate) mod healing;
 
 pub(super) mod forwarding;
 
-pub(super) mod automatic_topics;
+pub(crate) mod automatic_topics;
 
 pub mod fault;
 
@@ -29,6 +29,6 @@ mod isr_changes;
 
 mod hung_shards;
 
-pub(super) mod handover;
+pub(crate) mod handover;
 
 pub mod member;

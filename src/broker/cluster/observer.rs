@@ -24,9 +24,9 @@ pub use error::ObserverError;
 use link::Link;
 use store::Store;
 
-use crate::broker::config::{MetadataLogConfig, ServerConfig};
 use crate::broker::metadata::image::Image;
 use crate::client::{ControllerError, ControllerFault, Controllers};
+use crate::config::{MetadataLogConfig, ServerConfig};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
 use crate::replica::observer::{self as pure, Action, Settings, Trouble};

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use crate::broker::cluster::admission::Reasons;
 use crate::broker::cluster::agent::Agent;
 use crate::broker::cluster::fault::ClusterFault;
-use crate::broker::config::ServerConfig;
 use crate::broker::metadata::features::SUPPORTED;
 use crate::client::ControllerClient;
+use crate::config::ServerConfig;
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::{

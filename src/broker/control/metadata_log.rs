@@ -21,13 +21,13 @@ use snapshots::Snapshots;
 pub use state::State;
 pub(crate) use state::settings_records;
 
-use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::metadata_segments;
 use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
+use crate::config::MetadataLogConfig;
 use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need, Reserve};

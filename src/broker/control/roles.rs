@@ -6,12 +6,12 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::broker::config::{ClusterConfig, TopicConfigs};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
 use crate::broker::state::openings::Id;
+use crate::config::{ClusterConfig, TopicConfigs};
 use crate::replica::{follower, leader};
 use crate::shard::Partition;
 use crate::units::{BrokerId, PartitionId};

@@ -1,8 +1,8 @@
 //! The kinds of coordinator, and the internal topics that they keep their state in.
 
-use crate::broker::config::{CoordinatorConfig, InternalTopicConfig};
 use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::new_topics::NewTopic;
+use crate::config::{CoordinatorConfig, InternalTopicConfig};
 use crate::format::names::TopicName;
 
 /// What is coordinated.

@@ -36,7 +36,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::config::ServerConfig;
+use crate::config::ServerConfig;
 use crate::broker::coordinators::service::{ClusterRules, Service};
 use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::metadata::features::TRANSACTION_VERSION;

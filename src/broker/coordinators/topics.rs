@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::broker::authorization::decide::{Resource, Rights};
-use crate::broker::config::{self, AuthorizerConfig};
 use crate::broker::metadata::image::Image;
+use crate::config::{self, AuthorizerConfig};
 use crate::coordinator::group::Topics;
 use crate::coordinator::group::request::Client;
 use crate::format::acl::Operation;

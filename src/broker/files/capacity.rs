@@ -3,7 +3,7 @@
 //! That limits speed, not the number of partitions: further files are closed and opened again
 //! ([`crate::disk::reopening`]).
 
-use crate::broker::config::{MemoryUse, ServerConfig};
+use crate::config::{MemoryUse, ServerConfig};
 use crate::ring::{RingOptions, limits};
 use crate::shard::{EngineKind, OPENINGS_MAX};
 use crate::units::usize_of;

@@ -19,10 +19,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::broker::config::{Access, Retention};
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::unclean_shutdown;
+use crate::config::{Access, Retention};
 use crate::disk::fs;
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;

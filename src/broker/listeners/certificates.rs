@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
-use crate::broker::config::{ConfigFault, HTTP_LISTENER, ServerConfig};
+use crate::config::{ConfigFault, HTTP_LISTENER, ServerConfig};
 use crate::security::tls::{ServerTls, SettingError};
 use crate::security::unix_seconds;
 

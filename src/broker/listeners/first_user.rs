@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::Listeners;
 use super::mechanisms::Verifier;
-use crate::broker::config::{self, ConfigFault, ScramUser, ServerConfig};
 use crate::broker::metadata::settings::Settings;
+use crate::config::{self, ConfigFault, ScramUser, ServerConfig};
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
 use crate::security::scram::{self, Scram};

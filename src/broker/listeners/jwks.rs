@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::broker::config::ListenerSettings;
+use crate::config::ListenerSettings;
 use crate::security::http::Endpoint;
 use crate::security::jaas::Jaas;
 use crate::security::jwt::{Claims, Expected, KeySet, TokenError};

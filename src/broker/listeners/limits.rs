@@ -3,8 +3,8 @@
 use std::net::{IpAddr, ToSocketAddrs};
 
 use crate::broker::clients::quota::part;
-use crate::broker::config::{ConfigFault, ServerConfig};
 use crate::broker::metadata::settings::Settings;
+use crate::config::{ConfigFault, ServerConfig};
 use crate::net::{LimitRules, Scope};
 
 const PER_IP: &str = "max.connections.per.ip";

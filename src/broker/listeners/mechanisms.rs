@@ -7,7 +7,7 @@ use ring::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq;
 
 use super::jwks::Jwks;
-use crate::broker::config::{ConfigFault, ListenerSettings};
+use crate::config::{ConfigFault, ListenerSettings};
 use crate::net::Counter;
 use crate::security::jaas::Jaas;
 use crate::security::protocol::Mechanism;

@@ -14,7 +14,7 @@ pub mod first_user;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::broker::config::{ConfigFault, ListenerConfig, ServerConfig};
+use crate::config::{ConfigFault, ListenerConfig, ServerConfig};
 use crate::broker::metadata::settings::Settings;
 use crate::format::kraft_users::ScramRecord;
 use crate::net::{ConnectionLimits, ListenerPolicy};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::config::{self, ServerConfig, TopicConfigs};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::RESOURCES_MAX;
+use crate::config::{self, ServerConfig, TopicConfigs};
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::names::TopicName;
 use crate::units::BrokerId;

@@ -6,9 +6,9 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 
-use crate::broker::config::{ServerConfig, TopicConfigs};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
+use crate::config::{ServerConfig, TopicConfigs};
 use crate::format::names::TopicName;
 use crate::units::{BrokerId, u64_of};
 use crate::wire::error::ErrorCode;

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::broker::config::{MemoryUse, ServerConfig};
+use crate::config::{MemoryUse, ServerConfig};
 use crate::replica::follower::{Follower, Key, Settings, Status};
 use crate::replica::leader::IsrMoves;
 use crate::units::ByteCount;

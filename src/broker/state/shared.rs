@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use crate::broker::clients::copies::Copies;
 use crate::broker::clients::quota::Meters;
-use crate::broker::config::ServerConfig;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
 use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
+use crate::config::ServerConfig;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::TopicName;
 use crate::net::ConnectionInfo;

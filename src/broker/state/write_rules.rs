@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::broker::authorization::decide::{Resource, Rights};
-use crate::broker::config::TopicConfigs;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::BrokerShard;
+use crate::config::TopicConfigs;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::log::LogConfig;

@@ -9,7 +9,7 @@ use super::{Overrides, parse_pair};
 use crate::cli::config::Target;
 use crate::cli::output::{ColourChoice, Output};
 use crate::format::names::TopicName;
-use crate::inspect::time::{Span, When};
+use crate::query::time::{Span, When};
 use crate::units::PartitionId;
 
 /// `uringlog offsets`.

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::BATCH_BYTES_MAX;
 use super::clients::{Acks, Codec, Server, parse_topic};
 use crate::format::names::TopicName;
-use crate::inspect::time::Span;
+use crate::query::time::Span;
 
 /// `uringlog bench`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::clients::{Deletion, Server};
 use crate::cli::group::selection::Selection;
-use crate::inspect::time::{Span, When};
+use crate::query::time::{Span, When};
 
 /// `uringlog group`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]

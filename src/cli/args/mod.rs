@@ -48,7 +48,7 @@ pub use self::group::Group;
 pub use self::serve::{Overrides, Recover, Serve};
 pub use self::transaction::Transaction;
 use super::Version;
-pub use crate::broker::config::{ADDRESS_DEFAULT, HostPort};
+pub use crate::config::{ADDRESS_DEFAULT, HostPort};
 pub use crate::inspect::dump::args::Dump;
 pub use crate::inspect::explain::args::Explain;
 pub use crate::inspect::repair::args::Repair;

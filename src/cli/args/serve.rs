@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::builder::{BoolishValueParser, RangedU64ValueParser};
 use clap::{ArgAction, Args, FromArgMatches, ValueEnum};
 
-use crate::broker::config::{HostPort, ServerConfig, Sources};
 use crate::broker::metadata::placement::SHARDS_MAX;
-use crate::broker::start::memory;
-use crate::broker::start::server;
 use crate::cli::logging::LogFormat;
+use crate::config::{HostPort, ServerConfig, Sources};
 use crate::log::config::Durability;
+use crate::server::lifecycle;
+use crate::server::memory;
 use crate::units::u64_of;
 
 /// `uringlog serve`.

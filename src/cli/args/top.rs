@@ -6,8 +6,8 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
 
 use super::{HostPort, Server};
-use crate::broker::monitor::status::ROWS_MAX;
-use crate::inspect::time::Span;
+use crate::monitor::status::ROWS_MAX;
+use crate::query::time::Span;
 use crate::units::u64_of;
 
 /// `uringlog top`.

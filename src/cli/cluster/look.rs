@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::within;
-use crate::broker::monitor::placement::{self, Node, Placement, Replica, Why};
-use crate::broker::monitor::unserved::Unserved;
 use crate::client::placement::{Assignment, Reassignment};
 use crate::client::{
     Asker, Client, ClientError, ClusterDescription, Resource, TopicPartition, lookup_at, timestamp,
 };
+use crate::monitor::placement::{self, Node, Placement, Replica, Why};
+use crate::monitor::unserved::Unserved;
 use crate::replica::leader::OutOfSync;
 use crate::wire::error::ErrorCode;
 

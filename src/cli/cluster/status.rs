@@ -6,10 +6,10 @@ use std::io::Write;
 use serde_json::Value;
 
 use super::look::Look;
-use crate::broker::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
 use crate::client::Client;
+use crate::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
 
 /// Partitions in the table without `--all`.
 const ROWS_DEFAULT: usize = 20;

@@ -24,7 +24,7 @@ use crate::cli::topic;
 use crate::client::member::decide::{Verdict, verdict};
 use crate::client::member::{Happening, Member, MemberOptions};
 use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
-use crate::inspect::time::now_ms;
+use crate::query::time::now_ms;
 
 /// Pause between commits, as in Kafka's consumer.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);

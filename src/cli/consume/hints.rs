@@ -3,7 +3,7 @@
 use super::follower::Cursor;
 use super::{ConsumeOptions, From, Until};
 use crate::client::{Client, timestamp};
-use crate::inspect::time::{When, utc};
+use crate::query::time::{When, utc};
 
 /// What is odd about the two options themselves.
 pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<String> {

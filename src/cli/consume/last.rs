@@ -11,7 +11,7 @@ use super::print::for_each_record;
 use super::reading::Reading;
 use crate::cli::command::CommandError;
 use crate::client::{Client, timestamp};
-use crate::inspect::bounds::{Mark, last_begins};
+use crate::query::bounds::{Mark, last_begins};
 
 /// Moves cursors that stand at their partitions' ends back by `count` records in all. Records of
 /// the time `before` or later don't count.

@@ -28,8 +28,8 @@ use super::{output, time, topic};
 use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
-pub use crate::inspect::bounds::{From, Start, Until};
-use crate::inspect::bounds::{in_range, offset_hint};
+pub use crate::query::bounds::{From, Start, Until};
+use crate::query::bounds::{in_range, offset_hint};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use crate::cli::record_format::{Located, RecordFormat};
 use crate::client::{Aborted, Batches};
 use crate::format::record::{RecordView, RecordsIter};
 use crate::format::stored::{self, check_crc};
-use crate::inspect::record_json;
+use crate::query::record_json;
 use crate::units::{ByteCount, u64_of};
 
 /// Unpacked size of a batch, against bombs.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::lag::Lag;
-use crate::broker::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
 use crate::cli::transaction::coordinated::{OPEN_STATES, age_ms, owner};
 use crate::client::{Client, ClientError, GroupDescription, TopicPartition};
+use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
 
 /// Each takes a request.
 const PARTITIONS_ASKED_MAX: usize = 100;

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::cause::{self, Blocking};
-use crate::broker::monitor::diagnosis::{Cause, Diagnosis};
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
 use crate::client::{
     Asker, Broker, Client, ClientError, Committed, GroupDescription, TopicPartition, timestamp,
 };
 use crate::coordinator::group::beyond_end::BeyondEnd;
+use crate::monitor::diagnosis::{Cause, Diagnosis};
 
 /// A partition that a group reads or has offsets of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

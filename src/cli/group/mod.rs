@@ -21,7 +21,7 @@ use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
-use crate::broker::monitor::diagnosis::Diagnosis;
+use crate::monitor::diagnosis::Diagnosis;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };

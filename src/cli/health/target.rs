@@ -3,8 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::broker::config::{HostPort, ListenerConfig, ServerConfig};
 use crate::cli::args;
+use crate::config::{HostPort, ListenerConfig, ServerConfig};
 
 /// What keeps a client without credentials out; the less, the more a check can see.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -5,7 +5,7 @@ use crate::client::{Client, ConfigEntry};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::record::{self, NewRecord};
 use crate::ingest::{Cause, RECORD_BYTES_MAX};
-use crate::inspect::time::utc;
+use crate::query::time::utc;
 use crate::units::Timestamp;
 
 /// Kafka's default of `max.message.bytes`.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::output::say;
 use crate::client::ClientError;
-use crate::inspect::time::Span;
+use crate::query::time::Span;
 use crate::wire::error::ErrorCode;
 
 /// Pause between two tries.

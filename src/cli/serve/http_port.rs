@@ -7,13 +7,13 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 
 use super::{ServeError, resolve};
-use crate::broker::Server;
-use crate::broker::config::{ConfigError, HTTP_LISTENER, ServerConfig};
 use crate::broker::listeners::certificates;
-use crate::broker::monitor::http::{self, Sources};
-use crate::broker::monitor::lock::{Lock, Token};
 use crate::cli::Version;
 use crate::cli::logging::say;
+use crate::config::{ConfigError, HTTP_LISTENER, ServerConfig};
+use crate::monitor::http::{self, Sources};
+use crate::monitor::lock::{Lock, Token};
+use crate::server::Server;
 
 /// The port while it is served. Dropping it ends the thread, too.
 pub struct HttpPort {

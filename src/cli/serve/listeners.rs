@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::broker::config::{ListenerConfig, ServerConfig};
 use crate::cli::logging::say;
+use crate::config::{ListenerConfig, ServerConfig};
 use crate::security::protocol::SecurityProtocol;
 
 /// Whether there is one listener, in plain text.
@@ -82,7 +82,7 @@ fn risk(config: &ServerConfig, listener: &ListenerConfig) -> Option<&'static str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::config::Sources;
+    use crate::config::Sources;
 
     #[test]
     fn only_a_listener_that_encrypts_and_asks_for_a_name_is_locked() {

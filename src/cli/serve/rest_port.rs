@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{ServeError, resolve};
-use crate::broker::Server;
-use crate::broker::config::{ConfigError, ServerConfig};
 use crate::broker::listeners::Bound;
 use crate::cli::logging::say;
+use crate::config::{ConfigError, ServerConfig};
 use crate::rest::RestPort;
+use crate::server::Server;
 
 /// A server that was just killed may still hold the port.
 const BIND_TRIES_MAX: u32 = 10;

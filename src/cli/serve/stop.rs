@@ -3,9 +3,9 @@
 use super::http_port::HttpPort;
 use super::signals::Order;
 use super::{ServeError, systemd};
-use crate::broker::{Server, StopError};
 use crate::cli::logging::say;
 use crate::rest::RestPort;
+use crate::server::{Server, StopError};
 
 /// Operators know these lines under the logger of the command.
 const LOGGER: &str = "uringlog::cli::serve";

@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Query;
-use crate::broker::config::HostPort;
-use crate::broker::monitor::lock::{TOKEN_VARIABLE, Token};
 use crate::cli::command::CommandError;
 use crate::client::{Broker, Client, Cluster, Resource};
+use crate::config::HostPort;
+use crate::monitor::lock::{TOKEN_VARIABLE, Token};
 use crate::security::tls::{self, TlsSettings};
 
 const CONNECT_WAIT: Duration = Duration::from_secs(3);

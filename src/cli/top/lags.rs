@@ -8,10 +8,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Query;
-use crate::broker::monitor::diagnosis::{Diagnosis, History};
-use crate::broker::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
 use crate::cli::group::{cause, lag, listed};
 use crate::client::Client;
+use crate::monitor::diagnosis::{Diagnosis, History};
+use crate::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
 
 /// The client would try an offline partition for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);

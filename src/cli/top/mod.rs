@@ -26,8 +26,8 @@ use super::args::top::{Sort, Top};
 use super::command::{CommandError, Interrupt};
 use super::command_config;
 use super::output::{self, Output};
-use crate::broker::monitor::lock::Token;
-use crate::broker::monitor::status::ROWS_MAX;
+use crate::monitor::lock::Token;
+use crate::monitor::status::ROWS_MAX;
 
 const ROWS_DEFAULT: usize = 20;
 /// How soon the view follows a terminal that has changed its size.

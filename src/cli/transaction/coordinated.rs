@@ -7,7 +7,7 @@ use crate::cli::misspelt;
 use crate::client::{Client, ClientError, OpenTransaction, Topic, TransactionDescription};
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::explain::time::span;
-use crate::inspect::time::now_ms;
+use crate::query::time::now_ms;
 use crate::wire::error::ErrorCode;
 
 /// Where Kafka's coordinators and ours keep their state.

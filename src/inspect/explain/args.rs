@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::ExplainOptions;
-use crate::inspect::time;
 use crate::inspect::words::parse_pair;
+use crate::query::time;
 
 /// `uringlog explain`.
 #[derive(Clone, PartialEq, Debug, Args)]

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 pub use config::of_topic as configs;
 use segments::Segment;
 
-use crate::broker::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
+use crate::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::inspect::holder;
 use crate::inspect::log_file::LogFileError;

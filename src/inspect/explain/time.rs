@@ -1,6 +1,6 @@
 //! Times and spans as people read them.
 
-use crate::inspect::time::{self, DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
+use crate::query::time::{self, DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 
 /// A time in UTC to the millisecond, as a sentence has it; what it isn't says so.
 pub fn utc(ms: i64) -> String {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 
 use super::RepairOptions;
-use crate::inspect::time;
+use crate::query::time;
 
 /// `uringlog repair`.
 #[derive(Clone, PartialEq, Debug, Args)]

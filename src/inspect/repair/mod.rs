@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
-use crate::broker::config::{ServerConfig, TopicConfigs};
+use crate::config::{ServerConfig, TopicConfigs};
 use crate::broker::files::{member, metadata_segments, tiered};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{broken_link, list_directory};

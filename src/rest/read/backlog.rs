@@ -16,7 +16,7 @@ use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::legacy;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
-use crate::inspect::record_json::Located;
+use crate::query::record_json::Located;
 use crate::rest::error::RestError;
 use crate::rest::{Caller, Gateway, Reservation};
 use crate::units::byte_count;

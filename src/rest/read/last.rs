@@ -13,7 +13,7 @@ use super::reader::{Fetching, Reader};
 use super::shape::Shape;
 use super::stream::WAIT;
 use crate::client::{Client, Isolation};
-use crate::inspect::bounds::{Mark, last_begins};
+use crate::query::bounds::{Mark, last_begins};
 use crate::rest::{Reservation, RestError};
 
 /// Each step back is this many times as long as the one before.

@@ -10,7 +10,7 @@ use super::progress::Progress;
 use super::refusal;
 use super::shape::Shape;
 use crate::client::Isolation;
-use crate::inspect::bounds::{From, Start, Until};
+use crate::query::bounds::{From, Start, Until};
 use crate::rest::error::RestError;
 use crate::rest::query::Query;
 

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::progress::Progress;
 use super::refusal;
-use crate::inspect::record_json::{self, Located};
+use crate::query::record_json::{self, Located};
 use crate::rest::error::RestError;
 
 /// A kind of answer.

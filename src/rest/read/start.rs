@@ -6,8 +6,8 @@ use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
 use crate::client::{Asker, Client, Isolation, Topic, TopicPartition, timestamp};
-use crate::inspect::bounds::{From, Until, in_range, offset_hint};
-use crate::inspect::time::{self, When};
+use crate::query::bounds::{From, Until, in_range, offset_hint};
+use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 

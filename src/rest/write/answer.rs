@@ -6,7 +6,7 @@ use std::fmt::Write;
 use super::embedded::Embedded;
 use super::send::Stored;
 use super::v3::{self, Summary};
-use crate::inspect::time::utc;
+use crate::query::time::utc;
 
 /// Fluent Bit reads 4,096 bytes of an answer, headers included, and sends the records again if
 /// there are more. So many entries stay below 3,000.

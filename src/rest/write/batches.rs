@@ -12,8 +12,8 @@ use crate::client::partition_of_key;
 use crate::format::batch::{self, BatchHeader, Codec, HEADER_BYTES};
 use crate::format::codec::{self, Levels};
 use crate::format::record::{self, NewRecord};
-use crate::inspect::time::utc;
 use crate::log::TimestampType;
+use crate::query::time::utc;
 use crate::rest::error::RestError;
 use crate::units::{
     ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of,

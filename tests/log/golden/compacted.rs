@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use uringlog::broker::config::ServerConfig;
+use uringlog::config::ServerConfig;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::{Disk, Plan};
 use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES, RecordBatch};

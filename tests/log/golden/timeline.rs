@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use uringlog::broker::config::ServerConfig;
+use uringlog::config::ServerConfig;
 use uringlog::format::batch::{BatchHeader, RecordBatch};
 use uringlog::format::codec;
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};

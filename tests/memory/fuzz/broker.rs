@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use uringlog::broker::config::AuthorizerConfig;
+use uringlog::config::AuthorizerConfig;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::versions::{self, ADVERTISED, ApiRange, api};

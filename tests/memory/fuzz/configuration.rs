@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use uringlog::broker::config::{self, HostPort, ServerConfig, Sources, TopicConfigs};
+use uringlog::config::{self, HostPort, ServerConfig, Sources, TopicConfigs};
 
 use super::dice::Dice;
 use super::runner::Target;

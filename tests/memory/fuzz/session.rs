@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     JoinGroupResponse, MetadataResponse,
 };
 use kafka_protocol::protocol::Decodable;
-use uringlog::broker::config::{ServerConfig, Sources};
-use uringlog::broker::{EngineChoice, Listen, Server, ServerOptions, StartError};
+use uringlog::config::{ServerConfig, Sources};
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::wire::frame;
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::versions::{self, api};

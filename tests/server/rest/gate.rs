@@ -7,7 +7,7 @@ use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{AlterClientQuotasRequest, CreateAclsRequest};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
-use uringlog::broker::config::{AuthorizerConfig, ServerConfig, Sources};
+use uringlog::config::{AuthorizerConfig, ServerConfig, Sources};
 use uringlog::format::acl::{Operation, ResourceType};
 
 use crate::support::client::text;

@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
 use super::{Driver, tasks};
-use crate::broker::config::HostPort;
 use crate::client::{ConnectionOptions, Peer};
+use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
 use crate::replica::follower::{Answer, Ask, Bound, EpochEnd, Fetch, Key, Lookup, Next, Row};
 use crate::shard::runtime;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::broker::config::ClusterConfig;
+use crate::config::ClusterConfig;
 use crate::broker::control::roles;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::config::QuorumConfig;
 use crate::client::{ControllerError, ControllerFault, Controllers, Peer};
+use crate::config::QuorumConfig;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::properties::DirectoryId;
 use crate::replica::observer::{Answer, LogEnd, Piece, Request, Wanted};

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use super::applier::Applier;
 use super::local_log;
-use crate::broker::config::MetadataLogConfig;
 use crate::broker::control::metadata_log::{State, snapshot_files};
+use crate::config::MetadataLogConfig;
 use crate::disk::fs::{self, File};
 use crate::format::batch::RecordBatch;
 use crate::format::id::CLUSTER_METADATA_ID;

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::snapshot_files;
 use super::state::State;
-use crate::broker::config::MetadataLogConfig;
 use crate::broker::metadata::image::Image;
+use crate::config::MetadataLogConfig;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::CLUSTER_METADATA;
 use crate::log::{LogState, SegmentInfo};

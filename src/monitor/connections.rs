@@ -1,0 +1,69 @@
+//! The connections of the HTTP port. They share the process's descriptors and memory with the
+//! broker, so both are bounded.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+
+use crate::security::tls::ServerTls;
+
+/// The name under which operators filter these lines.
+const LOGGER: &str = "uringlog::broker::monitor::connections";
+
+/// Beyond it the oldest is closed. Refusing the newest would let idle ones fail a health check.
+const HTTP_CONNECTIONS_MAX: usize = 128;
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const IDLE_MAX: Duration = Duration::from_secs(100);
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// Serves whoever comes, for ever. Each request has its peer's address as an extension.
+pub async fn accept(listener: TcpListener, tls: Option<Arc<ServerTls>>, router: Router) {
+    let mut open = VecDeque::<JoinHandle<()>>::new();
+    loop {
+        let Ok((stream, peer)) = listener.accept().await else {
+            // Out of descriptors, most likely.
+            tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
+            continue;
+        };
+        open.retain(|task| !task.is_finished());
+        if open.len() == HTTP_CONNECTIONS_MAX {
+            open.pop_front().expect("it is full").abort();
+        }
+        open.push_back(tokio::spawn(greet(stream, peer, tls.clone(), router.clone())));
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn greet(stream: TcpStream, peer: SocketAddr, tls: Option<Arc<ServerTls>>, router: Router) {
+    let Some(tls) = tls else { return converse(stream, peer, router).await };
+    match tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await {
+        Ok(Ok(Some(stream))) => converse(stream, peer, router).await,
+        Ok(Err(why)) => tracing::info!(target: LOGGER, %peer, "the HTTP port wants https: {why}"),
+        Ok(Ok(None)) | Err(_) => {}
+    }
+}
+
+async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, peer: SocketAddr, router: Router) {
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request| {
+        request.extensions_mut().insert(peer);
+        router.call(request)
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
+    // `printf ... | nc` closes its half before the answer is there.
+    http.half_close(true);
+    if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
+        tracing::debug!(target: LOGGER, %peer, %error, "a connection to the HTTP port ended");
+    }
+}

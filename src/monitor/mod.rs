@@ -1,0 +1,74 @@
+//! The broker seen from outside: metrics, health checks and the status page.
+//!
+//! When somebody asks, each shard takes a `census` of what it holds in memory, and the thread of
+//! the HTTP port does the rest: it joins them into a `survey`, derives the `lag` of groups, and
+//! writes the answer. Each survey logs what is new of `limits` and of offsets `beyond_end`, and a
+//! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
+//! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
+//! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
+
+mod segments;
+
+mod transactions;
+
+mod replicas;
+
+mod census;
+
+mod host;
+
+pub mod unserved;
+
+mod remote;
+
+mod survey;
+
+pub mod placement;
+
+mod overview;
+
+mod cluster;
+
+mod limits;
+
+mod memory;
+
+mod beyond_end;
+
+mod mismatches;
+
+mod listing;
+
+pub mod diagnosis;
+
+mod lag;
+
+mod histories;
+
+mod gather;
+
+pub(crate) mod unattended;
+
+mod exposition;
+
+mod damage;
+
+pub mod metrics;
+
+mod window;
+
+pub mod groups;
+
+pub mod status;
+
+pub mod lock;
+
+mod logins;
+
+pub mod rest;
+
+mod connections;
+
+pub mod http;
+
+pub use gather::Monitor;

@@ -1,0 +1,63 @@
+//! The metrics of the REST port. A broker without it has no such series.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use crate::monitor::exposition::{Exposition, Labels};
+
+/// What the REST port counts.
+#[derive(Debug, Default)]
+pub struct RestTraffic {
+    /// By status.
+    requests: Mutex<BTreeMap<u16, u64>>,
+    /// Records that the broker has acknowledged.
+    pub records_written: AtomicU64,
+    /// Records in answers.
+    pub records_read: AtomicU64,
+    /// Of the bodies of requests, as they were sent.
+    pub received_bytes: AtomicU64,
+    /// Of the bodies of answers.
+    pub sent_bytes: AtomicU64,
+    /// How often a request was refused memory because others held it.
+    pub memory_refusals: AtomicU64,
+    /// Open now.
+    pub connections: AtomicUsize,
+    /// Reserved by requests now.
+    pub in_flight_bytes: AtomicUsize,
+}
+
+impl RestTraffic {
+    /// A request is answered with this status.
+    pub fn count_request(&self, status: u16) {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        *requests.entry(status).or_default() += 1;
+    }
+
+    pub(super) fn write(&self, out: &mut Exposition) {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // A rate needs the zero before the first one.
+        for status in [200, 503] {
+            requests.entry(status).or_default();
+        }
+        let series = requests.into_iter().map(|(status, it)| (Labels::of("status", status), it));
+        let family = ("uringlog_rest_requests_total", "Requests to the REST port, by status.");
+        out.family(family, &Vec::from_iter(series), |count| Some(*count));
+        for (name, help, counter) in [
+            ("records_written", "Records stored by the REST port.", &self.records_written),
+            ("records_read", "Records sent by the REST port.", &self.records_read),
+            ("received_bytes", "Bytes of request bodies, as sent.", &self.received_bytes),
+            ("memory_refusals", "Times that a request found no memory.", &self.memory_refusals),
+            ("sent_bytes", "Bytes of response bodies.", &self.sent_bytes),
+        ] {
+            let name = format!("uringlog_rest_{name}_total");
+            out.single(&name, help, Some(counter.load(Ordering::Relaxed)));
+        }
+        for (name, help, gauge) in [
+            ("connections", "Open connections to the REST port.", &self.connections),
+            ("in_flight_bytes", "Memory that REST requests hold.", &self.in_flight_bytes),
+        ] {
+            out.single(&format!("uringlog_rest_{name}"), help, Some(gauge.load(Ordering::Relaxed)));
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Where a reader of records begins and where it stops.
+
+use std::collections::{BinaryHeap, VecDeque};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use crate::query::time::{Span, When, utc};
+
+/// The years 2001 to 2286 in seconds since 1970.
+const SECONDS: RangeInclusive<i64> = 1_000_000_000..=9_999_999_999;
+
+/// Where to begin.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum From {
+    /// At the oldest record.
+    Earliest,
+    /// Behind the newest record.
+    Latest,
+    /// At an offset.
+    Offset(i64),
+    /// At the first record of this time or later.
+    Time(When),
+}
+
+impl FromStr for From {
+    type Err = String;
+
+    /// `earliest`, `latest`, an offset, or a time.
+    fn from_str(text: &str) -> Result<From, String> {
+        let parsed = match text {
+            "earliest" | "beginning" => Some(From::Earliest),
+            "latest" | "end" => Some(From::Latest),
+            _ => offset(text).map(From::Offset).or_else(|| text.parse().ok().map(From::Time)),
+        };
+        parsed.ok_or_else(|| wrong(text, "begin: earliest, latest, OFFSET"))
+    }
+}
+
+/// The value of `--from`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Start {
+    /// A place in each partition.
+    At(From),
+    /// So many records before the end, all partitions together.
+    Last(usize),
+}
+
+impl FromStr for Start {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Start, String> {
+        let back = text.strip_prefix('-').unwrap_or_default();
+        match (back.parse(), back.parse()) {
+            (Ok(count), _) => Ok(Start::Last(count)),
+            (_, Ok(Span(ms))) => Ok(Start::At(From::Time(When::Ago(ms)))),
+            _ => text.parse::<From>().map(Start::At).map_err(|why| why + "; -5 is the last five"),
+        }
+    }
+}
+
+/// The time and the offset of a record.
+pub(crate) type Mark = (i64, i64);
+
+/// The offset at which each partition's share of the last `count` records begins, if it has one.
+/// `tails` are the last records of each, in the order of offsets.
+pub(crate) fn last_begins(mut tails: Vec<VecDeque<Mark>>, count: usize) -> Vec<Option<i64>> {
+    let mut begins = vec![None; tails.len()];
+    // Partitions have no common order, so the one whose last record is the newest gives it up.
+    let last_of = |(at, tail): (usize, &mut VecDeque<Mark>)| Some((tail.pop_back()?, at));
+    let mut newest: BinaryHeap<_> = tails.iter_mut().enumerate().filter_map(last_of).collect();
+    for _ in 0..count {
+        let Some(((_, offset), at)) = newest.pop() else { break };
+        begins[at] = Some(offset);
+        newest.extend(tails[at].pop_back().map(|mark| (mark, at)));
+    }
+    begins
+}
+
+/// Where to stop.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    /// Before this offset.
+    Offset(i64),
+    /// Before records of this time or later.
+    Time(When),
+}
+
+impl FromStr for Until {
+    type Err = String;
+
+    /// An offset, or a time.
+    fn from_str(text: &str) -> Result<Until, String> {
+        let parsed = offset(text).map(Until::Offset).or_else(|| text.parse().ok().map(Until::Time));
+        parsed.ok_or_else(|| wrong(text, "stop: OFFSET"))
+    }
+}
+
+fn offset(text: &str) -> Option<i64> {
+    text.parse::<i64>().ok().filter(|number| *number >= 0)
+}
+
+fn wrong(text: &str, forms: &str) -> String {
+    let times = "2026-11-30T14:00, @MILLISECONDS or 15m (ago)";
+    format!("{text:?} is no place to {forms}, {times}")
+}
+
+/// The offset, when the partition has it or ends there.
+///
+/// # Errors
+/// A message with the offsets that it has.
+pub(crate) fn in_range(
+    offset: i64,
+    partition: i32,
+    (earliest, latest): (i64, i64),
+) -> Result<i64, String> {
+    if (earliest..=latest).contains(&offset) {
+        return Ok(offset);
+    }
+    Err(format!(
+        "offset {offset} is out of range: partition {partition} has {earliest} to {latest}"
+    ))
+}
+
+/// A hint for an offset beyond a partition's end that may have been meant as a time.
+pub(crate) fn offset_hint(offset: i64) -> Option<String> {
+    let in_ms = [offset.saturating_mul(1_000), offset];
+    let ms = in_ms.into_iter().find(|ms| SECONDS.contains(&(ms / 1_000)))?;
+    Some(format!("a bare number is an offset; for the time {} write @{ms}", utc(ms)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_outside_a_partition_are_refused() {
+        assert_eq!(in_range(5, 0, (5, 9)).expect("the first"), 5);
+        assert_eq!(in_range(9, 0, (5, 9)).expect("the end"), 9);
+        for offset in [4, 10] {
+            let error = in_range(offset, 3, (5, 9)).expect_err("outside");
+            assert!(error.contains("partition 3 has 5 to 9"), "{error}");
+        }
+    }
+
+    #[test]
+    fn places_to_begin() {
+        let parse = |text: &str| text.parse::<From>();
+        assert_eq!(parse("earliest").expect("fine"), From::Earliest);
+        assert_eq!(parse("latest").expect("fine"), From::Latest);
+        assert_eq!(parse("42").expect("fine"), From::Offset(42));
+        let time = When::At(1_357_034_400_000);
+        assert_eq!(parse("@1357034400000").expect("fine"), From::Time(time));
+        assert_eq!(parse("2013-01-01T10:00").expect("fine"), From::Time(time));
+        assert_eq!(parse("15m").expect("fine"), From::Time(When::Ago(900_000)));
+        for bad in ["", "@", "-1", "@-1", "first", "4 2"] {
+            parse(bad).expect_err(bad);
+        }
+    }
+
+    #[test]
+    fn places_to_stop() {
+        let parse = |text: &str| text.parse::<Until>();
+        assert_eq!(parse("42").expect("fine"), Until::Offset(42));
+        assert_eq!(parse("now").expect("fine"), Until::Time(When::Ago(0)));
+        for bad in ["latest", "-1", ""] {
+            assert!(parse(bad).expect_err(bad).contains("no place to stop"));
+        }
+    }
+}

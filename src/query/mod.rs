@@ -1,0 +1,9 @@
+//! How users ask for records: times and ranges as they write them, and a record as JSON.
+//!
+//! `consume`, the REST port and the offline tools share this module. It is not a stable interface.
+
+pub mod time;
+
+pub mod bounds;
+
+pub mod record_json;

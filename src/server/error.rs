@@ -1,0 +1,100 @@
+//! Why a start or a stop fails.
+
+use std::io;
+use std::net::SocketAddr;
+
+use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::control::controller::ControllerError;
+use crate::broker::files::directory::DirectoryError;
+use crate::broker::metadata::placement::SHARDS_MAX;
+use crate::config::ConfigFault;
+use crate::log::JournalError;
+
+/// Why the broker doesn't start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Too many shards, or none.
+    #[error("{shards} shards: use 1 to {SHARDS_MAX}")]
+    Shards {
+        /// How many were asked for.
+        shards: usize,
+    },
+    /// The data directory can't be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The first start on restored data would let in more clients than the backed-up server did.
+    #[error(
+        "the data was restored from a backup of a server with more security: {}. Start with that \
+         server's configuration, or add --allow-less-security to serve the data as configured here",
+        .0.join("; ")
+    )]
+    LessSecurity(Vec<String>),
+    /// A listener's certificates, users or limits can't be had.
+    #[error(transparent)]
+    Listener(#[from] Box<ConfigFault>),
+    /// A port can't be had.
+    #[error("cannot listen on {address}: {error}{}", port_remedy(.error))]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// What the system said.
+        error: io::Error,
+    },
+    /// The thread that accepts can't be had.
+    #[error("cannot accept connections: {0}")]
+    Accept(io::Error),
+    /// `--engine uring`, and the host refuses io_uring.
+    #[error("{reason}. --engine auto falls back to plain files")]
+    Refused {
+        /// What the probe found, and the remedy.
+        reason: String,
+    },
+    /// A shard's thread, runtime or ring.
+    #[error("shard {shard}: {reason}")]
+    Shard {
+        /// Which one.
+        shard: usize,
+        /// What went wrong.
+        reason: String,
+    },
+    /// A journal of the last run can't be replayed.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// The controller can't start.
+    #[error(transparent)]
+    Controller(#[from] ControllerError),
+    /// The cluster can't be joined.
+    #[error(transparent)]
+    Cluster(#[from] ClusterFault),
+}
+
+fn port_remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            "; another process uses the port: stop it, or choose another with --listen"
+        }
+        io::ErrorKind::PermissionDenied => "; ports below 1024 need a privilege: choose another",
+        io::ErrorKind::AddrNotAvailable => "; this host has no such address",
+        _ => "",
+    }
+}
+
+/// Why a stop was not clean: the next start recovers.
+#[derive(Debug, thiserror::Error)]
+pub enum StopError {
+    /// A file at the root can't be written.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// What says that there are journals can't be removed.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// Partitions that could not be closed, or shards that failed.
+    #[error("not everything could be closed: {}", .0.join("; "))]
+    Unclosed(Vec<String>),
+    /// It came during a recovery; nothing is wrong.
+    #[error("{0} partitions have not been recovered yet")]
+    Unrecovered(usize),
+    /// The node has left its cluster unasked. Its logs may be closed in order all the same.
+    #[error(transparent)]
+    Cluster(ClusterFault),
+}

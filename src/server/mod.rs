@@ -1,0 +1,32 @@
+//! The process around the shards: start and stop, ports and cores.
+//!
+//! This module is not a stable interface.
+
+mod error;
+
+pub mod ports;
+
+mod cgroup;
+
+pub mod cores;
+
+pub mod memory;
+
+mod write_cache;
+
+mod shards;
+
+mod ready_lines;
+
+mod restored;
+
+pub mod in_process;
+
+pub mod lifecycle;
+
+pub mod recover;
+
+pub use cores::default_shards;
+pub use lifecycle::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
+pub use ports::Listen;
+pub use recover::{RecoverError, Recovery, recover};

@@ -1,0 +1,45 @@
+//! The write cache of a server: how large it is, and whether it can be used in the directory.
+
+use crate::config::{ServerConfig, WRITE_CACHE_BYTES_DEFAULT};
+use crate::disk::plain::path_of;
+use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
+use crate::shard::{JournalFile, WriteBehind};
+use crate::units::{ByteCount, u64_of};
+
+/// The reserve grows by at most this much for records that only the journals have.
+const UNWRITTEN_BYTES_MAX: u64 = 128 << 20;
+
+/// Why segments are written through the page cache, before each acknowledgement.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WriteThrough {
+    #[error("uringlog.write.cache.bytes.max is 0")]
+    Disabled,
+    #[error("there is no journal")]
+    NoJournal,
+    #[error(transparent)]
+    Directory(#[from] NoDirectWrites),
+}
+
+/// One shard's share of the cache; `None` if it is turned off.
+pub(super) fn of_shard(config: &ServerConfig, shards: usize) -> Option<WriteBehind> {
+    let bytes = config.write_cache_bytes_max.unwrap_or(ByteCount(WRITE_CACHE_BYTES_DEFAULT));
+    let mut share = WriteBehind::new(ByteCount(bytes.0 / u64_of(shards)));
+    share.is_direct_on_plain_files = config.writes_plain_files_directly;
+    (0 < bytes.0).then_some(share)
+}
+
+/// The disk space that the records in all shards' caches may need after a crash.
+///
+/// # Errors
+/// Why the shards use no cache with these journals.
+pub(super) fn unwritten_bytes_max(
+    config: &ServerConfig,
+    journals: &[JournalFile],
+) -> Result<ByteCount, WriteThrough> {
+    let journal = journals.first().ok_or(WriteThrough::NoJournal)?;
+    let share = of_shard(config, journals.len()).ok_or(WriteThrough::Disabled)?;
+    check_direct_writes(&path_of(&journal.place))?;
+    // Segments are synced long before a journal is half full, and the rest of the cache is room.
+    let of_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
+    Ok(ByteCount(UNWRITTEN_BYTES_MAX.min(of_shard.saturating_mul(u64_of(journals.len())))))
+}

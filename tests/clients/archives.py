@@ -1,4 +1,4 @@
-"""The archives of tests/golden/kafka: what producers sent to Kafka, to be sent to another server.
+"""The archives of tests/data/golden/kafka: what producers sent to Kafka, to be sent to another server.
 
 Each batch goes as one Produce request, as it stands in the archive's log, by a client that knows
 this one request. Batches of transactions are left out: their markers come from a coordinator.

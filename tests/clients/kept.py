@@ -1,4 +1,4 @@
-"""The histories of tests/golden as uringlog has repeated them, put into a data directory of its.
+"""The histories of tests/data/golden as uringlog has repeated them, put into a data directory of its.
 
 `cargo test --test log golden::` with GOLDEN_KEEP leaves a folder for each partition: what the log wrote,
 with transactions, deleted records, expired segments, restarts, recovery from damage. Each becomes

@@ -12,8 +12,8 @@ copied. The node has the directory's node.id, is broker and controller, and its 
     uringlog serves, appends  ->  stops; kafka-dump-log reads every file
 
 Topics: several kinds of configuration and of producers, one deleted; all topics of the archives
-in tests/golden/kafka whose batches come from producers alone, sent batch by batch; and every
-history of tests/golden as the log has repeated it (kept.py): transactions, deleted records,
+in tests/data/golden/kafka whose batches come from producers alone, sent batch by batch; and every
+history of tests/data/golden as the log has repeated it (kept.py): transactions, deleted records,
 expired segments, restarts, recovery from damage. The metadata log has lost its front to uringlog's
 snapshots before Kafka first sees it.
 """

@@ -1,4 +1,4 @@
-"""Makes tests/samples/metadata-VERSION: a controller's log, and what Kafka's tools say of it."""
+"""Makes tests/data/samples/metadata-VERSION: a controller's log, and what Kafka's tools say of it."""
 
 import shutil
 

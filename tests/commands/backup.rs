@@ -96,7 +96,7 @@ impl Place {
     /// Makes `copy` a backup by release a3dc8b2. Its server had `log.retention.ms=-1`, and the
     /// two records of `t` have times in 2020.
     fn unpack_released_backup(&self) {
-        let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/backup-1");
+        let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/backup-1");
         let file = fs::File::open(sample.join("a3dc8b2.tar.zst")).expect("it is there");
         let mut archive = tar::Archive::new(zstd::Decoder::new(file).expect("zstd"));
         archive.unpack(self.0.path()).expect("a whole archive");
@@ -332,7 +332,7 @@ fn only_a_backup_of_the_same_cluster_is_replaced() {
 
     // A manifest of version 1, which names its cluster.
     let sample =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/backup-1").join(MANIFEST);
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/backup-1").join(MANIFEST);
     let (sample, manifest) =
         (fs::read_to_string(sample).expect("read"), place.path("notes").join(MANIFEST));
     fs::write(&manifest, &sample).expect("ours");

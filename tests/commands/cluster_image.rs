@@ -14,7 +14,7 @@ const FOLDER: &str = "__cluster_metadata-0";
 const SEGMENT: &str = "00000000000000000000.log";
 
 fn sample(version: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/samples/metadata-{version}"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/samples/metadata-{version}"))
 }
 
 fn run(path: &Path, options: &str) -> Said {

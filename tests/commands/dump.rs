@@ -1,7 +1,7 @@
 //! `uringlog dump` on every file of directories that Apache Kafka 4.3.1 wrote, against what Kafka's
 //! own tool printed of them, character for character.
 //!
-//! The archives are in `tests/golden/kafka`; further ones of the same form are taken from the
+//! The archives are in `tests/data/golden/kafka`; further ones of the same form are taken from the
 //! directory named in `GOLDEN_DIR`. Each case prints a line.
 
 use std::collections::BTreeMap;

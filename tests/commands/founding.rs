@@ -120,7 +120,7 @@ impl Place {
 }
 
 fn samples() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples")
 }
 
 /// Lock files come and stay.

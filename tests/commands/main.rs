@@ -3,7 +3,7 @@
 //! What needs groups is checked by `tests/clients/command_line.py`, against a stock Kafka too.
 
 mod acls;
-#[path = "../support/archives.rs"]
+#[path = "../data/archives.rs"]
 mod archives;
 mod backup;
 mod cluster_image;

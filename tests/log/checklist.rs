@@ -1,5 +1,5 @@
 //! The checklist of behaviours that Kafka's own tests of its log describe, 105 items: the table in
-//! `tests/checklist.md` maps each of them to a test here or elsewhere, or says why it can't apply.
+//! `tests/log/checklist.md` maps each of them to a test here or elsewhere, or says why it can't apply.
 //! The tests in this folder are those that no other file was the place for; each names its item.
 
 mod fixture;

@@ -1,5 +1,5 @@
 //! Compaction: rounds over whole logs, on every disk, with a crash at every step. What Kafka's
-//! cleaner left is compared in `tests/golden`.
+//! cleaner left is compared in `tests/data/golden`.
 
 mod history;
 mod items;

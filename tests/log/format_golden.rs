@@ -18,7 +18,7 @@ use uringlog::units::{BrokerId, ByteCount, Position, Timestamp, byte_count};
 const UNPACKED_BYTES_MAX: ByteCount = ByteCount(16 << 20);
 
 fn golden(name: &str) -> Vec<u8> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/format").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden/format").join(name);
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 

@@ -1,7 +1,7 @@
 //! Histories of partitions that Apache Kafka 4.3.1 wrote, repeated: every file of the folder is
 //! compared byte for byte at every copy that was taken; and directories that were damaged, opened.
 //!
-//! `tests/golden/kafka` has an archive for each case: what a single broker left, unpacked by what
+//! `tests/data/golden/kafka` has an archive for each case: what a single broker left, unpacked by what
 //! its `case.toml` says, copies of its log directory at several moments, and what its own dump tool
 //! printed of them. Further archives of the same form are taken from the directory named in
 //! `GOLDEN_DIR`. Each case prints a line.
@@ -20,7 +20,7 @@ use unclean::Recovered;
 
 use crate::archives::Archive;
 
-/// Those in `tests/golden/kafka` that are histories; `GOLDEN_DIR` may have more.
+/// Those in `tests/data/golden/kafka` that are histories; `GOLDEN_DIR` may have more.
 const REPEATED_MIN: usize = 18;
 
 /// Pitfall A18: index entries are made for each append, not for each batch, and scans get long.

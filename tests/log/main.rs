@@ -4,7 +4,7 @@
 //! broker's settings or a coordinator is gated.
 
 #[cfg(feature = "server")]
-#[path = "../support/archives.rs"]
+#[path = "../data/archives.rs"]
 mod archives;
 mod batches;
 mod checklist;

@@ -22,7 +22,7 @@ use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Tim
 const VERSIONS: [&str; 2] = ["4.3.1", "4.4.0"];
 
 fn sample(version: &str) -> PathBuf {
-    Path::new("tests/samples").join(format!("metadata-{version}"))
+    Path::new("tests/data/samples").join(format!("metadata-{version}"))
 }
 
 /// Applies the sample's batches that begin in a range of offsets.

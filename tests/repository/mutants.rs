@@ -10,7 +10,7 @@ use regex::Regex;
 fn every_mutant_finds_the_lines_that_it_changes() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut hunks = 0;
-    for entry in fs::read_dir(root.join("tests/mutants")).expect("they are there").flatten() {
+    for entry in fs::read_dir(root.join("tests/data/mutants")).expect("they are there").flatten() {
         let patch = fs::read_to_string(entry.path()).expect("text");
         for of_file in patch.split("--- a/").skip(1) {
             let path = of_file.lines().next().expect("a name");
@@ -32,7 +32,7 @@ fn the_table_of_apaches_faults_names_the_mutants_that_exist() {
     let pattern = Regex::new("[a-z]+-KAFKA[0-9]+-").expect("the pattern is valid");
     let prefixes =
         |text: &str| BTreeSet::from_iter(pattern.find_iter(text).map(|it| it.as_str().to_owned()));
-    let files = fs::read_dir(root.join("tests/mutants")).expect("they are there").flatten();
+    let files = fs::read_dir(root.join("tests/data/mutants")).expect("they are there").flatten();
     let names = Vec::from_iter(files.map(|it| it.file_name().to_string_lossy().into_owned()));
     let page = fs::read_to_string(root.join("docs/dev/testing.md")).expect("text");
     assert_eq!(prefixes(&page), prefixes(&names.join(" ")));

@@ -68,7 +68,7 @@ const UNSAFE_PLACES: &[&str] = &[
     "bench-harness/src/sys/",
     "bench-harness/benches/wake.rs",
     // Allocators that count.
-    "tests/memory/counting.rs",
+    "tests/fuzz/counting.rs",
     "tests/server/wire/allocations.rs",
 ];
 /// The pure core: no clock, file, thread, random number or async.

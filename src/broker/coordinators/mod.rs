@@ -36,12 +36,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::ServerConfig;
 use crate::broker::coordinators::service::{ClusterRules, Service};
 use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
+use crate::config::ServerConfig;
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
 use crate::replica::coordinators::{LeadershipId, Standing};

@@ -14,8 +14,8 @@ pub mod first_user;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::config::{ConfigFault, ListenerConfig, ServerConfig};
 use crate::broker::metadata::settings::Settings;
+use crate::config::{ConfigFault, ListenerConfig, ServerConfig};
 use crate::format::kraft_users::ScramRecord;
 use crate::net::{ConnectionLimits, ListenerPolicy};
 use crate::security::tls::ServerTls;

@@ -21,10 +21,10 @@ use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
-use crate::monitor::diagnosis::Diagnosis;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
+use crate::monitor::diagnosis::Diagnosis;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();

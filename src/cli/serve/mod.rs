@@ -19,16 +19,16 @@ use self::stop::stop;
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
-use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::broker::metadata::log_levels::LogLevels;
-use crate::monitor::lock::TokenError;
-use crate::server::memory;
-use crate::server::ports::Listen;
-use crate::server::lifecycle::{Server, ServerOptions};
-use crate::server::{StartError, StopError};
+use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
+use crate::monitor::lock::TokenError;
 use crate::rest::RestPort;
 use crate::ring::limits;
+use crate::server::lifecycle::{Server, ServerOptions};
+use crate::server::memory;
+use crate::server::ports::Listen;
+use crate::server::{StartError, StopError};
 
 /// Why serving ends with a failure.
 #[derive(Debug, thiserror::Error)]

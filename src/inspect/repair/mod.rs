@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
-use crate::config::{ServerConfig, TopicConfigs};
 use crate::broker::files::{member, metadata_segments, tiered};
+use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::plain::{broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};

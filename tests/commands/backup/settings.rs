@@ -155,7 +155,7 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
 fn settings_of_version_1_are_read_however_they_were_saved_unless_they_are_damaged() {
     let place = Place::new();
     place.unpack_released_backup();
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples/settings-1");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/settings-1");
     let sample = fs::read_to_string(sample.join(SETTINGS)).expect("it is there");
     let crc = serde_json::from_str::<serde_json::Value>(&sample).expect("JSON")["crc"].clone();
     place.shell(&format!("sed -i 's/^{{/{{\"settings_crc\":{crc},/' copy/{MANIFEST}"));

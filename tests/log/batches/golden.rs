@@ -1,8 +1,8 @@
 //! What Apache Kafka 4.3.1 stored and answered, replayed.
 //!
-//! `tests/golden/codecs` and `timestamps-shared` hold `.log` files that it wrote: `codec-X` as a
+//! `tests/data/golden/codecs` and `timestamps-shared` hold `.log` files that it wrote: `codec-X` as a
 //! producer with codec X sent them, `to-X` made anew by `compression.type=X` from batches of every
-//! codec. `tests/golden/idempotent/history.txt` is one partition's history of idempotent producers,
+//! codec. `tests/data/golden/idempotent/history.txt` is one partition's history of idempotent producers,
 //! one line each:
 //!
 //! ```text
@@ -30,7 +30,7 @@ use crate::batches::make::{CODECS, batch, config, timestamps, unpacked};
 const DAY_MS: u64 = 86_400_000;
 
 fn golden(case: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(case)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden").join(case)
 }
 
 /// The batches of a `.log`, as stored.

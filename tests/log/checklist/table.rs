@@ -24,7 +24,7 @@ fn read(path: &Path) -> String {
 }
 
 fn rows() -> Vec<Row> {
-    let text = read(&root().join("tests/checklist.md"));
+    let text = read(&root().join("tests/log/checklist.md"));
     let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| item");
     text.lines().filter(is_row).map(row).collect()
 }

@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use uringlog::format::acl::{Operation, ResourceType};
 use uringlog::{BatchBuilder, Codec, NewRecord, Timestamp};
 
-use crate::admin::{create_partitions, delete_records};
+use crate::api::admin::{create_partitions, delete_records};
+use crate::api::old_formats;
+use crate::api::transactions::client::Cluster;
+use crate::security::{acls, quotas};
 use crate::support::batch::{self, of, transactional};
 use crate::support::client::Client;
 use crate::support::process::{Broker, Launch};
 use crate::support::rest::{self, Answer, Http, get};
 use crate::support::wait;
-use crate::transactions::client::Cluster;
-use crate::{acls, old_formats, quotas};
 
 const EVENTS: (&str, &str) = ("Accept", "text/event-stream");
 const JSON: &str = "application/vnd.kafka.json.v2+json";

@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::config::ClusterConfig;
 use crate::broker::control::roles;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
+use crate::config::ClusterConfig;
 use crate::replica::follower::{Ends, Follower, Key, Logs, Moment};
 use crate::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use link::{Link, Target};

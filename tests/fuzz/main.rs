@@ -1,0 +1,13 @@
+//! What the heap is asked for. The allocator counts for all threads, so every test here begins with
+//! [`counting::alone`].
+
+mod allocations;
+#[path = "../data/archives.rs"]
+mod archives;
+mod counting;
+mod damaged_input;
+mod segments;
+mod targets;
+
+#[global_allocator]
+static ALLOCATOR: counting::Counting = counting::Counting;

@@ -1,0 +1,19 @@
+//! What requests and their responses mean, on a healthy server.
+
+pub mod admin;
+mod batches;
+mod broker;
+pub mod commits;
+mod compaction;
+mod frames;
+pub mod groups;
+mod large;
+mod many_partitions;
+pub mod old_formats;
+mod one_broker;
+mod producer_ids;
+mod requests;
+mod sessions;
+mod times;
+mod topic_ids;
+pub mod transactions;

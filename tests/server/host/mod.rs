@@ -1,0 +1,13 @@
+//! Hosts and clients that are short of something: space, memory, files, io_uring or speed.
+
+mod cache_budget;
+mod clock_jumps;
+mod freeing;
+mod full_disk;
+mod no_io_uring;
+mod pitfalls;
+pub mod places;
+mod readers;
+mod renamed;
+mod scarce;
+mod small_memory;

@@ -1,0 +1,8 @@
+//! What an operator sees: metrics, the status page, `top` and the log.
+
+mod group_offsets;
+mod lag;
+mod lag_causes;
+pub mod limits;
+pub mod monitoring;
+mod watching;

@@ -1,0 +1,11 @@
+//! Stops, kills and starts, also on directories that other programs have left.
+
+mod draining;
+mod kept_files;
+mod kills;
+mod metadata_snapshots;
+mod released;
+mod resent_batches;
+pub mod restarts;
+pub mod starts;
+mod tiered;

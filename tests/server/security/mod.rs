@@ -1,0 +1,5 @@
+//! Rights, quotas, and requests that cost more than their size suggests.
+
+pub mod acls;
+mod amplified;
+pub mod quotas;
